@@ -5,8 +5,17 @@ import type { NodeEvent } from "../../src/server/index.ts";
 
 /** The counters at the start of a run. */
 export const NO_COVERAGE = {
-  /** Operations that clients have started. */
-  operations: 0,
+  /** Calls of virtual actors that clients have made. */
+  actorCalls: 0,
+  /** Calls of virtual actors that have ended with the result or the rejection of their method. */
+  actorAnswers: 0,
+  /** Times that a slot, which is a group of virtual actors, moved to another process. */
+  actorMoves: 0,
+  jobsAdded: 0,
+  jobsCompleted: 0,
+  jobAttemptsFailed: 0,
+  /** Operations that clients have started with features other than actors and queues. */
+  otherOperations: 0,
   elections: 0,
   /** Terms in which more than one server was a candidate. */
   contestedElections: 0,
@@ -37,10 +46,6 @@ export const NO_COVERAGE = {
   timersFired: 0,
   /** Commands that were rejected because the memory quota had no room for them. */
   quotaRejections: 0,
-  /** Calls of virtual actors that have succeeded. */
-  actorCalls: 0,
-  /** Times that a slot, which is a group of virtual actors, moved to another process. */
-  actorMoves: 0,
   /** Times that an actor loaded its rows, and times that it had to start again because a fault had cut off a load. */
   rowLoads: 0,
   rowLoadsCutOff: 0,
@@ -59,8 +64,14 @@ export const NO_COVERAGE = {
 /** How often a run went through each situation that is worth testing. */
 export type Coverage = Readonly<typeof NO_COVERAGE>;
 
-/** Increments a counter. */
-export type Count = (counter: keyof Coverage) => void;
+/** Returns the number of all operations of clients, and the share of calls of actors and added jobs among them. */
+export function sumOperations({ actorCalls, jobsAdded, otherOperations }: Coverage) {
+  const operations = actorCalls + jobsAdded + otherOperations;
+  return { operations, mainShare: (actorCalls + jobsAdded) / Math.max(1, operations) };
+}
+
+/** Increments a counter, by 1 by default. */
+export type Count = (counter: keyof Coverage, by?: number) => void;
 
 /** The events of nodes that are counted. */
 const COUNTED_EVENTS: Partial<Record<(NodeEvent | DirectoryEvent)["type"], keyof Coverage>> = {

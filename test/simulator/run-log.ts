@@ -30,7 +30,9 @@ export class RunLog {
     this.violation ??= { invariant, detail, atMs: this.#scheduler.nowMs, event: this.#scheduler.events };
   };
 
-  readonly count: Count = (counter) => void this.coverage[counter]++;
+  readonly count: Count = (counter, by = 1) => {
+    this.coverage[counter] += by;
+  };
 
   addFault(number: number, kind: FaultKind, detail: string): void {
     this.#faults.push(number);

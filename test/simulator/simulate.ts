@@ -140,7 +140,7 @@ class Simulation {
       onNodeStart: options.onNodeStart,
     });
     const cluster = this.#cluster;
-    this.#workers = new Workers({ scheduler, cluster, prng, workload, report, count, settings, idle });
+    this.#workers = new Workers({ scheduler, cluster, prng, workload, report, settings, idle });
     this.#liveness = new LivenessChecker({ context, cluster, idle, workload, count });
     this.#faultSchedule = new FaultSchedule({
       scheduler,

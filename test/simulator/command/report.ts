@@ -2,6 +2,7 @@
 
 import { escapeControls, onOneLine } from "../../../src/platform/codec/escape.ts";
 import { colours, describeEvent, logLine, messageText } from "../../../src/tools/cli/console/index.ts";
+import { type Coverage, NO_COVERAGE, sumOperations } from "../coverage.ts";
 import { INVARIANTS } from "../invariants.ts";
 import type { SimulationOptions, SimulationResult, TraceLine, Violation } from "../types.ts";
 
@@ -12,10 +13,16 @@ export interface Totals {
   virtualMs: number;
   /** The number of faults of each kind. */
   readonly faults: Record<string, number>;
-  readonly coverage: Record<string, number>;
+  readonly coverage: Record<keyof Coverage, number>;
 }
 
-export const createTotals = (): Totals => ({ seeds: 0, events: 0, virtualMs: 0, faults: {}, coverage: {} });
+export const createTotals = (): Totals => ({
+  seeds: 0,
+  events: 0,
+  virtualMs: 0,
+  faults: {},
+  coverage: { ...NO_COVERAGE },
+});
 
 export function addResult(totals: Totals, { events, virtualMs, faultCounts, coverage }: SimulationResult): void {
   totals.seeds++;
@@ -87,12 +94,20 @@ export function formatProgress(totals: Totals, elapsedMs: number): string {
 export function formatSummary(totals: Totals, elapsedMs: number): string {
   const { seeds, events, virtualMs, faults, coverage } = totals;
   const faultCount = sumOf(faults);
+  const { operations, mainShare } = sumOperations(coverage);
+  const { actorCalls, actorAnswers, actorMoves, jobsAdded, jobsCompleted, jobAttemptsFailed, ...others } = coverage;
   const rows = [
     ["seeds", formatNumber(seeds)],
     ["events", `${formatNumber(events)}, ${formatNumber(eventsPerSecond(totals, elapsedMs))} per second`],
     ["time", `${formatTime(virtualMs)} (virtual)`],
+    [
+      "clients",
+      `${formatNumber(operations)} operations, ${Math.round(100 * mainShare)} % of them actor calls and jobs`,
+    ],
+    ["actors", formatCounts({ calls: actorCalls, answers: actorAnswers, moves: actorMoves })],
+    ["jobs", formatCounts({ added: jobsAdded, completed: jobsCompleted, failedAttempts: jobAttemptsFailed })],
     ["faults", faultCount === 0 ? "none" : `${formatNumber(faultCount)}: ${formatCounts(faults)}`],
-    ["coverage", formatCounts(coverage)],
+    ["coverage", formatCounts(others)],
   ];
   return rows.map(([name = "", text = ""]) => `${colours.dim(name.padEnd(8))} ${wrap(text)}`).join("\n");
 }

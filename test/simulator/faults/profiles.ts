@@ -12,7 +12,8 @@
  * - `adversarial`: most kinds of faults, and more often than in the other profiles.
  * - `bootstrapped`: the cluster starts with a bootstrap, during which nodes and connections fail, and which is repeated
  *   by mistake.
- * - `replicas`: nodes that use `discover` are deployed, scaled and lost. Their clients only increment a counter.
+ * - `replicas`: nodes that use `discover` are deployed, scaled and lost. Their programs are simpler than the
+ *   workloads of the other profiles.
  */
 export type Profile = "calm" | "faulty" | "partitioned" | "diverging" | "adversarial" | "bootstrapped" | "replicas";
 

@@ -34,7 +34,7 @@ async function detect({ mutant: name, profile, firstSeeds, maxSeeds, events }: T
   else if (name !== null) throw new RangeError(`there is no mutant ${name}`);
   // Imported only now, so that it contains the mutant.
   const { simulateWithRejections } = await import("../command/unhandled-rejections.ts");
-  const { features, faultKinds } = mutant ?? {};
+  const { features, faultKinds } = mutant === undefined ? {} : { features: ["key-value"], ...mutant };
   const options = { ...(features && { features }), ...(faultKinds && { faultKinds }) };
   for (const firstSeed of firstSeeds) {
     const startMs = performance.now();

@@ -19,7 +19,7 @@ export interface Mutant {
   readonly edits: readonly [Edit, ...Edit[]];
   /** The profile that detects it fastest. */
   readonly profile: Profile;
-  /** The features that detect it; by default each seed picks a few. */
+  /** The features that detect it; by default only the key-value store, whose runs are the cheapest. */
   readonly features?: readonly string[];
   /** The kinds of faults that detect it; by default each seed picks a few. */
   readonly faultKinds?: readonly FaultKind[];

@@ -3,6 +3,7 @@
  * name lists the addresses of all replicas.
  */
 
+import type { AnyActor } from "../../../src/client.ts";
 import type { ClusterNode, ReplicaOptions } from "../../../src/join/index.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
@@ -42,6 +43,7 @@ export interface Volume {
 /** One process of a replica. */
 export interface Pod {
   readonly process: Process;
+  readonly prng: Prng;
   readonly host: string;
   readonly volume: Volume;
   readonly events: NodeEvent[];
@@ -68,6 +70,7 @@ export interface FleetOptions {
   readonly raftChecker: RaftChecker;
   readonly report: ReportViolation;
   readonly claim: ReplicaOptions["claim"];
+  readonly actors: readonly AnyActor[];
   onEvent(pod: Pod, event: NodeEvent): void;
   onJoined(pod: Pod, node: ClusterNode): void;
   readonly onNodeStart?: ((recorder: Recorder, raft: Raft) => void) | undefined;
@@ -119,7 +122,7 @@ export class Fleet {
       readyPage: undefined,
       stopActions: null,
     };
-    const pod: Pod = { ...initial, process, host: prng.pick(HOSTS), volume, listed };
+    const pod: Pod = { ...initial, process, prng: prng.fork(), host: prng.pick(HOSTS), volume, listed };
     this.pods = [...this.pods, pod];
     this.#all.push(pod);
     network.hostUp(name);
@@ -185,7 +188,7 @@ export class Fleet {
   }
 
   async #join(pod: Pod): Promise<void> {
-    const { scheduler, raftChecker, report, claim, onEvent, onJoined, onNodeStart } = this.#options;
+    const { scheduler, raftChecker, report, claim, actors, onEvent, onJoined, onNodeStart } = this.#options;
     const { process, volume } = pod;
     const { connect, listen } = process.environment.network;
     const listenForPage: Network["listen"] = (options, accept) => {
@@ -214,7 +217,7 @@ export class Fleet {
       };
     };
     try {
-      const options = { ...OPTIONS, cluster: CLUSTER, dataDir: "/", claim, environment, onEvent: handleEvent };
+      const options = { ...OPTIONS, cluster: CLUSTER, dataDir: "/", claim, actors, environment, onEvent: handleEvent };
       pod.node = await joinWithHooks(options, { limits: LIMITS, recorder, onStart, onProcessStop });
       if (process.isAlive) onJoined(pod, pod.node);
       const error = await pod.node.stopped;

@@ -150,6 +150,11 @@ export class Platform {
     this.#programs.excusedUntilMs = Math.min(this.#programs.excusedUntilMs, this.#scheduler.nowMs);
   }
 
+  /** Waits until the actors and the jobs of the programs have got over the earlier steps. */
+  expectProgress(): Promise<void> {
+    return this.#until("calls-succeed", this.#programs.expectProgress());
+  }
+
   /**
    * Destroys a majority of the voters, and forces a new cluster. Does nothing if no replica with data would be left.
    */

@@ -22,6 +22,9 @@ const KINDS: readonly FaultKind[] = [
   ...(["kill", "kill", "kill", "shutdown", "shutdown", "shutdown"] as const),
   ...(["disk-loss", "disk-loss", "crash", "power-loss", "partition", "isolation"] as const),
 ];
+/** The features that the programs can use beside their counter. They ignore all other features. */
+const PROGRAM_FEATURES = ["actors", "queues"];
+const FEATURE_SETS: readonly (readonly string[])[] = [[], [], ["actors"], ["queues"]];
 /** This profile runs for twice the option `events`, because a single deployment takes thousands of events. */
 const EVENTS_FACTOR = 2;
 const MAX_STEPS = 1_000;
@@ -41,7 +44,9 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
   const { report, count } = log;
   const network = new SimulatedNetwork(scheduler, prng.fork());
   const raftChecker = new RaftChecker({ report, count, isRegisteredByAll: () => true });
-  const programs = new Programs(report, count, () => scheduler.nowMs);
+  const picked = prng.pick(FEATURE_SETS);
+  const features = PROGRAM_FEATURES.filter((name) => (options.features ?? picked).includes(name));
+  const programs = new Programs({ features, report, count, nowMs: () => scheduler.nowMs });
   const claim = prng.chance(0.5) ? createClaim(scheduler, prng.fork()) : undefined;
   let hasLed = false;
   const onEvent: FleetOptions["onEvent"] = (pod, event) => {
@@ -64,6 +69,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
     raftChecker,
     report,
     claim,
+    actors: programs.actorTypes,
     onEvent,
     onJoined,
     onNodeStart,
@@ -92,6 +98,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
       await platform.settle();
       stepMs = scheduler.nowMs;
     }
+    await platform.expectProgress();
     if (!losesMajority || !kinds.includes("disk-loss") || !isAllowed(0)) return;
     log.addFault(0, "disk-loss", "a majority of the voters is lost");
     await platform.loseMajority();
@@ -109,7 +116,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
   );
   await log.runUntil(() => isDone || scheduler.nowMs > stepMs + MAX_STEP_MS);
   if (!isDone) report("calls-answered", `a step has not ended within ${MAX_STEP_MS} ms`);
-  return log.getResult([], [...new Set(kinds)]);
+  return log.getResult(features, [...new Set(kinds)]);
 }
 
 /** Returns a `claim` that inserts a row if there is none, as a database would. Its answer is sometimes lost. */

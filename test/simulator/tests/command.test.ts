@@ -53,6 +53,9 @@ test("a run without a violation prints a summary, and exits with 0", () => {
     /^seeds +1$/m,
     /^events +[1-9],\d{3}, [\d,]+ per second$/m,
     /^time +00:00:0\d\.\d{3} \(virtual\)$/m,
+    /^clients +[\d,]+ operations, \d+ % of them actor calls and jobs$/m,
+    /^actors .*calls \d/m,
+    /^jobs .*added \d/m,
     /^faults +\d+: \w/m,
     /^coverage \w/m,
   ]) {
@@ -248,10 +251,7 @@ test("the progress is one line, and the summary adds up all runs", async () => {
   const sumOf = (get: (result: SimulationResult) => number): number =>
     results.reduce((sum, result) => sum + get(result), 0);
   const progress = stripVTControlCharacters(formatProgress(totals, 2_000));
-  assert.match(
-    progress,
-    /^2 seeds; [\d,]+ events per second; virtual time [\d:.]+; operations .*; \d+ faults: \w[^\n]*$/,
-  );
+  assert.match(progress, /^2 seeds; [\d,]+ events per second; virtual time [\d:.]+; \w.*; \d+ faults: \w[^\n]*$/);
   const summary = stripVTControlCharacters(formatSummary(totals, 2_000));
   assert.match(summary, `events   ${sumOf(({ events }) => events).toLocaleString("en-US")}, `);
   assert.match(summary, new RegExp(`^faults +${sumOf(({ faults }) => faults.length)}: `, "m"));

@@ -9,8 +9,9 @@
 
 import * as assert from "uvu/assert";
 import { IS_QUICK_RUN, suite } from "../../support/suite.ts";
-import { formatCommand } from "../command/report.ts";
+import { addResult, createTotals, formatCommand } from "../command/report.ts";
 import { simulateWithRejections } from "../command/unhandled-rejections.ts";
+import { sumOperations } from "../coverage.ts";
 import { PROFILES, type Profile } from "../faults/profiles.ts";
 import type { SimulationResult } from "../types.ts";
 
@@ -33,19 +34,21 @@ if (onlySeed !== undefined) {
     test(`seed ${onlySeed}, ${profile}`, async () => void (await run(Number(onlySeed), profile)));
   }
 } else {
-  const sums = { elections: 0, logTruncations: 0, tornWrites: 0 };
+  const totals = createTotals();
+  const sums = totals.coverage;
   for (let seed = 1; seed <= SEEDS; seed++) {
     const profile = PROFILES[seed % PROFILES.length] ?? "adversarial";
-    test(`seed ${seed}, ${profile}`, async () => {
-      const { coverage } = await run(seed, profile);
-      sums.elections += coverage.elections;
-      sums.logTruncations += coverage.logTruncations;
-      sums.tornWrites += coverage.tornWrites;
-    });
+    test(`seed ${seed}, ${profile}`, async () => addResult(totals, await run(seed, profile)));
   }
 
   test.slow("the seeds cover elections, truncated logs and torn writes", () => {
     assert.ok(sums.elections > SEEDS && sums.logTruncations > 0 && sums.tornWrites > 0, JSON.stringify(sums));
+  });
+
+  // The bounds are wide, because few seeds run.
+  test.slow("actor calls and jobs are a large part of the operations", () => {
+    const { mainShare } = sumOperations(sums);
+    assert.ok(mainShare > 0.2 && mainShare < 0.8, JSON.stringify(sums));
   });
 }
 

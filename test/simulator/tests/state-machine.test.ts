@@ -91,7 +91,7 @@ test("a correct state machine violates no invariant, whatever faults occur", asy
   for (const seed of [1, 2, 3]) {
     const { violation, faults, coverage } = await run(seed, () => new Bank());
     assert.is(violation, null, JSON.stringify(violation));
-    assert.ok(faults.length > 0 && coverage.operations > 20, "faults and operations have occurred");
+    assert.ok(faults.length > 0 && coverage.snapshotsTaken > 0, "faults and snapshots have occurred");
   }
 });
 

@@ -24,6 +24,7 @@ import {
   isExpected,
 } from "./features/feature.ts";
 import { createInvalidCallWorkload } from "./features/invalid-call-workload.ts";
+import { countJobs } from "./features/job-counts.ts";
 import { createLockWorkload } from "./features/lock-workload.ts";
 import { LogObserver } from "./features/log-observer.ts";
 import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
@@ -53,10 +54,23 @@ const UPGRADED = "machines";
  */
 export const EXCLUSIVE: readonly string[] = ["actor-rows", "adversary", "backups", "quota"];
 
-/** The workloads of all features but the key-value store, by name. */
-const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
-  "actor-rows": createRowsWorkload,
-  actors: createActorWorkload,
+/**
+ * The workloads of actors and queues, by name. They get about half of the default run, because most bugs were found
+ * there. A run picks one of them in proportion to its weight.
+ */
+const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonly create: CreateFeatureWorkload }>> = {
+  "actor-rows": { weight: 4, create: createRowsWorkload },
+  actors: { weight: 6, create: createActorWorkload },
+  "queue-flows": { weight: 2, create: createQueueFlowWorkload },
+  "queue-groups": { weight: 2, create: createQueueGroupWorkload },
+  "queue-jobs": { weight: 2, create: createQueueJobWorkload },
+  "queue-schedules": { weight: 1, create: createQueueScheduleWorkload },
+  "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
+  queues: { weight: 1, create: createQueueWorkload },
+};
+
+/** The workloads of all other features but the key-value store, by name. */
+const OTHER_WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   administration: createAdministrationWorkload,
   adversary: createAdversaryWorkload,
   attachments: createAttachmentWorkload,
@@ -73,12 +87,6 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   "new-clusters": createNewClusterWorkload,
   once: createOnceWorkload,
   presence: createPresenceWorkload,
-  "queue-flows": createQueueFlowWorkload,
-  "queue-groups": createQueueGroupWorkload,
-  "queue-jobs": createQueueJobWorkload,
-  "queue-schedules": createQueueScheduleWorkload,
-  "queue-workers": createQueueWorkerWorkload,
-  queues: createQueueWorkload,
   quota: createQuotaWorkload,
   "rate-limits": createRateLimitWorkload,
   registry: createRegistryWorkload,
@@ -88,11 +96,28 @@ const WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
 };
 
 /** The names that the option `features` accepts. */
-export const FEATURES: readonly string[] = [KEY_VALUE, ...Object.keys(WORKLOADS)];
+export const FEATURES: readonly string[] = [KEY_VALUE, ...Object.keys(MAIN_WORKLOADS), ...Object.keys(OTHER_WORKLOADS)];
+
+export const isMainFeature = (name: string): boolean => Object.hasOwn(MAIN_WORKLOADS, name);
 
 /**
- * The probability that a run uses only the key-value store. The clients of other features write all the time, but some
- * bugs show only if the logs of two nodes are equally long.
+ * The probability that a run uses one of `MAIN_WORKLOADS`. It is lower in the profiles that look for bugs in elections,
+ * for the reason given at `ONLY_KEY_VALUE_CHANCE`.
+ */
+const MAIN_CHANCE: Readonly<Record<FixedProfile, number>> = {
+  calm: 0.6,
+  faulty: 0.6,
+  partitioned: 0.35,
+  diverging: 0,
+  adversarial: 0.6,
+  bootstrapped: 0.35,
+};
+/** The probability that such a run uses a second feature. */
+const SECOND_FEATURE_CHANCE = 0.25;
+
+/**
+ * The probability that any other run uses only the key-value store. The clients of other features write all the time,
+ * but some bugs show only if the logs of two nodes are equally long.
  */
 const ONLY_KEY_VALUE_CHANCE: Readonly<Record<FixedProfile, number>> = {
   calm: 0.25,
@@ -114,14 +139,17 @@ const WORKERS_PER_CLIENT = 2;
  * clock.
  */
 const MAX_RELEASE_MS = 20_000;
-const RELEASE_CHECK_INTERVAL_MS = 100;
+/** The intervals between the checks grow, because each check makes calls, and a lease can take seconds to end. */
+const RELEASE_CHECK_INTERVAL_MS = { min: 100, max: 1_000 };
 
 /** @throws ConclaveError `INVALID_ARGUMENT` if `context.features` is empty, or not a valid selection */
 export function featuresWorkload(context: WorkloadContext): Workload {
   const features = selectFeatures(context);
   const keyValue = keyValueWorkload(context);
   const featureContext = { ...context, log: new LogObserver(context) };
-  const workloads = features.flatMap((name) => WORKLOADS[name]?.(featureContext) ?? []);
+  countJobs(featureContext);
+  const mainWorkloads = features.flatMap((name) => MAIN_WORKLOADS[name]?.create(featureContext) ?? []);
+  const workloads = [...mainWorkloads, ...features.flatMap((name) => OTHER_WORKLOADS[name]?.(featureContext) ?? [])];
   const machines = workloads.flatMap((workload) => workload.machines ?? []);
   const started = new WeakSet<Worker["client"]>();
   const work = async (worker: Worker): Promise<void> => {
@@ -131,7 +159,9 @@ export function featuresWorkload(context: WorkloadContext): Workload {
       if (!isExpected(error)) throw error;
     };
     if (isNew) await Promise.all(workloads.map(async (workload) => workload.start?.(worker)?.catch(ignoreExpected)));
-    await worker.prng.pick(workloads).work(worker).catch(ignoreExpected);
+    const picked = worker.prng.pick(workloads);
+    if (!mainWorkloads.includes(picked)) context.count("otherOperations");
+    await picked.work(worker).catch(ignoreExpected);
   };
   const users: WorkerGroup = {
     name: "user",
@@ -167,17 +197,15 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   };
 }
 
+type SelectionContext = Pick<WorkloadContext, "features" | "prng" | "profile" | "isUpgrade">;
+
 /**
  * Returns the features of a run. Draws random numbers even if the features are given, so that a run stays the same when
  * it is repeated with the features that its seed has picked.
  */
-function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext): string[] {
-  const picked = new Set<string>();
-  if (!prng.chance(ONLY_KEY_VALUE_CHANCE[profile])) {
-    if (isUpgrade && prng.chance(UPGRADED_CHANCE)) picked.add(UPGRADED);
-    for (let count = 1 + prng.below(MAX_FEATURES); picked.size < count; ) picked.add(prng.pick(Object.keys(WORKLOADS)));
-  }
-  if (picked.size === 0 || prng.chance(ALSO_KEY_VALUE_CHANCE)) picked.add(KEY_VALUE);
+export function selectFeatures(context: SelectionContext): string[] {
+  const { features, prng, profile } = context;
+  const picked = prng.chance(MAIN_CHANCE[profile]) ? pickMainFeatures(context) : pickOtherFeatures(context);
   const exclusive = EXCLUSIVE.find((name) => features?.includes(name) ?? picked.has(name));
   const selected = features ?? (exclusive === undefined ? [...picked] : [exclusive]);
   const unknown = selected.length === 0 ? "" : selected.find((name) => !FEATURES.includes(name));
@@ -188,6 +216,24 @@ function selectFeatures({ features, prng, profile, isUpgrade }: WorkloadContext)
     throw invalidArgument(`The feature "${exclusive}" can't be combined with others.`);
   }
   return FEATURES.filter((name) => selected.includes(name));
+}
+
+function pickMainFeatures({ prng }: SelectionContext): Set<string> {
+  const names = Object.entries(MAIN_WORKLOADS).flatMap(([name, { weight }]) => Array<string>(weight).fill(name));
+  const picked = new Set([prng.pick(names)]);
+  if (prng.chance(SECOND_FEATURE_CHANCE)) picked.add(prng.pick(FEATURES.filter((name) => !EXCLUSIVE.includes(name))));
+  return picked;
+}
+
+function pickOtherFeatures({ prng, profile, isUpgrade }: SelectionContext): Set<string> {
+  const picked = new Set<string>();
+  if (!prng.chance(ONLY_KEY_VALUE_CHANCE[profile])) {
+    if (isUpgrade && prng.chance(UPGRADED_CHANCE)) picked.add(UPGRADED);
+    for (let count = 1 + prng.below(MAX_FEATURES); picked.size < count; )
+      picked.add(prng.pick(Object.keys(OTHER_WORKLOADS)));
+  }
+  if (picked.size === 0 || prng.chance(ALSO_KEY_VALUE_CHANCE)) picked.add(KEY_VALUE);
+  return picked;
 }
 
 async function waitForRelease(
@@ -204,10 +250,13 @@ async function waitForRelease(
   };
   // Only the time between the checks counts. A check itself can take long: for actors, it closes the processes that
   // host them, which wait for their running methods.
-  for (let waitedMs = 0; ; waitedMs += RELEASE_CHECK_INTERVAL_MS) {
+  for (let waitedMs = 0; ; ) {
     const found = await findUnreleased();
     if (found === null) return;
     if (waitedMs >= MAX_RELEASE_MS) return report("resources-released", found);
-    await worker.sleep(RELEASE_CHECK_INTERVAL_MS);
+    const { min, max } = RELEASE_CHECK_INTERVAL_MS;
+    const intervalMs = Math.min(min + waitedMs / 2, max, MAX_RELEASE_MS - waitedMs);
+    await worker.sleep(intervalMs);
+    waitedMs += intervalMs;
   }
 }

@@ -2,7 +2,7 @@
 
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
-import type { Workload } from "../workload.ts";
+import type { Workload, WorkloadContext } from "../workload.ts";
 import { ACCOUNTS, bank } from "./features/bank.ts";
 import { createProgram } from "./features/programs.ts";
 
@@ -12,7 +12,7 @@ const LARGE_VALUE_REPETITIONS = 500;
 const CHANGE_LIMITS = { maxCount: 20, maxBytes: 64 * 1024 };
 const MAX_PLEDGE_MS = 600;
 
-export function uncheckedWorkload(): Workload {
+export function uncheckedWorkload({ count }: WorkloadContext): Workload {
   let writes = 0;
   const ignoreResult = (call: Promise<unknown>): Promise<void> =>
     call.then(
@@ -24,6 +24,7 @@ export function uncheckedWorkload(): Workload {
   return {
     machine: () => createProgram(new KeyValueMachine(CHANGE_LIMITS)),
     work: ({ client, prng, nodes }) => {
+      count("otherOperations");
       const key = prng.pick(KEYS);
       const options = { timeoutMs: prng.between(100, 2_000) };
       const choice = prng.next();

@@ -4,7 +4,6 @@ import { ConclaveError, hasCode } from "../../../src/platform/errors.ts";
 import type { SimulatedCluster } from "../cluster/cluster.ts";
 import type { SimulatedClient } from "../cluster/external-clients.ts";
 import type { ClusterSettings } from "../cluster/settings.ts";
-import type { Count } from "../coverage.ts";
 import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 import { type ClockRates, INACCURATE_CLOCKS } from "../engine/process.ts";
@@ -20,7 +19,6 @@ export interface WorkersOptions {
   readonly prng: Prng;
   readonly workload: Workload;
   readonly report: ReportViolation;
-  readonly count: Count;
   readonly settings: ClusterSettings;
   readonly idle: IdlePeriods;
 }
@@ -207,13 +205,12 @@ export class Workers {
 
   /** Performs one operation after the other, until the client has ended or the workers are stopped. */
   #run(group: WorkerGroup, worker: Worker): void {
-    const { scheduler, report, count, idle, settings } = this.#options;
+    const { scheduler, report, idle, settings } = this.#options;
     const schedule = (delayMs: number): void =>
       idle.afterPeriod(() => scheduler.schedule(delayMs * settings.timeScale, "workload", worker.process, next));
     const next = (): void => {
       if (this.#isStopped || !this.#pending.has(worker.name)) return;
       this.#addPending(worker.name, 1);
-      count("operations");
       const done = (): void => {
         this.#addPending(worker.name, -1);
         schedule(worker.prng.skewed(0, MAX_IDLE_MS));

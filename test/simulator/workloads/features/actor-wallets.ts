@@ -193,8 +193,9 @@ export class Wallets {
       await wallet(id, timeoutMs).visit(to, `${++this.#created}`, prng.between(0, MAX_DURATION_MS));
     };
     for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
-      if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") continue;
-      if (!isRejectedSave(outcome.reason) && !isExpected(outcome.reason)) throw outcome.reason;
+      this.#context.count("actorCalls");
+      if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") this.#context.count("actorAnswers");
+      else if (!isRejectedSave(outcome.reason) && !isExpected(outcome.reason)) throw outcome.reason;
     }
   }
 

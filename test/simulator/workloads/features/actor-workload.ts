@@ -65,7 +65,7 @@ const MAX_VERY_LATE_MS = 600_000;
 /** Some of the late broadcasts never arrive, as if their leader had failed. */
 const LOST_BROADCAST_SHARE = 0.5;
 /** The share of runs that list the actors at their end, which takes a query for each slot. */
-const LIST_CHANCE = 0.3;
+const LIST_CHANCE = 0.1;
 /** A client follows each of the first `MAX_FOLLOWED` actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
 const MAX_FOLLOWED = 3;
@@ -306,13 +306,14 @@ class ActorWorkload implements FeatureWorkload {
     const get = (id: string): JournalClient =>
       isOwn ? member.actors.get(member.journal, id, options) : client.actor(member.journal, id, options);
     const call = `${++this.#created}`;
+    this.#context.count("actorCalls");
     try {
       if (addTo === undefined) await this.#callMethod(worker, get, call, isOwn ? member : client);
       else {
         this.#order.made(member, call);
         this.#checkEntry(call, await get(addTo).add(call, 0));
       }
-      this.#context.count("actorCalls");
+      this.#context.count("actorAnswers");
       return true;
     } catch (error) {
       // A failed call must have no effect, unless `forward` has run before: the nested call of that earlier run might
@@ -320,7 +321,10 @@ class ActorWorkload implements FeatureWorkload {
       // earlier.
       const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
       if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
-      if (error instanceof Rejection && error.code === "REFUSED") return true;
+      if (error instanceof Rejection && error.code === "REFUSED") {
+        this.#context.count("actorAnswers");
+        return true;
+      }
       if (isUnavailable(error) || hasCode(error, "CLOSED", "ABORTED")) return false;
       // `MACHINE_MISSING` is expected if all hosts of version 2 have left, and version 1 can't read the actor.
       if (!this.#hasVersions || !hasCode(error, "MACHINE_MISSING")) throw error;

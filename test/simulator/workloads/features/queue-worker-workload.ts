@@ -5,7 +5,7 @@ import type { JobAnswer } from "../../../../src/features/queue/queries.ts";
 import type { Report } from "../../../../src/features/queue/records.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
-import { abortAfter, type CreateFeatureWorkload, hasAllowedClock } from "./feature.ts";
+import { abortAfter, type CreateFeatureWorkload, hasAllowedClock, isExpected } from "./feature.ts";
 
 const QUEUE = "work";
 const OPTIONS = { visibilityTimeoutMs: 600, maxAttempts: 3 };
@@ -18,6 +18,8 @@ const MAX_STEP_MS = 250;
 const DEDUPLICATION_MS = Number.MAX_SAFE_INTEGER;
 const KEEP_ALL = { removeOnComplete: false, removeOnFail: false };
 const FAILURE_SHARE = 0.4;
+/** Some operations add up to this number of jobs at once, so that workers take and acknowledge several together. */
+const MAX_BURST = 8;
 
 /** A job as its clients have observed it. Its id is its data. */
 interface ObservedJob {
@@ -148,6 +150,13 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     if ((await getQueue(worker).push(id, { deduplication })) !== id) report(id, "is added twice");
   };
 
+  const pushBurst = async (worker: Worker): Promise<void> => {
+    const pushes = Array.from({ length: 1 + worker.prng.below(MAX_BURST) }, () => push(worker));
+    for (const outcome of await Promise.allSettled(pushes)) {
+      if (outcome.status === "rejected" && !isExpected(outcome.reason)) throw outcome.reason;
+    }
+  };
+
   const retryFailed = async (worker: Worker): Promise<void> => {
     for (const { id, attemptsMade } of await getQueue(worker).getJobs({ state: "failed" })) {
       if (attemptsMade !== OPTIONS.maxAttempts) report(id, `has failed after ${attemptsMade} attempts`);
@@ -170,6 +179,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     work: (worker) => {
       const choice = worker.prng.next();
       if (choice < 0.4) return workForAWhile(worker);
+      if (choice < 0.55) return pushBurst(worker);
       return choice < 0.95 ? push(worker) : retryFailed(worker);
     },
     findUnreleased: async (worker) => {

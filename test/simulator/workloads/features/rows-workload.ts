@@ -119,9 +119,10 @@ class RowsWorkload implements FeatureWorkload {
     const versions = this.#versions.get(id) ?? [];
     // A method that interleaves may miss a save of which its host has not heard yet.
     const oldest = interleaves ? 0 : versions.length - 1;
+    this.#context.count("actorCalls");
     try {
       const [, seen] = await client.actor(this.#ledger, id, OPTIONS)[interleaves ? "peek" : "run"](call, steps);
-      this.#context.count("actorCalls");
+      this.#context.count("actorAnswers");
       const hasOnlyRead = (rows: ModelRows): boolean => {
         const after = runOnModel(rows, steps);
         return after?.seen === seen && describeRows(sortRows(after.rows)) === describeRows(sortRows(rows));
@@ -134,7 +135,8 @@ class RowsWorkload implements FeatureWorkload {
       if (!hasCode(error, "UNKNOWN_OUTCOME")) this.#failed.add(call);
       this.#checkUnsaved(call);
       if (hasCode(error, "QUOTA_EXCEEDED")) this.#context.count("quotaRejections");
-      else if (!(error instanceof Rejection && error.code === "REFUSED") && !isExpected(error)) throw error;
+      else if (error instanceof Rejection && error.code === "REFUSED") this.#context.count("actorAnswers");
+      else if (!isExpected(error)) throw error;
     }
   }
 

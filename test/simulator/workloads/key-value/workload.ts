@@ -69,6 +69,7 @@ type TimedOptions = CallOptions & { readonly timeoutMs: number };
 export function keyValueWorkload({
   nowMs,
   report,
+  count,
 }: WorkloadContext): Required<Pick<Workload, "machine" | "work" | "probe" | "finish" | "check">> {
   const history = new History<KeyValueOperation, KeyValueResult>(nowMs);
   const staleReads = new History<StaleRead, KeyValueResult>(nowMs);
@@ -137,6 +138,7 @@ export function keyValueWorkload({
   return {
     machine: () => watches.observe(probes.observe(new KeyValueMachine(CHANGE_LIMITS))),
     work: async (worker) => {
+      count("otherOperations");
       const { client, name, prng } = worker;
       const recorded = new RecordedClient(client, name, history);
       const key = prng.pick(prng.chance(TRANSACTION_KEY_SHARE) ? TRANSACTION_KEYS : KEYS);

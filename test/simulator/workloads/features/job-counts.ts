@@ -1,0 +1,20 @@
+/** Counts the jobs of all queues from the commands in the log, so that the workloads need not count them. */
+
+import type { BulkEntry, Pushed } from "../../../../src/features/queue/producers.ts";
+import type { FeatureContext } from "./feature.ts";
+
+/** An acknowledgement that a client repeats is counted again. Jobs that a schedule adds count only when they end. */
+export function countJobs({ log, count }: FeatureContext): void {
+  log.on("queues", (event) => {
+    if (event.type !== "command" || event.result.type !== "done") return;
+    const { name, args } = event;
+    const results = [event.result.value].flat();
+    if (name === "push" || name === "pushBulk") {
+      const jobs = name === "push" ? [args as BulkEntry] : (args as { jobs: BulkEntry[] }).jobs;
+      const added = (results as Pushed[]).filter(({ isDuplicate }) => !isDuplicate);
+      count("jobsAdded", added.length + jobs.flatMap(({ descendants = [] }) => descendants).length);
+    }
+    if (name === "ack" || name === "ackBulk") count("jobsCompleted", results.filter((one) => one === true).length);
+    if (name === "nack" && event.result.value !== null) count("jobAttemptsFailed");
+  });
+}
