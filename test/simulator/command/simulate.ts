@@ -1,9 +1,9 @@
 /** Simulates clusters, one for each seed, until an invariant is violated or the time is up. */
 
 import { setImmediate } from "node:timers/promises";
+import { ProgressLine } from "../../../scripts/bench/progress-line.ts";
 import { colours } from "../../../src/tools/cli/console/index.ts";
 import { exitCodeOf, onStop } from "../../../src/tools/cli/processes/command.ts";
-import { ProgressLine } from "../../../src/tools/cli/progress-line.ts";
 import { shrink } from "../shrink.ts";
 import type { SimulationResult, TraceLine, Violation } from "../types.ts";
 import { readPlan, SEEDS_END, type SimulateArguments, type SimulationPlan } from "./arguments.ts";
