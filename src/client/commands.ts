@@ -65,7 +65,9 @@ class Command extends Request {
         this.reject(quotaExceeded(outcome));
         break;
       case "failed":
-        this.reject(new ConclaveError("MACHINE_FAILED", "The state machine failed on this command."));
+        this.reject(
+          new ConclaveError("MACHINE_FAILED", "The state machine failed on this command. The nodes report the reason."),
+        );
         break;
       case "gap":
         break;

@@ -448,8 +448,7 @@ export abstract class BaseClient implements KeyValueStore {
 
   /**
    * Creates a lease, and keeps renewing it until it is released. Keys that you put with the lease are deleted when it
-   * is released, or `ttlMs` after this process has died. Your own state machines can attach things to a lease too, see
-   * `CommandContext.attach`.
+   * is released, or `ttlMs` after this process has died.
    *
    * @example
    * ```ts

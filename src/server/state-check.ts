@@ -12,7 +12,7 @@ import { type Configuration, type Entry, EntryKind, entryBytes, getConfiguration
 import type { Peer } from "../transport/mailbox/index.ts";
 import type { NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";
-import { closePieces, MAX_SLICE_MS, PAUSE_MS } from "./snapshots/snapshot-writer.ts";
+import { MAX_SLICE_MS, PAUSE_MS } from "./snapshots/snapshot-writer.ts";
 
 export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
 
@@ -192,10 +192,8 @@ export class StateCheck {
   }
 
   #cancel(): void {
-    const { timer, pieces } = this.#computation ?? {};
+    this.#computation?.timer?.cancel();
     this.#computation = null;
-    timer?.cancel();
-    closePieces(pieces ?? null);
   }
 
   /**

@@ -29,9 +29,6 @@ const club = definePlainMachine({
   queries: { members: (state) => [...state.members] },
 });
 
-/** An entry with commands of a user's machine is followed by the record of their outcomes. */
-const WITH_RECORD = 2;
-
 const createCluster = (): Promise<TestCluster> => clusterWithMachines({ machines: [club] });
 const membersOf = (client: Client): Promise<string[]> => client.machine(club).members();
 
@@ -70,7 +67,7 @@ test("acquiring and releasing cost one entry each, and a client that holds nothi
   const { client } = cluster;
   await client.put("session", "open");
   for (let i = 0; i < 3; i++) {
-    assert.is(await countEntries(cluster, async () => (await join(client, "ann", 300)).release()), 2 * WITH_RECORD);
+    assert.is(await countEntries(cluster, async () => (await join(client, "ann", 300)).release()), 2);
   }
   assert.is(await join(client, "", 300).catch(({ code }) => code), "NO_NAME");
   await sleep(300);
@@ -89,7 +86,7 @@ test("callers that acquire and release in a loop share their entries, and keep o
       await lease.release();
     }
   };
-  assert.is(await countEntries(cluster, () => Promise.all(["ann", "bob", "eve"].map(loop))), 6 * WITH_RECORD);
+  assert.is(await countEntries(cluster, () => Promise.all(["ann", "bob", "eve"].map(loop))), 6);
   assert.is(ids.size, 1);
 });
 
@@ -115,7 +112,7 @@ test("an entry has up to 1,024 commands of the store, and up to 128 of another m
     countEntries(cluster, () => Promise.all(Array.from({ length: count }, call)));
   await work();
   assert.is(await entriesOf(2_000, () => client.put("k", "1")), 2);
-  assert.is(await entriesOf(500, work), 4 + 1, "one record has the outcomes of all four");
+  assert.is(await entriesOf(500, work), 4);
 });
 
 test("a thousand handles cost as many entries as one, and many clients share entries", async () => {
@@ -129,7 +126,7 @@ test("a thousand handles cost as many entries as one, and many clients share ent
     [true, true],
   );
   const closing = await countEntries(cluster, () => client.close());
-  assert.ok(closing <= 4 + 2, "each entry ends 500 attachments, and two record outcomes");
+  assert.ok(closing <= 4, "each entry ends 500 attachments");
   const others = await Promise.all(Array.from({ length: 20 }, () => cluster.connect()));
   await Promise.all(others.map((other, i) => join(other, `${i}`, 3_000)));
   assert.ok((await countEntries(cluster, () => sleep(3_000))) <= 12);

@@ -14,11 +14,9 @@ import { hasCode } from "../../src/platform/errors.ts";
 import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
 import type { Applied, Outcome } from "../../src/transport/protocol/outcome.ts";
-import { overrideMachine } from "../simulator/checkers/observed-machine.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { payload } from "./entry-payloads.ts";
-import { withGenerators } from "./generator-snapshots.ts";
 
 const test = suite("replica: snapshots");
 
@@ -91,21 +89,6 @@ test("a snapshot contains the state at its index, and a replica that restores it
     ),
   ));
 
-for (const [where, machine] of [
-  ["alone", () => withGenerators(new KeyValueMachine())],
-  ["combined with others", () => new Machines(withGenerators(new KeyValueMachine()), [])],
-] as const) {
-  test(`a snapshot that is a generator contains the state at the call (a machine ${where})`, () => {
-    const replica = newReplica(machine());
-    const session = openSession(replica);
-    increment(replica, session, 1, 1);
-    const expected = stateOf(replica);
-    const { pieces } = replica.snapshot();
-    increment(replica, session, 2, 1);
-    assert.is(Buffer.concat([...pieces]).toString("hex"), expected);
-  });
-}
-
 test("a command that is retried after a restore returns the same result, and is not applied again", async () => {
   const [replica, restored] = [newReplica(), newReplica()];
   const session = openSession(replica);
@@ -143,7 +126,7 @@ test("sessions that are used, opened or expire while a snapshot is read do not c
   assert.not(replica.hasSession(second));
 });
 
-test("pieces have a bounded size, and only the machine's first piece is created in advance", () => {
+test("pieces have a bounded size, and none of the machine's pieces is created in advance", () => {
   const created: string[] = [];
   const machine: ReplicaMachine = {
     apply: () => new Uint8Array(1_000),
@@ -161,36 +144,10 @@ test("pieces have a bounded size, and only the machine's first piece is created 
   increment(replica, 1, 1, 500);
   const iterator = replica.snapshot().pieces[Symbol.iterator]();
   const sizes: number[] = [];
-  assert.equal(created, ["a"]);
-  while (created.length === 1) sizes.push(iterator.next().value.byteLength);
+  assert.equal(created, []);
+  while (created.length === 0) sizes.push(iterator.next().value.byteLength);
   assert.ok(sizes.length > 8 && Math.max(...sizes) < 70_000, sizes.join());
 });
-
-for (const [where, wrap] of [
-  ["alone", (machine: ReplicaMachine) => machine],
-  ["combined with others", (machine: ReplicaMachine) => new Machines(machine, [])],
-] as const) {
-  test(`closing a snapshot closes the machine's generator, however many pieces were read (a machine ${where})`, () => {
-    for (const count of [0, 1, 5]) {
-      let isOpen = false;
-      const machine = overrideMachine(new KeyValueMachine(), {
-        *snapshot() {
-          isOpen = true;
-          try {
-            for (;;) yield new Uint8Array(1);
-          } finally {
-            isOpen = false;
-          }
-        },
-      });
-      const { pieces } = newReplica(wrap(machine)).snapshot();
-      for (let i = 0; i < count; i++) pieces.next();
-      assert.ok(isOpen);
-      pieces.return?.();
-      assert.not(isOpen, `after ${count} pieces`);
-    }
-  });
-}
 
 /** A replica that has a state, and a snapshot of another one. */
 async function setUp() {

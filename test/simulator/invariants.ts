@@ -128,7 +128,7 @@ export const INVARIANTS = {
   "secrets-kept":
     "A process with a token receives no data from outside the names that it allows, and no internal error text.",
 
-  // State machines of users
+  // The engine of the features, with machines that only the simulator has
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
   "command-atomic": "A rejected command leaves no trace in the state.",
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",

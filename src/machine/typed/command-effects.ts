@@ -24,7 +24,6 @@ export class CommandEffects implements CommandContext {
   readonly caller: string | null;
   readonly revokedSecrets: ReadonlySet<string> | undefined;
   readonly traceparent: string | undefined;
-  readonly index: number;
   readonly loggedAt: number;
   readonly elapsedMs: number;
   readonly revision: number;
@@ -53,7 +52,6 @@ export class CommandEffects implements CommandContext {
     this.caller = context.caller;
     this.revokedSecrets = context.revokedSecrets;
     this.traceparent = context.traceparent;
-    this.index = context.index;
     this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;
     this.serial = serial;

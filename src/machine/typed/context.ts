@@ -9,8 +9,6 @@ import type { TimerOptions } from "../machine.ts";
 export interface CommandContext<Change = unknown> {
   /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
   readonly caller: string | null;
-  /** The index of the command's log entry. */
-  readonly index: number;
   /**
    * The time of day at the leader that received the command, in milliseconds since 1970, for display. It can jump
    * forwards or backwards when the leader changes or a clock is set. To measure a duration, use the difference between

@@ -4,7 +4,7 @@
  * context:
  *
  * - A callback runs in the context in which the program has passed it to Conclave.
- * - The functions of actors and machines serve many callers, and run in an empty context.
+ * - The functions of actors and the methods of a `StateMachine` serve many callers, and run in an empty context.
  */
 
 /** Browsers have no such contexts. */

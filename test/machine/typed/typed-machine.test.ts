@@ -23,7 +23,6 @@ import {
 } from "../../../src/transport/protocol/machine-calls.ts";
 import { definePlainMachine } from "../../support/plain-machine.ts";
 import { suite } from "../../support/suite.ts";
-import { withGenerators } from "../generator-snapshots.ts";
 
 const test = suite("typed machine");
 
@@ -70,7 +69,7 @@ class Fixture {
   readonly machines: Machines;
 
   constructor(...definitions: readonly AnyMachine[]) {
-    this.machines = new Machines(withGenerators(new KeyValueMachine()), definitions);
+    this.machines = new Machines(new KeyValueMachine(), definitions);
   }
 
   activate(name: string, version = 1): void {

@@ -1,5 +1,5 @@
 /**
- * Clients that add members to a user-defined machine, and attach each member to a lease. Checks that a member stays
+ * Clients that add members to a test machine, and attach each member to a lease. Checks that a member stays
  * until its client's signal has fired, and leaves soon after the lease's final renewal. A member also has to leave
  * after a release or a failed call, even if the lease is still renewed.
  */

@@ -1,5 +1,5 @@
 /**
- * Clients of the bank, a user-defined state machine. Checks its results, its changes, its timers and its upgrade.
+ * Clients of the bank, a machine that tests the engine. Checks its results, its changes, its timers and its upgrade.
  */
 
 import type { Emission } from "../../../../src/client/machine-client.ts";

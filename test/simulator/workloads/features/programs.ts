@@ -23,7 +23,7 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
 /**
  * Returns all state machines of a node.
  *
- * @param others additional user-defined machines, or another definition of the bank.
+ * @param others the machines of the workloads, or another definition of the bank.
  */
 export const createProgram = (keyValueStore: ReplicaMachine, others: readonly AnyMachine[] = []): ReplicaMachine =>
   new Machines(keyValueStore, [...FEATURES, ...(hasBank(others) ? [] : [bank]), ...others]);
