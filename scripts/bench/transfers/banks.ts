@@ -38,8 +38,6 @@ const [encoder, decoder] = [new TextEncoder(), new TextDecoder()];
 const encode = (value: unknown): Uint8Array => encoder.encode(JSON.stringify(value));
 const decode = <T>(bytes: Uint8Array): T => JSON.parse(decoder.decode(bytes));
 
-const ACCOUNTS_PER_PIECE = 1_000;
-
 /** Its commands and snapshots are JSON. Its only query returns the total. */
 export function createBankMachine(): StateMachine {
   let balances = new Map<string, number>();
@@ -56,14 +54,9 @@ export function createBankMachine(): StateMachine {
       return encode(true);
     },
     query: () => encode([...balances.values()].reduce((sum, balance) => sum + balance, 0)),
-    *snapshot() {
-      const copy = [...balances];
-      for (let i = 0; i < copy.length; i += ACCOUNTS_PER_PIECE) yield encode(copy.slice(i, i + ACCOUNTS_PER_PIECE));
-    },
-    async restore(pieces) {
-      const entries: [string, number][] = [];
-      for await (const piece of pieces) entries.push(...decode<[string, number][]>(piece));
-      balances = new Map(entries);
+    snapshot: () => encode([...balances]),
+    restore(snapshot) {
+      balances = new Map(decode<[string, number][]>(snapshot));
     },
   };
 }
