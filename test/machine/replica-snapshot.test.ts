@@ -9,7 +9,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../src/features/key-value/payloads.ts";
-import { Machines, Replica, type ReplicaMachine } from "../../src/machine/index.ts";
+import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
 import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";

@@ -4,5 +4,5 @@ import { join } from "../../../src/index.ts";
 import { createBankMachine } from "./banks.ts";
 
 process.once("disconnect", () => process.exit(1));
-await join({ ...JSON.parse(process.argv[2] ?? ""), machine: createBankMachine() });
+await join({ ...JSON.parse(process.argv[2] ?? ""), machine: createBankMachine });
 process.send?.("ready");
