@@ -34,13 +34,6 @@ const DICTIONARY_KEY_BYTES = 96;
 const OWN_KEY_BYTES = 160;
 /** Up to this length, a loop is faster than a regular expression. */
 const MAX_SHORT_TEXT = 24;
-/** The size of a container is remembered if measuring it takes at least this many steps. */
-const MAX_STEPS = 64;
-
-/** The sizes of large containers. This only saves time: no size depends on it. */
-const knownSizes = new WeakMap<object, number>();
-/** Counts the measured values. The values in a container whose size was then remembered are subtracted again. */
-let steps = 0;
 
 /** JavaScript engines store a string with one byte per character, or with two if any character is above U+00FF. */
 export function isTwoByteText(text: string): boolean {
@@ -52,20 +45,9 @@ export function isTwoByteText(text: string): boolean {
 export const sizeOfText = (text: string, isTwoByte = isTwoByteText(text)): number =>
   16 + 8 * Math.ceil(text.length / (isTwoByte ? 4 : 8));
 
-/** Returns the size of a value with all that it contains. Containers in it must not change afterwards. */
-export function sizeOf(value: unknown): number {
-  steps++;
-  if (!isObject(value) || isLeaf(value)) return shallowSizeOf(value);
-  const known = knownSizes.get(value);
-  if (known !== undefined) return known;
-  const start = steps;
-  const size = sizeOfContainer(value);
-  if (steps - start >= MAX_STEPS) {
-    knownSizes.set(value, size);
-    steps = start;
-  }
-  return size;
-}
+/** Returns the size of a value with all that it contains. */
+export const sizeOf = (value: unknown): number =>
+  isObject(value) && !isLeaf(value) ? sizeOfContainer(value) : shallowSizeOf(value);
 
 /** Returns the size of a value without the values in it, and of a Map or Set without its entries. */
 export function shallowSizeOf(value: unknown): number {

@@ -2,9 +2,9 @@
 
 // @full-tier @node-only @alone
 
-import { seededRandom } from "../../src/machine/typed/seeded-random.ts";
 import type { Instance } from "../examples/jobs/application.ts";
 import { Scene, type SceneOptions } from "../examples/jobs/scene.ts";
+import { Prng } from "../simulator/engine/prng.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("deployments: the example with jobs");
@@ -40,8 +40,8 @@ const ALL_FAULTS: Record<string, Fault> = {
 
 /** Causes each fault in version 1, in version 2, and after the rollback. */
 async function runFaults(options: SceneOptions, faults: Record<string, Fault>): Promise<void> {
-  const random = seededRandom(SEED, 0);
-  const take = <T>(all: T[]): T => all.splice(Math.floor(random() * all.length), 1)[0] as T;
+  const prng = new Prng(SEED);
+  const take = <T>(all: T[]): T => all.splice(Math.floor(prng.next() * all.length), 1)[0] as T;
   const summary = await Scene.run(options, async (scene) => {
     for (const version of [1, 2, 1] as const) {
       if (version !== scene.version) {

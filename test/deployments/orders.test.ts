@@ -7,9 +7,9 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { seededRandom } from "../../src/machine/typed/seeded-random.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { type Instance, type Setup, Shop } from "../examples/orders/shop.ts";
+import { Prng } from "../simulator/engine/prng.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("deployments: the example with orders");
@@ -20,20 +20,20 @@ const MAX_PAUSE_MS = 12_000;
 
 /** Causes faults with a canary, halfway through a deployment, after it, and halfway through its rollback. */
 async function runStages(setup: Setup, shop: Shop): Promise<void> {
-  const random = seededRandom(SEED, 0);
-  const pick = <T>(all: Iterable<T>): T => [...all][Math.floor(random() * [...all].length)] as T;
+  const prng = new Prng(SEED);
+  const pick = <T>(all: Iterable<T>): T => [...all][Math.floor(prng.next() * [...all].length)] as T;
   const pickOf = (version: string): Instance => pick([...shop.instances].filter((one) => one.version === version));
   const causeFault = async (): Promise<void> => {
     await shop.untilReady();
     const leader = await shop.findLeader();
-    const target = random() < 0.5 ? leader : pick(shop.instances);
+    const target = prng.next() < 0.5 ? leader : pick(shop.instances);
     // No process replaces a paused one that runs the only node.
     const hasOnlyNode = setup === "one host" && target === leader;
     const faults = ["pause", ...(hasOnlyNode ? [] : ["long pause"]), "kill", "kill"];
     const fault = pick(faults);
     console.log(`${setup}: ${fault} ${target.name}${target === leader ? ", the leader" : ""}`);
     if (fault === "kill") await shop.kill(target);
-    else await shop.pause(target, fault === "pause" ? random() * MAX_PAUSE_MS : undefined);
+    else await shop.pause(target, fault === "pause" ? prng.next() * MAX_PAUSE_MS : undefined);
   };
   const causeFaults = (): Promise<void> =>
     shop.allowFailures(async () => {

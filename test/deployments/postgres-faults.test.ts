@@ -3,7 +3,6 @@
 // @full-tier @node-only @alone
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { seededRandom } from "../../src/machine/typed/seeded-random.ts";
 import {
   assertCompacted,
   checkFaults,
@@ -16,6 +15,7 @@ import {
 } from "../adapters/postgres/faults/faults.ts";
 import type { Loss } from "../adapters/postgres/proxy.ts";
 import { POLL_MS } from "../end-to-end/cluster.ts";
+import { Prng } from "../simulator/engine/prng.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
 
@@ -29,8 +29,8 @@ const loseAppend = ({ replicas }: Scene, loss: Loss): Promise<void> =>
   Promise.race(replicas.current.map(({ proxy }) => proxy.lose(loss, "blocks SELECT")));
 
 /** Returns faults that overlap, or that end while a takeover may be under way. */
-function moreFaults(random: () => number): Record<string, Fault> {
-  const anyDurationMs = (): number => OUTAGE_MS * (0.5 + random() * 0.7);
+function moreFaults(prng: Prng): Record<string, Fault> {
+  const anyDurationMs = (): number => OUTAGE_MS * (0.5 + prng.next() * 0.7);
   return {
     "all replicas are closed at once": ({ replicas }) => replaceAtOnce(replicas, "SIGTERM"),
     "the holder is frozen for about the time of a takeover": async ({ holder }) => {
@@ -43,7 +43,7 @@ function moreFaults(random: () => number): Record<string, Fault> {
       await sleep(OUTAGE_MS);
       for (const replica of [...others, holder]) {
         replica.signal("SIGCONT");
-        await sleep(random() * 100);
+        await sleep(prng.next() * 100);
       }
     },
     "all open connections become silent": async ({ replicas }) => {
@@ -51,7 +51,7 @@ function moreFaults(random: () => number): Record<string, Fault> {
     },
     "the database ends all sessions, again and again": async (scene) => {
       for (let i = 0; i < 20; i++)
-        await FAULTS["the database ends all sessions"](scene).then(() => sleep(random() * 200));
+        await FAULTS["the database ends all sessions"](scene).then(() => sleep(prng.next() * 200));
     },
     "the database is away for some seconds": async ({ server }) => {
       await server.stop("immediate");
@@ -97,9 +97,9 @@ function moreFaults(random: () => number): Record<string, Fault> {
 
 /** Returns each fault once. */
 function shuffleFaults(run: number): [string, Fault][] {
-  const random = seededRandom(SEED, run);
-  return Object.entries<Fault>({ ...FAULTS, ...moreFaults(random) })
-    .map((fault) => ({ fault, rank: random() }))
+  const prng = new Prng(1_000 * SEED + run);
+  return Object.entries<Fault>({ ...FAULTS, ...moreFaults(prng) })
+    .map((fault) => ({ fault, rank: prng.next() }))
     .sort((a, b) => a.rank - b.rank)
     .map(({ fault }) => fault);
 }

@@ -43,7 +43,6 @@ export class CommandEffects implements CommandContext {
   readonly #hasLease: boolean;
   /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_ANSWER_BYTES;
-  #hasEnded = false;
 
   constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
     this.#definition = definition;
@@ -63,12 +62,10 @@ export class CommandEffects implements CommandContext {
   }
 
   fencingToken(): number {
-    this.#checkRunning();
     return ++this.serial;
   }
 
   emit(change: unknown, topic = ""): void {
-    this.#checkRunning();
     if (typeof topic !== "string" || !topic.isWellFormed()) throw new TypeError("a topic must be a valid string");
     this.emitted.push({ key: topic, bytes: this.#encode(change) });
   }
@@ -83,7 +80,6 @@ export class CommandEffects implements CommandContext {
   }
 
   clearTimer(id: string): void {
-    this.#checkRunning();
     this.timers.set(id, null);
   }
 
@@ -109,18 +105,11 @@ export class CommandEffects implements CommandContext {
   }
 
   detach(id: string): void {
-    this.#checkRunning();
     this.attachments.set(id, null);
-  }
-
-  /** From now on, all methods throw. */
-  end(): void {
-    this.#hasEnded = true;
   }
 
   /** Encodes a call of a command that is applied later. */
   #encodeDeferredCall(command: string, args: unknown): Uint8Array {
-    this.#checkRunning();
     if (!Object.hasOwn(this.#definition.commands, command)) throw new TypeError(`there is no command "${command}"`);
     return this.#encode([command, args]);
   }
@@ -130,9 +119,5 @@ export class CommandEffects implements CommandContext {
     const bytes = encodeValue(value, { maxBytes: this.#bytesLeft, isTrusted: true });
     this.#bytesLeft -= bytes.byteLength;
     return bytes;
-  }
-
-  #checkRunning(): void {
-    if (this.#hasEnded) throw new TypeError("the context can't be used after the command has ended");
   }
 }

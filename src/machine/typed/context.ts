@@ -2,10 +2,7 @@
 
 import type { TimerOptions } from "../machine.ts";
 
-/**
- * The third argument of every command: time, changes, timers and leases. It is the same on every
- * replica.
- */
+/** The third argument of every command: time, changes, timers and leases. It is the same on every replica. */
 export interface CommandContext<Change = unknown> {
   /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
   readonly caller: string | null;

@@ -31,12 +31,6 @@ export function validateArgs(callee: Callee, method: string, args: unknown): unk
 const schemaOf = ({ args }: Callee, method: string): StandardSchema | undefined =>
   args !== undefined && Object.hasOwn(args, method) ? args[method] : undefined;
 
-/** Returns the argument that `MachineOptions.key` names; null if it is missing or not a string. */
-export function keyOf({ key }: AnyMachine, args: unknown): string | null {
-  const value: unknown = key === undefined ? null : (args as Readonly<Record<string, unknown>> | null)?.[key];
-  return typeof value === "string" ? value : null;
-}
-
 const invalid = ({ name }: Callee, method: string, why: string): ConclaveError =>
   invalidArgument(`${name}.${method}: ${why}`);
 

@@ -11,11 +11,10 @@
  *     5    negative integer, negated          14   Date: f64
  *     6    any other number: f64              15   ArrayBuffer: count, bytes
  *     7    bigint: count, bytes               16   typed array or DataView: type, count, bytes
- *     8    negative bigint, negated           17   detached Map: its content is stored separately
- *     9    text: count, UTF-8                 64-  text of 0 to 63 bytes: UTF-8
- *     10   array: count, elements             128- integers 0 to 127
- *     11   object: count, keys (as text
- *          without a tag) with their values
+ *     8    negative bigint, negated           64-  text of 0 to 63 bytes: UTF-8
+ *     9    text: count, UTF-8                 128- integers 0 to 127
+ *     10   array: count, elements
+ *     11   object: count, keys (as text without a tag) with their values
  *
  * Integers and counts are encoded as LEB128, see `ByteWriter.count`.
  */
