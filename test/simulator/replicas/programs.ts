@@ -13,8 +13,8 @@ import { isExpected } from "../workloads/features/feature.ts";
 import { idOf, type Pod } from "./fleet.ts";
 import { Tally } from "./tally.ts";
 
-/** The longest time between two calls of the counter, and between two bursts of calls or jobs. */
-const MAX_PAUSE_MS = { counter: 1_000, burst: 4_000 };
+/** The longest time between two calls of the counter, two bursts of actor calls, and two bursts of jobs. */
+const MAX_PAUSE_MS = { counter: 1_000, actors: 4_000, jobs: 16_000 };
 const ACTOR_IDS = ["a", "b", "c"];
 /** A program makes up to this number of calls of one actor at once, or adds up to this number of jobs. */
 const MAX_BURST = 32;
@@ -77,10 +77,10 @@ export class Programs {
       }
     };
     this.#running.set(pod, { stop, done: repeat(MAX_PAUSE_MS.counter, () => this.#increment(pod, client)) });
-    if (this.#actors.size > 0) void repeat(MAX_PAUSE_MS.burst, () => this.#callActor(pod, client));
+    if (this.#actors.size > 0) void repeat(MAX_PAUSE_MS.actors, () => this.#callActor(pod, client));
     if (!this.#options.features.includes("queues")) return;
     this.#startWorker(pod, client);
-    void repeat(MAX_PAUSE_MS.burst, () => this.#addJobs(pod, client));
+    void repeat(MAX_PAUSE_MS.jobs, () => this.#addJobs(pod, client));
   }
 
   /** A program that gets a stop signal during `join` makes no calls: its replica might never find the cluster. */
@@ -163,7 +163,12 @@ export class Programs {
         this.#finishedJobs.add(data);
         this.#options.count("jobsCompleted");
       },
-      { concurrency: MAX_BURST, onError: (error) => this.#checkError(pod, error) },
+      {
+        concurrency: MAX_BURST,
+        onError: (error, job) => {
+          if (error !== job?.signal.reason) this.#checkError(pod, error);
+        },
+      },
     );
   }
 }

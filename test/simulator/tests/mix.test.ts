@@ -14,7 +14,8 @@ const SEEDS = 200;
 /** The profiles `diverging` and `replicas` have workloads of their own. */
 const PROFILES = ["calm", "faulty", "partitioned", "adversarial", "bootstrapped"] as const;
 
-test("about half of the seeds use actors or queues, and at least a quarter in each profile", () => {
+// These seeds take longer than the others, so they get about half of the time.
+test("about 40 % of the seeds use actors or queues, and at least 20 % in each profile", () => {
   const shares = PROFILES.map((profile) => {
     const select = (seed: number) =>
       selectFeatures({ prng: new Prng(seed), profile, features: null, isUpgrade: false });
@@ -22,7 +23,7 @@ test("about half of the seeds use actors or queues, and at least a quarter in ea
     return runs.filter((features) => features.some(isMainFeature)).length / SEEDS;
   });
   const average = shares.reduce((sum, share) => sum + share) / shares.length;
-  assert.ok(average > 0.4 && average < 0.6 && Math.min(...shares) > 0.25, `${shares}`);
+  assert.ok(average > 0.35 && average < 0.5 && Math.min(...shares) > 0.2, `${shares}`);
 });
 
 test("a run with actors and queues counts their calls and jobs, and no other operations", async () => {

@@ -105,12 +105,12 @@ export const isMainFeature = (name: string): boolean => Object.hasOwn(MAIN_WORKL
  * for the reason given at `ONLY_KEY_VALUE_CHANCE`.
  */
 const MAIN_CHANCE: Readonly<Record<FixedProfile, number>> = {
-  calm: 0.6,
-  faulty: 0.6,
-  partitioned: 0.35,
+  calm: 0.5,
+  faulty: 0.5,
+  partitioned: 0.3,
   diverging: 0,
-  adversarial: 0.6,
-  bootstrapped: 0.35,
+  adversarial: 0.5,
+  bootstrapped: 0.3,
 };
 /** The probability that such a run uses a second feature. */
 const SECOND_FEATURE_CHANCE = 0.25;
