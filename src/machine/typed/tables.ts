@@ -179,7 +179,10 @@ export interface TablesLoader {
   finish(): Tables;
 }
 
-/** The base class of every machine's state. A subclass adds its tables, always in the same order, and has no rows at first. */
+/**
+ * The base class of every machine's state. A subclass adds its tables, always in the same order, and has no rows at
+ * first.
+ */
 export class Tables {
   readonly #tables: Table<Row>[] = [];
   readonly #journal: Journal = { changes: [], isOpen: false };

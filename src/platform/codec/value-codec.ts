@@ -330,7 +330,7 @@ export function readValue(reader: ByteReader): unknown {
 /**
  * Like `readValue`, but without limits, because stored state must always remain readable.
  *
- * @param keys required if the value was written with `keyNumbers`. It collects the keys, and is empty for the first value
+ * @param keys required if the value was written with `keyNumbers`. It starts empty, and collects the keys
  */
 export function readState(reader: ByteReader, keys: string[] | null = null): unknown {
   return read(reader, { keys, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);

@@ -154,7 +154,10 @@ export class State extends Tables {
   readonly types = this.addTable<ActorType>(EXEMPT);
   /** The owners of all slots, by type and slot. */
   readonly slots = this.addTable<WithId<SlotOwner>>({ sizeOf: () => SLOT_BYTES });
-  /** The actors that stay with the former owner of their slot until their long calls have ended, by type and `keptSlotOf`. */
+  /**
+   * The actors that stay with the former owner of their slot until their long calls have ended, by type and
+   * `keptSlotOf`.
+   */
   readonly kept = this.addTable<WithId<SlotOwner>>();
 
   /** The saved actors, by type and id. */
@@ -167,7 +170,10 @@ export class State extends Tables {
   readonly rows: StoredRows = new StoredRows(this);
 
   readonly #generations = this.addTable<WithId<Generations>>(EXEMPT);
-  /** The recent calls, by type and lane. Each type has lanes of its own, because a client may have access to only one type. */
+  /**
+   * The recent calls, by type and lane. Each type has lanes of its own, because a client may have access to only one
+   * type.
+   */
   readonly calls: RecentTable<SavedCall> = new RecentTable(this);
   /** The final saves of recently deleted actors, by type and id. */
   readonly deleted: RecentTable<LastSave> = new RecentTable(this);
@@ -176,7 +182,9 @@ export class State extends Tables {
    * the calls that the long call's method makes.
    */
   readonly longCalls: RecentTable<string> = new RecentTable(this, EXEMPT);
-  /** The calls that the methods of long calls have made, by the id of the long call. Keys and values are `type/lane`. */
+  /**
+   * The calls that the methods of long calls have made, by the id of the long call. Keys and values are `type/lane`.
+   */
   readonly lanesByRoot: RecentTable<string> = new RecentTable(this, EXEMPT);
   /**
    * The calls that scheduled and one-way methods have made, kept while these methods might run again. By the id of the
@@ -184,7 +192,9 @@ export class State extends Tables {
    */
   readonly timerCalls = this.addTable<WithId<{ readonly call: SavedCall }>>(EXEMPT);
 
-  /** The one-way calls that have not taken effect, by the sender's type and id. An id is that type, "/" and a number. */
+  /**
+   * The one-way calls that have not taken effect, by the sender's type and id. An id is that type, "/" and a number.
+   */
   readonly sentCalls = this.addTable<PendingCall>();
   /** The due calls, by the name of the actor and id, in the order in which they fell due. */
   readonly due = this.addTable<DueCall>(EXEMPT);
@@ -200,7 +210,9 @@ export class State extends Tables {
   });
   /** An index: that queue. */
   readonly slotsByTurn = emptyTree<number, string>();
-  /** The actors whose due calls wait for their host, and whose first due call is a suspect. The id is the actor's name. */
+  /**
+   * The actors whose due calls wait for their host, and whose first due call is a suspect. The id is the actor's name.
+   */
   readonly suspects = this.addTable<WithId>(EXEMPT);
   /** The ids of the due calls that are running, by host and the name of the actor. */
   readonly taken = this.addTable<WithId<{ readonly callIds: readonly string[] }>>(EXEMPT);
