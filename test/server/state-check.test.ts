@@ -17,20 +17,20 @@ const test = suite("node: state check");
 function setUp(members: readonly string[] = ["n1", "n2", "n3"]) {
   const clock = new ManualClock();
   const state = { text: "right", pieces: 1, pieceMs: 0, piecesRead: 0, fails: false };
+  function* readPieces(text: string, count: number): Generator<Uint8Array> {
+    for (let i = 0; i < count; i++) {
+      if (state.fails) throw new Error("the snapshot fails");
+      clock.block(state.pieceMs);
+      state.piecesRead++;
+      yield new TextEncoder().encode(`${text} ${i}`);
+    }
+  }
   const context = createContext({
     members,
     clock,
     limits: { maxLogBytes: MAX_LOG_BYTES },
     machine: {
-      *snapshot() {
-        const { text, pieces } = state;
-        for (let i = 0; i < pieces; i++) {
-          if (state.fails) throw new Error("the snapshot fails");
-          clock.block(state.pieceMs);
-          state.piecesRead++;
-          yield new TextEncoder().encode(`${text} ${i}`);
-        }
-      },
+      snapshot: () => readPieces(state.text, state.pieces),
     },
   });
   const [n2, n3] = [createPeer("n2"), createPeer("n3")];
@@ -125,7 +125,7 @@ test("a digest is computed in slices of two milliseconds, from the state at the 
     one.applyBytes(1);
     one.clock.advance(one.clock.nextMs ?? 0);
   }
-  assert.equal(piecesRead, [3, 5, 7, 9], "the first piece is read at once");
+  assert.equal(piecesRead, [2, 4, 6, 8, 10]);
   assert.equal(one.sent, [undisturbed.getDigest()]);
   assert.equal(one.sentToN3, one.sent);
 });

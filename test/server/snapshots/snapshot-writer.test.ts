@@ -159,7 +159,7 @@ test("a snapshot is written in short slices with pauses, so that commands are no
     pauses.push(one.clock.nextMs);
     one.clock.advance(one.clock.nextMs ?? 0);
   }
-  assert.equal(pauses, Array(4).fill(6));
+  assert.equal(pauses, Array(5).fill(6));
   assert.is((await requested).index, 1);
 });
 
