@@ -14,6 +14,7 @@ import { codeOf, eventually } from "../support/network.ts";
 import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { createContext } from "./context.ts";
+import { until, withReplicas } from "./discovery/replicas.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";
 import { ASK } from "./requests.ts";
 
@@ -192,6 +193,23 @@ test("a diverged node ends its watches, and answers no read and no request for a
     ];
     for (const request of requests) assert.is(await codeOf(node.ask(request, ASK)), "UNREACHABLE", request.type);
   }));
+
+test(
+  "the client of a diverged replica finds the next leader, although it has known only its own node",
+  withReplicas(async (replicas) => {
+    const programOf = (id: string) => ({ machines: [counterOf(id)] });
+    const first = await replicas.found(1, programOf("r1"));
+    await first.client.machine(counter).add(1);
+    await Promise.all([2, 3].map((number) => replicas.start(number, programOf(`r${number}`))));
+    await until(() => first.status().failureTolerance === 1);
+    errors.set("r1", 5);
+    await first.client.machine(counter).add(1);
+    errors.clear();
+    await first.client.cluster.compareStates();
+    assert.is((await first.stopped)?.code, "DIVERGED");
+    assert.is(await first.client.machine(counter).value(), 2);
+  }),
+);
 
 test("a part of a snapshot is not sent if the node stops while it reads that part", async () => {
   const readChunks = async () => {
