@@ -95,7 +95,13 @@ export const ACTIONS: Readonly<Record<string, Command>> = {
   async operator(world, words) {
     const typed = words.map((word) => world.hosts.find(({ name }) => name === word)?.id ?? word);
     const { signal } = new AbortController();
-    const context = { ...realEnvironment, nodes: [], signal, print: (text: string) => world.transcript.write(text) };
+    const context = {
+      ...realEnvironment,
+      disk: new MemoryDisk(["/backups"]),
+      nodes: [],
+      signal,
+      print: (text: string) => world.transcript.write(text),
+    };
     const run = (client: Client) => runCommand(CLIENT_COMMANDS, typed, { ...context, client }).then(() => "");
     world.transcript.write(await world.call(run));
   },

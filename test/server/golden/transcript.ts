@@ -22,7 +22,7 @@ const nameOf = (event: ProcessEvent): string => (event.type === "failed" ? `fail
 export const withoutSuffixes = (text: string): string => text.replace(/\b(r\d)-[a-z0-9]{8}\b/g, "$1");
 
 const withoutNumbers = (text: string): string =>
-  text.replace(/\b(index|entry|term) \d+/g, "$1 N").replace(/\b[\d.]+ (ms|entries)\b/g, "N $1");
+  text.replace(/\b(index|entry|term) \d+/g, "$1 N").replace(/\b[\d.]+ (ms|entries|KiB)\b/g, "N $1");
 
 export class Transcript {
   /** The error of the last call that has failed. */
