@@ -13,6 +13,8 @@ const MAX_COUNT = 1e9;
 const MIN_NODES = 3;
 const MAX_NODES = 9;
 const MINUTES_DEFAULT = 1;
+/** The profile `replicas` runs in every second round, because one of its seeds takes as long as three other seeds. */
+const PROFILES_IN_TURN = [...PROFILES, ...PROFILES.filter((profile) => profile !== "replicas")];
 
 export const define = (command: Command) =>
   command
@@ -83,7 +85,7 @@ export function readPlan(args: SimulateArguments): SimulationPlan {
     firstSeed: seed ?? null,
     maxSeeds: seeds ?? (isSingle ? 1 : Number.POSITIVE_INFINITY),
     maxMinutes: minutes ?? (isEndless ? MINUTES_DEFAULT : Number.POSITIVE_INFINITY),
-    profiles: profile !== undefined ? [profile] : isSingle ? ["adversarial"] : PROFILES,
+    profiles: profile !== undefined ? [profile] : isSingle ? ["adversarial"] : PROFILES_IN_TURN,
     options: {
       ...(events === undefined ? {} : { events }),
       ...(nodes === undefined ? {} : { nodes }),

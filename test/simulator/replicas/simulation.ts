@@ -24,7 +24,7 @@ const KINDS: readonly FaultKind[] = [
 ];
 /** The features that the programs can use beside their counter. They ignore all other features. */
 const PROGRAM_FEATURES = ["actors", "queues"];
-const FEATURE_SETS: readonly (readonly string[])[] = [[], [], [], ["actors"], ["actors"], ["queues"]];
+const FEATURE_SETS: readonly (readonly string[])[] = [[], ["actors"], ["actors"], ["queues"]];
 /** This profile runs for twice the option `events`, because a single deployment takes thousands of events. */
 const EVENTS_FACTOR = 2;
 const MAX_STEPS = 1_000;

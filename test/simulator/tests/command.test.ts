@@ -131,7 +131,7 @@ test("--seed, --seeds and --minutes determine the number of runs; without them, 
 
 test("one seed uses the adversarial profile by default, and several use all profiles in turn", () => {
   assert.equal([planOf("--seed 1").profiles, planOf("--seed 1").options], [["adversarial"], {}]);
-  assert.equal(planOf("--seeds 9").profiles, PROFILES);
+  assert.equal([...new Set(planOf("--seeds 9").profiles)], PROFILES);
   const all = planOf("--seed 1 --profile calm --events 200 --nodes 4 --faults 3,17");
   assert.equal(all.profiles, ["calm"]);
   assert.equal(all.options, { events: 200, nodes: 4, faults: [3, 17] });
