@@ -14,7 +14,7 @@ import { idOf, type Pod } from "./fleet.ts";
 import { Tally } from "./tally.ts";
 
 /** The longest time between two calls of the counter, two bursts of actor calls, and two bursts of jobs. */
-const MAX_PAUSE_MS = { counter: 1_000, actors: 4_000, jobs: 16_000 };
+const MAX_PAUSE_MS = { counter: 1_000, actors: 1_500, jobs: 16_000 };
 const ACTOR_IDS = ["a", "b", "c"];
 /** A program makes up to this number of calls of one actor at once, or adds up to this number of jobs. */
 const MAX_BURST = 32;
