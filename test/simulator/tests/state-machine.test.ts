@@ -8,7 +8,7 @@ import type { StateMachine } from "../../../src/index.ts";
 import { suite } from "../../support/suite.ts";
 import { simulate } from "../simulate.ts";
 import type { SimulationResult } from "../types.ts";
-import type { Workload } from "../workload.ts";
+import type { Workload, WorkloadContext } from "../workload.ts";
 
 const test = suite("simulation: a state machine");
 
@@ -64,12 +64,13 @@ class Bank implements StateMachine {
 }
 
 /** Transfers money, reads the balances, and checks that the total is always the same. */
-function createWorkload(createBank: () => StateMachine): Workload {
+function createWorkload({ count }: WorkloadContext, createBank: () => StateMachine): Workload {
   const results: Balances[] = [];
   const getTotal = (balances: Balances): number => Object.values(balances).reduce((sum, balance) => sum + balance, 0);
   return {
     machine: () => machineOf({ machine: createBank }),
     work: async ({ client, prng }) => {
+      count("otherOperations");
       const transfer = { from: prng.pick(ACCOUNTS), to: prng.pick(ACCOUNTS), amount: 1 + prng.below(20) };
       const result = prng.chance(0.7)
         ? await client.command(encode(transfer), { timeoutMs: 1_000 })
@@ -85,13 +86,13 @@ function createWorkload(createBank: () => StateMachine): Workload {
 }
 
 const run = (seed: number, createBank: () => StateMachine): Promise<SimulationResult> =>
-  simulate({ seed, events: EVENTS, workload: () => createWorkload(createBank) });
+  simulate({ seed, events: EVENTS, workload: (context) => createWorkload(context, createBank) });
 
 test("a correct state machine violates no invariant, whatever faults occur", async () => {
   for (const seed of [1, 2, 3]) {
     const { violation, faults, coverage } = await run(seed, () => new Bank());
     assert.is(violation, null, JSON.stringify(violation));
-    assert.ok(faults.length > 0 && coverage.snapshotsTaken > 0, "faults and snapshots have occurred");
+    assert.ok(faults.length > 0 && coverage.otherOperations > 20, "faults and operations have occurred");
   }
 });
 
@@ -112,8 +113,8 @@ test("a mistake that all replicas make is detected by the check of the workload"
 });
 
 test("an error in the last operations of a workload is a violation", async () => {
-  const workload = (): Workload => ({
-    ...createWorkload(() => new Bank()),
+  const workload = (context: WorkloadContext): Workload => ({
+    ...createWorkload(context, () => new Bank()),
     finish: () => Promise.reject(new Error("commands were lost")),
   });
   const { violation } = await simulate({ seed: 1, events: 1_000, workload });
