@@ -14,6 +14,7 @@ import {
   unpackRows,
 } from "../../../src/features/actors/machine/pages.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
+import { MAX_DELETED_PAGES } from "../../../src/features/actors/machine/stored-rows.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";
@@ -39,7 +40,11 @@ test("the rows of a call behave like a sorted Map, and earlier versions of them 
   const step = fc.tuple(changes, fc.oneof(fc.constant(""), key), listing);
   const property = fc.property(fc.array(step, { maxLength: 8 }), (steps) => {
     const model = new Map<string, string>();
-    const call = new CallRows(RowSet.EMPTY, null, () => {});
+    const call = new CallRows(
+      () => RowSet.EMPTY,
+      null,
+      () => {},
+    );
     const rows = call.forMethod;
     const lists = steps.map(([written, prefix, options]) => {
       for (const [key, value] of written) {
@@ -140,6 +145,32 @@ test("a small row takes less than 40 bytes of the quota, which a save without a 
   assert.ok(machine.quotaBytes - emptyBytes < 40 * 10_000, `${machine.quotaBytes - emptyBytes} bytes`);
   save("main", accounts(0, 0), { actor: { version: 1, state: new Uint8Array(), timers: [] } });
   assert.equal([load("main"), machine.quotaBytes < emptyBytes + 100], [[], true]);
+});
+
+test("deleting most rows frees the memory of their pages", () => {
+  const { machine, save, load } = newBank();
+  save("main", accounts(0, 0));
+  const emptyBytes = machine.quotaBytes;
+  save("main", accounts(0, 10_000));
+  const deleted = load("main").filter((_, i) => i % 50 > 0);
+  save("main", packRows(deleted.map(([key]) => [key, DELETED])));
+  assert.is(load("main").length, 200);
+  assert.ok(machine.quotaBytes - emptyBytes < 40 * 200, `${machine.quotaBytes - emptyBytes} bytes`);
+});
+
+test("the rows of a large actor are gone at once when it is destroyed, and their pages are deleted in batches", async () => {
+  const { machine, save, load } = newBank();
+  const emptyBytes = machine.quotaBytes;
+  const large = new Uint8Array(1_100);
+  save("main", packRows(Array.from({ length: 2.5 * MAX_DELETED_PAGES }, (_, i) => [`${10_000 + i}`, large])));
+  const fullBytes = machine.quotaBytes;
+  save("main", accounts(0, 0), { actor: null });
+  assert.ok(machine.quotaBytes > fullBytes / 2);
+  save("main", accounts(0, 3));
+  assert.is(load("main").length, 3);
+  await machine.restart();
+  machine.advance(1);
+  assert.equal([load("main").length, machine.quotaBytes < emptyBytes + 5_000], [3, true]);
 });
 
 test("the machine rejects rows that are cut off, out of order, too large, or not UTF-8", () => {

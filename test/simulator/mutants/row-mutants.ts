@@ -50,11 +50,11 @@ export const ROW_MUTANTS: readonly Mutant[] = [
     "this.savedRows = this.rows;\n        this.#stored",
   ),
   mutantOf(
-    "destroy-keeps-rows",
-    "`destroy` deletes the rows of an actor.",
+    "replacing-save-keeps-rows",
+    "A save without a base deletes the rows that the actor had.",
     "machine/machine.ts",
-    "actor?.baseId === undefined ?",
-    "actor !== null && actor.baseId === undefined ?",
+    "if (actor?.baseId === undefined) {",
+    "if (actor === null) {",
   ),
   mutantOf(
     "destroy-in-shared-save-keeps-rows",

@@ -16,6 +16,14 @@ import {
   unpackRows,
 } from "../machine/pages.ts";
 
+/** The keys that are at least `start`, and less than `end`. */
+export interface KeyRange {
+  readonly start: string;
+  /** Null if there is no upper bound. */
+  readonly end: string | null;
+  readonly isReversed: boolean;
+}
+
 export class RowSet {
   static readonly EMPTY = new RowSet(emptyTree(), 0);
   readonly #pages: Pages;
@@ -41,22 +49,25 @@ export class RowSet {
   with(changes: ReadonlyMap<string, Uint8Array>): RowSet {
     if (changes.size === 0) return this;
     const pages = this.#pages.clone();
-    const growth = changeRows(pages, sortChanges(changes), (firstKey, page) =>
+    const addedRows = changeRows(pages, sortChanges(changes), (firstKey, page) =>
       page === null ? pages.delete(firstKey) : pages.set(firstKey, page),
     );
-    return new RowSet(pages, this.size + growth.rows);
+    return new RowSet(pages, this.size + addedRows);
   }
 
-  /** Yields the rows whose keys are at least `start`, and less than `end`. @param end null if there is no upper bound */
-  *range(start: string, end: string | null, isReversed: boolean): Generator<EncodedRow> {
+  /** Returns the first rows of a range, which are those of one page. The list is empty only if the range is. */
+  readFirst({ start, end, isReversed }: KeyRange): EncodedRow[] {
     const pages = this.#pages;
     const first = pageOf(pages, start);
-    if (first === undefined) return;
+    if (first === undefined) return [];
     const isInRange = ([key]: EncodedRow): boolean => key >= start && (end === null || key < end);
-    for (const [firstKey, page] of isReversed ? pages.entriesReversed(end ?? undefined) : pages.entries(first)) {
-      if (isReversed ? firstKey < first : end !== null && firstKey >= end) return;
+    for (const [firstKey, page] of isReversed
+      ? pages.entriesReversed(end ?? undefined, undefined, end !== null)
+      : pages.entries(first)) {
+      if (isReversed ? firstKey < first : end !== null && firstKey >= end) break;
       const rows = unpackRows(page).filter(isInRange);
-      yield* isReversed ? rows.reverse() : rows;
+      if (rows.length > 0) return isReversed ? rows.reverse() : rows;
     }
+    return [];
   }
 }

@@ -8,7 +8,7 @@
  * `src/guides/how-it-works/actors.md` gives an overview.
  */
 
-import { defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
+import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
 import type { Metric } from "../../../platform/codec/prometheus.ts";
 import { ACTORS } from "../../../transport/protocol/topics.ts";
@@ -24,7 +24,6 @@ import {
   takeDueCalls,
   updateActor,
 } from "./due-actors.ts";
-import type { Growth } from "./pages.ts";
 import {
   type CallAttempt,
   type CallStatus,
@@ -56,7 +55,7 @@ import {
   splitName,
   toSaved,
 } from "./state.ts";
-import type { LoadedPages } from "./stored-rows.ts";
+import { type LoadedPages, NO_ROWS, readChanges } from "./stored-rows.ts";
 import { forgetOutdatedLater, raiseNeededVersion, rememberOutdated, willConvert } from "./versions.ts";
 
 export interface HostRequest extends Host {
@@ -113,7 +112,7 @@ export const actors = defineMachine({
   version: 1,
   state: () => new State(),
   key: "name",
-  timerCommands: ["callDue", "resumeCalls", "forgetCalls", "leave", "forgetHost"],
+  timerCommands: ["callDue", "resumeCalls", "forgetCalls", "deleteRows", "leave", "forgetHost"],
   changes: defineChanges<SlotChange | DueNotice>({ maxCount: 65_536 }),
   args: ACTOR_ARGS,
   commands: {
@@ -175,6 +174,12 @@ export const actors = defineMachine({
       forgetCalls(state, context);
     },
 
+    /** Deletes a batch of the rows of destroyed actors. */
+    deleteRows(state, _: undefined, context): void {
+      context.skipQuota();
+      if (!state.rows.deleteAbandoned()) deleteRowsLater(context);
+    },
+
     /**
      * Saves an actor, and returns its new revision. Rejects with `LOST` if the slot has another owner, with `REPEATED`
      * and the lane of a call that was already saved or closed, and with `REVOKED` if the secret of a call is revoked.
@@ -208,16 +213,16 @@ export const actors = defineMachine({
         saveCall(state, name, call, result);
       }
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
-      const growth = saveRows(state, request);
+      const { rowsId, addedRows, addedBytes } = saveRows(state, request, context);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
-      else if (actor === null || (before !== undefined && sizeOfActor(actor) + growth.bytes <= sizeOfActor(before)))
+      else if (actor === null || (before !== undefined && sizeOfActor(actor) + addedBytes <= sizeOfActor(before)))
         context.useReserve(); // The actor has not grown, so its results may use the reserve.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
         state.actors.delete(type, id);
         state.deleted.put(type, id, save);
-      } else state.actors.put(type, { id, ...toSaved(actor, save), rowCount: actor.rowCount + growth.rows });
+      } else state.actors.put(type, { id, ...toSaved(actor, save), rowCount: actor.rowCount + addedRows, rowsId });
       for (const call of request.setAside ?? []) setFailedAside(state, { ...call, name }, context);
       if (actor !== null && raiseNeededVersion(state, type, actor)) placeSlots(state, context);
       return save.revision;
@@ -307,10 +312,8 @@ export const actors = defineMachine({
      * is null if the actor has saved nothing.
      */
     pages(state, { name, start, maxBytes }: PagesRequest): LoadedPages & { readonly saveId: number | null } {
-      return {
-        ...state.rows.load(...splitName(name), start, maxBytes),
-        saveId: findActor(state, name)?.saveId ?? null,
-      };
+      const actor = state.actors.get(...splitName(name));
+      return { ...state.rows.load(actor?.rowsId ?? NO_ROWS, start, maxBytes), saveId: actor?.saveId ?? null };
     },
 
     /**
@@ -394,10 +397,25 @@ const countActors = ({ types, actors }: State): readonly { readonly type: string
 const countSent = ({ sentCalls }: State): ReturnType<typeof countActors> =>
   [...sentCalls.names()].map((type) => ({ type, count: sentCalls.countOf(type) }));
 
-/** Changes the rows of an actor. A save without a base first deletes the rows that the actor had. */
-function saveRows(state: State, { name, actor, rows }: SaveRequest): Growth {
+/**
+ * Changes the rows of an actor. A save without a base first gives up the rows that the actor had. Returns the `rowsId`
+ * after the save, and the growth of the rows and of their memory.
+ */
+function saveRows(state: State, { name, actor, rows }: SaveRequest, context: CommandContext<never>) {
   const [type, id] = splitName(name);
-  const deletedBytes = actor?.baseId === undefined ? state.rows.clear(type, id) : 0;
-  const growth = actor === null || rows === undefined ? { rows: 0, bytes: 0 } : state.rows.change(type, id, rows);
-  return { rows: growth.rows, bytes: growth.bytes - deletedBytes };
+  const bytesBefore = state.rows.bytesOf(type);
+  let rowsId = state.actors.get(type, id)?.rowsId ?? NO_ROWS;
+  if (actor?.baseId === undefined) {
+    if (!state.rows.abandon(type, rowsId)) deleteRowsLater(context);
+    rowsId = NO_ROWS;
+  }
+  const changes = actor === null || rows === undefined ? [] : readChanges(rows);
+  if (changes.length > 0 && rowsId === NO_ROWS) rowsId = context.fencingToken();
+  const addedRows = state.rows.change(type, rowsId, changes);
+  const addedBytes = state.rows.bytesOf(type) - bytesBefore;
+  // A deletion never counts as growth, although it can give a page a longer first key.
+  const isDeletion = changes.every(([, value]) => value.length === 0);
+  return { rowsId, addedRows, addedBytes: isDeletion ? Math.min(addedBytes, 0) : addedBytes };
 }
+
+const deleteRowsLater = (context: CommandContext<never>): void => context.setTimer("delete rows", 0, "deleteRows");

@@ -27,6 +27,7 @@ export const MAX_LOADED_BYTES = 512 * 1024;
 
 /** Only a page with a single row is larger. */
 const PAGE_BYTES = 2 * 1024;
+const SMALL_PAGE_BYTES = PAGE_BYTES / 4;
 const MAX_ASCII = 0x7f;
 
 const bytesWithLength = (length: number): number => length + (length < 2 ** 7 ? 1 : length < 2 ** 14 ? 2 : 3);
@@ -73,34 +74,45 @@ export function findRow(pages: Pages, key: string): Uint8Array | undefined {
   return cursor.seek(key) ? cursor.value : undefined;
 }
 
-/** By how many rows and bytes the pages have grown. Both can be negative. */
-export interface Growth {
-  readonly rows: number;
-  readonly bytes: number;
-}
+/** Stores a page in `Pages`, or deletes it if `page` is null. */
+type PutPage = (firstKey: string, page: Uint8Array | null) => void;
 
 /**
- * Applies changes. Each affected page is written once, and no other page is read.
+ * Applies changes, and returns by how much the number of rows has grown. It reads only the affected pages, and the
+ * neighbours of those that have become small.
  *
  * @param changes in the order of their keys
- * @param put stores a page, or deletes it if `page` is null
  */
-export function changeRows(
-  pages: Pages,
-  changes: readonly EncodedRow[],
-  put: (firstKey: string, page: Uint8Array | null) => void,
-): Growth {
-  const growth = { rows: 0, bytes: 0 };
+export function changeRows(pages: Pages, changes: readonly EncodedRow[], put: PutPage): number {
+  const written: string[] = [];
+  let growth = 0;
   for (const [firstKey, ofPage] of groupByPage(pages, changes)) {
     const before = (firstKey !== undefined && pages.get(firstKey)) || new Uint8Array();
     const { bytes, addedRows } = merge(before, ofPage);
     const after = new Map(split(bytes).map((page) => [firstKeyOf(page), page]));
     for (const [key, page] of after) put(key, page);
     if (firstKey !== undefined && !after.has(firstKey)) put(firstKey, null);
-    growth.rows += addedRows;
-    growth.bytes += bytes.length - before.length;
+    written.push(...after.keys());
+    growth += addedRows;
   }
+  for (const firstKey of written) joinIfSmall(pages, firstKey, put);
   return growth;
+}
+
+/** Joins a small page with a neighbour that has room, so that deleting rows also frees the memory of their pages. */
+function joinIfSmall(pages: Pages, firstKey: string, put: PutPage): void {
+  const page = pages.get(firstKey);
+  if (page === undefined || page.length >= SMALL_PAGE_BYTES) return;
+  const own = [firstKey, page] as const;
+  for (const [left, right] of [
+    [pages.nextLowerPair(firstKey), own],
+    [own, pages.nextHigherPair(firstKey)],
+  ]) {
+    if (left === undefined || right === undefined || left[1].length + right[1].length > PAGE_BYTES) continue;
+    put(left[0], new ByteWriter().raw(left[1]).raw(right[1]).finish().slice());
+    put(right[0], null);
+    return;
+  }
 }
 
 function groupByPage(pages: Pages, changes: readonly EncodedRow[]): Map<string | undefined, EncodedRow[]> {

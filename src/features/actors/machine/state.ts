@@ -160,8 +160,8 @@ export class State extends Tables {
    */
   readonly kept = this.addTable<WithId<SlotOwner>>();
 
-  /** The saved actors, by type and id. */
-  readonly actors: Table<WithId<SavedActor>> = this.addTable({
+  /** The saved actors, by type and id. `stored-rows.ts` explains `rowsId`. */
+  readonly actors: Table<WithId<SavedActor & { readonly rowsId: number }>> = this.addTable({
     sizeOf: (actor) => sizeOfRow(actor) + TREE_ENTRY_BYTES,
     onChange: (type, before, after) => this.#indexActor(type, before, after),
   });

@@ -1,11 +1,16 @@
-/** The rows of all actors, as the state machine stores them. `pages.ts` explains their format. */
+/**
+ * The rows of all actors, as the state machine stores them. `pages.ts` explains their format.
+ *
+ * The rows of an actor are stored under a number, its `rowsId`. When the actor is destroyed, it gives up that number at
+ * once, and the pages are deleted in batches, so that no command takes long.
+ */
 
 import { BINARY_BYTES, sizeOfText } from "../../../machine/size.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
-import type { Table, Tables } from "../../../machine/typed/tables.ts";
+import { NO_NAME, type Table, type Tables } from "../../../machine/typed/tables.ts";
 import { messageOf } from "../../../platform/errors.ts";
 import { emptyTree } from "../../../platform/runtime/tree.ts";
-import { changeRows, type EncodedRow, firstKeyOf, type Growth, type Pages, pageOf, unpackRows } from "./pages.ts";
+import { changeRows, type EncodedRow, firstKeyOf, type Pages, pageOf, unpackRows } from "./pages.ts";
 
 /** Consecutive pages of an actor. */
 export interface LoadedPages {
@@ -17,38 +22,49 @@ export interface LoadedPages {
 interface PageRecord {
   /** See `recordIdOf`. */
   readonly id: string;
-  /** The id of the actor. */
-  readonly actor: string;
+  readonly rowsId: number;
   readonly bytes: Uint8Array;
 }
 
+/** The `rowsId` of an actor that has never had rows. */
+export const NO_ROWS = 0;
+/** The maximum number of pages that one command deletes. That takes about 10 ms. */
+export const MAX_DELETED_PAGES = 2_000;
 /** The memory of a record with its entries in the table and in the tree, without its texts and its page. */
 const RECORD_BYTES = 160;
 /** The memory of an actor's tree of pages. */
-const TREE_BYTES = 400;
+const TREE_BYTES = 450;
 /** An upper bound for the bytes that an answer adds to each page. */
 const PAGE_OVERHEAD_BYTES = 16;
 const NO_PAGES: Pages = emptyTree();
 
-const recordIdOf = (actor: string, firstKey: string): string => `${actor.length}:${actor}${firstKey}`;
+const recordIdOf = (rowsId: number, firstKey: string): string => `${rowsId} ${firstKey}`;
 
 export class StoredRows {
   /** The pages, by the type of their actor. */
   readonly #table: Table<PageRecord>;
-  /** An index: the pages of each actor that has rows, by `type/id`. */
-  readonly #pages = new Map<string, Pages>();
+  /** An index: the pages by `rowsId`. */
+  readonly #pages = new Map<number, Pages>();
+  /** The rows of destroyed actors that have pages left. */
+  readonly #abandoned: Table<{ readonly id: string; readonly type: string; readonly rowsId: number }>;
 
   constructor(tables: Tables) {
     this.#table = tables.addTable<PageRecord>({
-      // The id counts twice, because the record and the tree also hold both of its parts.
+      // The id counts twice, because the tree also holds the first key.
       sizeOf: ({ id, bytes }) => RECORD_BYTES + 2 * sizeOfText(id) + BINARY_BYTES + bytes.length,
-      onChange: (type, before, after) => this.#index(type, before, after),
+      onChange: (_, before, after) => this.#index(before, after),
     });
+    this.#abandoned = tables.addTable({ isExempt: true });
+  }
+
+  /** Returns the memory of the rows of all actors of a type. */
+  bytesOf(type: string): number {
+    return this.#table.bytesOf(type);
   }
 
   /** Returns the pages from the one that has the key `start`. Only a single page can exceed `maxBytes`. */
-  load(type: string, actor: string, start: string, maxBytes: number): LoadedPages {
-    const all = this.#pagesOf(type, actor);
+  load(rowsId: number, start: string, maxBytes: number): LoadedPages {
+    const all = this.#pagesOf(rowsId);
     const pages: Uint8Array[] = [];
     let bytes = 0;
     for (const [firstKey, page] of all.entries(pageOf(all, start))) {
@@ -59,45 +75,58 @@ export class StoredRows {
     return { pages, next: null };
   }
 
-  /** Applies the packed changes of a save. @throws Rejection `INVALID_ARGUMENT` */
-  change(type: string, actor: string, packed: Uint8Array): Growth {
-    return changeRows(this.#pagesOf(type, actor), readChanges(packed), (firstKey, bytes) => {
-      const id = recordIdOf(actor, firstKey);
+  /** Applies the changes of a save. Returns by how much the number of rows has grown. */
+  change(type: string, rowsId: number, changes: readonly EncodedRow[]): number {
+    return changeRows(this.#pagesOf(rowsId), changes, (firstKey, bytes) => {
+      const id = recordIdOf(rowsId, firstKey);
       if (bytes === null) this.#table.delete(type, id);
-      else this.#table.put(type, { id, actor, bytes });
+      else this.#table.put(type, { id, rowsId, bytes });
     });
   }
 
-  /** Deletes all rows of an actor. Returns the size of their pages. */
-  clear(type: string, actor: string): number {
-    let bytes = 0;
-    for (const [firstKey, page] of this.#pagesOf(type, actor).toArray()) {
-      this.#table.delete(type, recordIdOf(actor, firstKey));
-      bytes += page.length;
-    }
-    return bytes;
+  /** Gives up the rows of an actor. Returns false if pages are left for `deleteAbandoned`. */
+  abandon(type: string, rowsId: number): boolean {
+    const isDeleted = this.#deleteBatch(type, rowsId);
+    if (!isDeleted) this.#abandoned.put(NO_NAME, { id: `${rowsId}`, type, rowsId });
+    return isDeleted;
   }
 
-  #pagesOf(type: string, actor: string): Pages {
-    return this.#pages.get(`${type}/${actor}`) ?? NO_PAGES;
+  /** Deletes a batch of the pages that `abandon` has left. Returns false if more are left. */
+  deleteAbandoned(): boolean {
+    const [oldest] = this.#abandoned.valuesOf(NO_NAME);
+    if (oldest !== undefined && this.#deleteBatch(oldest.type, oldest.rowsId))
+      this.#abandoned.delete(NO_NAME, oldest.id);
+    return this.#abandoned.countOf(NO_NAME) === 0;
+  }
+
+  /** Returns false if pages are left. */
+  #deleteBatch(type: string, rowsId: number): boolean {
+    for (const [firstKey] of this.#pagesOf(rowsId).toArray(MAX_DELETED_PAGES)) {
+      this.#table.delete(type, recordIdOf(rowsId, firstKey));
+    }
+    return !this.#pages.has(rowsId);
+  }
+
+  #pagesOf(rowsId: number): Pages {
+    return this.#pages.get(rowsId) ?? NO_PAGES;
   }
 
   /** Updates `#pages`, and returns the growth of the memory of its trees. */
-  #index(type: string, before: PageRecord | undefined, after: PageRecord | undefined): number {
+  #index(before: PageRecord | undefined, after: PageRecord | undefined): number {
     const record = after ?? before;
     if (record === undefined) return 0;
-    const name = `${type}/${record.actor}`;
-    const pages: Pages = this.#pages.get(name) ?? emptyTree();
+    const pages: Pages = this.#pages.get(record.rowsId) ?? emptyTree();
     const hadPages = pages.size > 0;
     if (after === undefined) pages.delete(firstKeyOf(record.bytes));
     else pages.set(firstKeyOf(record.bytes), record.bytes);
-    if (pages.size > 0) this.#pages.set(name, pages);
-    else this.#pages.delete(name);
-    return (Number(pages.size > 0) - Number(hadPages)) * (TREE_BYTES + sizeOfText(name));
+    if (pages.size > 0) this.#pages.set(record.rowsId, pages);
+    else this.#pages.delete(record.rowsId);
+    return (Number(pages.size > 0) - Number(hadPages)) * TREE_BYTES;
   }
 }
 
-function readChanges(packed: Uint8Array): EncodedRow[] {
+/** Returns the changes of rows in a save. @throws Rejection `INVALID_ARGUMENT` */
+export function readChanges(packed: Uint8Array): EncodedRow[] {
   try {
     return unpackRows(packed);
   } catch (error) {
