@@ -8,7 +8,7 @@ import { packRows } from "../../../src/features/actors/machine/pages.ts";
 import { type ActorContext, defineActor, defineRows, Rejection } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { outcomeOf, withSecureCluster } from "../../support/secure-cluster.ts";
+import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { withObservedHost } from "./observed-host.ts";
@@ -159,7 +159,7 @@ test("a method that interleaves reads the rows of the last save, and can't chang
     const saved = run(({ rows }) => rows.set("a", 2));
     await sleep(SAVE_MS / 2);
     const slow = peek(async ({ rows }) => [rows.get("a"), await saved, rows.get("a")]);
-    assert.equal(await slow, [1, undefined, 1]);
+    assert.equal(await slow, [1, undefined, 2]);
     assert.is(await peek(({ rows }) => rows.get("a")), 2);
     assert.is(await outcomeOf(peek(({ rows }) => rows.delete("a"))), "INVALID_ARGUMENT");
   }));
@@ -216,6 +216,30 @@ test("at the quota, a call that adds rows fails and changes nothing, and deletin
     assert.is(await add(), "done");
     await run(({ destroy }) => destroy());
     for (let i = 0; i < count; i++) assert.is(await add(), "done");
+  }));
+
+test("calls that replace rows by as many others can't use up the reserve, so deleting still works", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const { client } = await start("n1", { quotaBytes: 4 * KiB * KiB, actors: [store] });
+    const { run } = storeOf(client);
+    const keyOf = (i: number): string => `${100_000 + i}`;
+    const value = "x".repeat(400);
+    let next = 0;
+    const add = ({ rows }: Context): void => rows.set(keyOf(next++), value);
+    for (const length of [500, 20, 1]) {
+      while ((await outcomeOf(run((context) => void Array.from({ length }, () => add(context))))) === "done");
+    }
+    // Each old page keeps some of its rows, so the new rows need additional pages.
+    const replace = (first: number, length: number) => (context: Context) => {
+      for (let i = first; i < first + length; i += 4) if (context.rows.delete(keyOf(i))) add(context);
+    };
+    let first = 0;
+    for (const length of [400, 4])
+      while (first < 7_000 && (await outcomeOf(run(replace(first, length)))) === "done") first += length;
+    for (const i of [1, 5, 9, 13]) {
+      const other = storeOf(await connect({ secret: secretFor({ right: "write" }) }));
+      assert.is(await other.run(({ rows }) => rows.delete(keyOf(i)) && value.repeat(10)), value.repeat(10));
+    }
   }));
 
 test("the rows that a user's call reads count toward the rate of that user", () =>

@@ -16,7 +16,6 @@ import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { checkSize, hasCode } from "../../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../../platform/retry.ts";
 import { translateRejection } from "../../shared/rejections.ts";
-import type { AnyActor } from "../definition.ts";
 import { describeChange } from "../machine/changes.ts";
 import { packRows, sortChanges } from "../machine/pages.ts";
 import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
@@ -36,10 +35,9 @@ import type { MethodOutcome } from "./call-method.ts";
 import type { AcceptedCalls } from "./call-order.ts";
 import { type LoadOptions, loadActor } from "./load-actor.ts";
 import { RowSet } from "./row-set.ts";
-import { encodeState, readState, writeState } from "./saved-state.ts";
+import { encodeState, writeState } from "./saved-state.ts";
 
 export interface ActorStoreOptions extends LoadOptions {
-  readonly definition: AnyActor;
   /** The fencing token of the actor's slot, see `machine.ts`. */
   readonly token: number;
   /** Sends an encoded message to the subscribers. */
@@ -152,12 +150,11 @@ export class ActorStore {
   }
 
   async load(): Promise<void> {
-    const { definition, name } = this.#options;
     try {
-      const { actor, revision, rows } = await loadActor(this.#options);
+      const { actor, state, revision, rows } = await loadActor(this.#options);
       this.savedRows = rows;
       this.#revision = revision;
-      this.#savedBytes = actor && readState(definition, name, actor);
+      this.#savedBytes = state;
       this.#stored = actor;
       this.rollBack();
     } catch (error) {

@@ -375,7 +375,8 @@ export class AwakeActor {
     let broadcasts: PendingAnswer["broadcasts"] = [];
     try {
       const timers = this.#store.timers.filter((other) => other !== timer);
-      const context = this.#contextOf(from, { state: this.#store.takeState(), rows: this.#store.rows, timers });
+      const { rows } = this.#store;
+      const context = this.#contextOf(from, { state: this.#store.takeState(), getRows: () => rows, timers });
       const produce =
         sent && ((items: AsyncIterable<unknown>) => this.#streams.produce(items, { from, context, resolve }, accepted));
       const outcome = await callMethod(this.#options, from, context, produce);
@@ -412,7 +413,7 @@ export class AwakeActor {
 
   #contextOf(
     from: MethodRun,
-    { state, rows, timers }: Pick<CallContextOptions, "state" | "rows" | "timers">,
+    { state, getRows, timers }: Pick<CallContextOptions, "state" | "getRows" | "timers">,
   ): CallContext {
     const { id, token, definition, environment, getActor } = this.#options;
     return new CallContext({
@@ -421,7 +422,7 @@ export class AwakeActor {
       token,
       now: environment.clock.timeMs(),
       state,
-      rows,
+      getRows,
       timers,
       methods: definition.methods,
       run: from,
@@ -448,7 +449,8 @@ export class AwakeActor {
       const saved = this.#store.savedBytes;
       const context = this.#contextOf(from, {
         state: decodeState(saved) as object,
-        rows: this.#store.savedRows,
+        // A stream can stay open for long, and must not keep an old version of all rows in memory.
+        getRows: () => this.#store.savedRows,
         timers: null,
       });
       call.usage?.addMemory(sizeOf(context.state));

@@ -30,7 +30,8 @@ export interface CallContextOptions {
   readonly token: number;
   readonly now: number;
   readonly state: object;
-  readonly rows: RowSet;
+  /** See the constructor of `CallRows`. */
+  readonly getRows: () => RowSet;
   /** The actor's scheduled calls. Null if the method interleaves, and so can't change the actor. */
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
@@ -105,8 +106,8 @@ export class CallContext implements ActorContext<object> {
   }
 
   get rows(): Rows {
-    const { rows, run, timers } = this.#options;
-    this.#rows ??= new CallRows(rows, run.call.usage, () => {
+    const { getRows, run, timers } = this.#options;
+    this.#rows ??= new CallRows(getRows, run.call.usage, () => {
       if (this.#checkRunning() && timers === null) throw interleavingError("change rows");
     });
     return this.#rows.forMethod;

@@ -4,11 +4,11 @@ import { isSameBytes } from "../../../platform/codec/bytes.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
-import { bytesOfRow, DELETED, type EncodedRow, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/pages.ts";
+import { bytesOfRow, DELETED, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/pages.ts";
 import type { CallUsage } from "../messages.ts";
 import type { ListRowsOptions, Rows } from "../rows.ts";
 import { encode } from "./encode.ts";
-import type { RowSet } from "./row-set.ts";
+import type { KeyRange, RowSet } from "./row-set.ts";
 
 /** The effect of a call on the rows. */
 export interface RowChanges {
@@ -32,23 +32,26 @@ const WORK_PER_ROW_BYTES = 32;
 export class CallRows {
   /** The object that the method gets. */
   readonly forMethod: Rows;
-  /** The rows without the changes in `#unmerged`. */
-  #base: RowSet;
-  /** The most recent changes. They are merged into `#base` together, so that each page is written once. */
+  /** Returns the rows without the changes in `#unmerged`. */
+  #getBase: () => RowSet;
+  /** The most recent changes. They are merged into the pages together, so that each page is written once. */
   readonly #unmerged = new Map<string, Uint8Array>();
   #written = new Map<string, Uint8Array>();
   #writtenBytes = 0;
-  #size: number;
+  /** The growth of the number of rows by the changes in `#unmerged`. */
+  #addedRows = 0;
   readonly #usage: CallUsage | null;
   readonly #onWrite: () => void;
 
-  /** @param onWrite is called before each write, and throws if the call must not write */
-  constructor(base: RowSet, usage: CallUsage | null, onWrite: () => void) {
-    this.#base = base;
-    this.#size = base.size;
+  /**
+   * @param getBase returns the rows before the call. For a method that interleaves, it returns the most recent save
+   * @param onWrite is called before each write, and throws if the call must not write
+   */
+  constructor(getBase: () => RowSet, usage: CallUsage | null, onWrite: () => void) {
+    this.#getBase = getBase;
     this.#usage = usage;
     this.#onWrite = onWrite;
-    const getSize = (): number => this.#size;
+    const getSize = (): number => this.#getBase().size + this.#addedRows;
     this.forMethod = {
       get size() {
         return getSize();
@@ -63,7 +66,8 @@ export class CallRows {
   /** Returns the changes since the previous call of this function; null if there are none. */
   takeChanges(): RowChanges | null {
     if (this.#written.size === 0) return null;
-    const changes = { rows: this.#merge(), written: this.#written, bytes: this.#writtenBytes };
+    this.#merge();
+    const changes = { rows: this.#getBase(), written: this.#written, bytes: this.#writtenBytes };
     this.#written = new Map();
     this.#writtenBytes = 0;
     return changes;
@@ -83,7 +87,7 @@ export class CallRows {
     if (typeof key !== "string" || key.length > MAX_ROW_KEY_LENGTH || !key.isWellFormed()) {
       throw invalidArgument(`The key of a row must be a valid string with at most ${MAX_ROW_KEY_LENGTH} characters.`);
     }
-    const value = this.#unmerged.get(key) ?? this.#base.get(key) ?? DELETED;
+    const value = this.#unmerged.get(key) ?? this.#getBase().get(key) ?? DELETED;
     this.#usage?.addBytes(WORK_PER_ROW_BYTES + value.length);
     return value === DELETED ? undefined : value;
   }
@@ -104,14 +108,16 @@ export class CallRows {
     this.#writtenBytes = bytes;
     this.#written.set(key, value);
     this.#unmerged.set(key, value);
-    this.#size += Number(value !== DELETED) - Number(hasExisted);
+    this.#addedRows += Number(value !== DELETED) - Number(hasExisted);
     return hasExisted;
   }
 
-  #merge(): RowSet {
-    this.#base = this.#base.with(this.#unmerged);
+  #merge(): void {
+    if (this.#unmerged.size === 0) return;
+    const merged = this.#getBase().with(this.#unmerged);
+    this.#getBase = () => merged;
     this.#unmerged.clear();
-    return this.#base;
+    this.#addedRows = 0;
   }
 
   #list(prefix = "", options: ListRowsOptions = {}): IterableIterator<[string, unknown]> {
@@ -123,21 +129,31 @@ export class CallRows {
     if (!(limit >= 0 && Math.floor(limit) === limit)) {
       throw invalidArgument("The `limit` of `rows.list` must be a whole number from 0 on.");
     }
-    const start = after !== undefined && after >= prefix ? `${after}\0` : prefix;
+    const start = after !== undefined && after >= prefix ? keyAfter(after) : prefix;
     const prefixEnd = endOf(prefix);
     const end = prefixEnd === null || (before !== null && before < prefixEnd) ? before : prefixEnd;
-    return this.#decode(this.#merge().range(start, end, reverse), limit);
+    this.#merge();
+    return this.#iterate(this.#getBase, { start, end, isReversed: reverse }, limit);
   }
 
-  *#decode(rows: Iterable<EncodedRow>, limit: number): Generator<[string, unknown]> {
-    let left = limit;
-    for (const [key, value] of rows) {
-      if (left-- === 0) return;
-      this.#usage?.addBytes(WORK_PER_ROW_BYTES + value.length);
-      yield [key, decodeState(value)];
+  /** Asks for the rows again for each page, so that a waiting iterator keeps no version that `getRows` has dropped. */
+  *#iterate(getRows: () => RowSet, range: KeyRange, limit: number): Generator<[string, unknown]> {
+    for (let [rest, left] = [range, limit]; left > 0; ) {
+      const rows = getRows().readFirst(rest).slice(0, left);
+      const [lastKey] = rows.at(-1) ?? [];
+      if (lastKey === undefined) return;
+      for (const [key, value] of rows) {
+        this.#usage?.addBytes(WORK_PER_ROW_BYTES + value.length);
+        yield [key, decodeState(value)];
+      }
+      left -= rows.length;
+      rest = range.isReversed ? { ...rest, end: lastKey } : { ...rest, start: keyAfter(lastKey) };
     }
   }
 }
+
+/** Returns the least string that is greater than `key`. */
+const keyAfter = (key: string): string => `${key}\0`;
 
 /** Returns the least string that is greater than all strings with this prefix; null if there is no such string. */
 function endOf(prefix: string): string | null {

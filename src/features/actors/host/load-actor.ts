@@ -3,13 +3,16 @@
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
 import { MAX_LOADED_BYTES } from "../machine/pages.ts";
 import type { SavedActor } from "../machine/state.ts";
 import { RowSet } from "./row-set.ts";
+import { readState } from "./saved-state.ts";
 
 export interface LoadOptions {
   readonly environment: ClientEnvironment;
+  readonly definition: AnyActor;
   /** The type and the id, as in `room/lobby`. */
   readonly name: string;
   /** Aborted before another process can run the actor. */
@@ -20,6 +23,8 @@ export interface LoadOptions {
 export interface LoadedActor {
   /** Null if the actor has saved nothing. */
   readonly actor: SavedActor | null;
+  /** Its encoded state for the version of this process. */
+  readonly state: Uint8Array | null;
   readonly revision: number;
   readonly rows: RowSet;
 }
@@ -33,8 +38,10 @@ export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
   const load = () => machine().load({ name }, { signal });
   for (;;) {
     const { actor, revision } = await retryUntilAvailable(environment, load, signal);
+    // Comes first, so that an actor that this process can't read does not load its rows again for each call.
+    const state = actor && readState(options.definition, name, actor);
     const rows = actor === null || actor.rowCount === 0 ? RowSet.EMPTY : await loadRows(options, actor);
-    if (rows !== null) return { actor, revision, rows };
+    if (rows !== null) return { actor, state, revision, rows };
   }
 }
 
