@@ -153,8 +153,8 @@ groups:
           summary: "The state of {{ $labels.instance }} differs from that of other nodes"
           runbook: >-
             `npx --no-install conclave client status` shows the state of each node. Start a node that has stopped with DIVERGED
-            with an empty data directory. If the states are disputed, transfer leadership to a node with the right state, and
-            empty the other nodes one by one. Look for a state machine that is not deterministic, and test the memory of the host.
+            with an empty data directory. If the states are disputed, stop the writes, back up the node with the right state,
+            and restore that backup on all nodes. Look for a state machine that is not deterministic, and test the memory of the host.
 
       - alert: ConclaveEventLoopDelayed
         expr: conclave_event_loop_delay_seconds > 0.5 * conclave_server_election_timeout_seconds
