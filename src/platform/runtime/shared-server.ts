@@ -115,12 +115,14 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
       runSoon(() => {
         if (stream.writable && request.socket.bytesWritten === bytesWritten) return accept(request, stream, head);
         stream.destroy();
+        if (!listUpgradePaths(server).includes(undefined)) return;
         warn("upgrade-taken", `The node at ${path} can't accept connections. ${UPGRADE_IS_TAKEN}`);
       });
     } else if (stream.writable && listUpgradePaths(server).every((one) => one !== undefined && one !== requested)) {
       // The server has given the connection up, and no other listener would close it.
       stream.on("error", () => {});
       rejectUpgrade(stream, 400, "this path accepts no upgrade");
+      if (request.headers.upgrade === "h2c") warn("h2c-rejected", H2C_IS_REJECTED);
     }
   };
   server.prependListener("upgrade", Object.assign(listener, { [PATH]: ownPath }));
@@ -156,6 +158,10 @@ const NEEDS_OWN_PORT =
 const SERVER_IS_SHARED =
   "All workers of a cluster (node:cluster, pm2 in cluster mode) share the port of this server, so connections to this " +
   "node would reach any of them. Leave out `server`, and give the node a URL with a port of its own.";
+
+const H2C_IS_REJECTED =
+  'A request that offers HTTP/2 with "Upgrade: h2c" was rejected, because a server that accepts WebSockets can\'t ignore ' +
+  "such an offer. If your clients send it, leave out `server`, and give the node a URL with a port of its own.";
 
 const UPGRADE_IS_TAKEN =
   'Another listener for the event "upgrade" of the server answers or closes them. Let that listener ignore this path. ' +
