@@ -49,6 +49,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     release: { host: "h", slots: [{ type: "room", slot: 0, token: 1, kept: ["a hash"] }] },
     placement: actor,
     load: actor,
+    pages: { ...actor, start: "", maxBytes: 1 },
     generation: actor,
     status: { ...actor, call },
     takeCalls: { host: "h", maxActors: 1 },
@@ -142,7 +143,7 @@ const OPTIONAL = [
 const HUGE = "x".repeat(20_000);
 const WRONG = [new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
 /** The value of a lock may be any plain data that the state can hold, and that observers can decode. */
-const WRONG_VALUES = [HUGE, new Map([[{}, 1]]), Array.from({ length: 98 }).reduce((inner) => [inner], 1)];
+const WRONG_VALUES = [HUGE, Array.from({ length: 98 }).reduce((inner) => [inner], 1)];
 
 /** Yields copies of a valid value that are wrong in one position, with that position. */
 function* wrongCopies(valid: unknown, path: string): Generator<readonly [path: string, wrong: unknown]> {

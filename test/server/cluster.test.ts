@@ -453,7 +453,9 @@ test("a node whose disk fails stops, reports the error once, and acknowledges no
       const node = cluster.ref(cluster.system(), "n1");
       const answer = await node.ask({ type: "status" }, { timeoutMs: 5_000 });
       assert.equal(answer.type === "status" && answer.status.failure, failure, "other processes receive the reason");
-      const rejection = await node.ask({ type: "members" }, { timeoutMs: 5_000 }).catch((reason: unknown) => reason);
+      const rejection = await node
+        .ask({ type: "members", ofLeader: true }, { timeoutMs: 5_000 })
+        .catch((reason: unknown) => reason);
       assert.ok(hasCode(rejection, "UNREACHABLE") && rejection.message.includes(error.message), String(rejection));
       await cluster.stop("n1");
       await cluster.start("n1");

@@ -160,7 +160,7 @@ test("a batch with an invalid trace context is rejected", () => {
 });
 
 test("payloads and outcomes of an unknown kind are rejected", () => {
-  for (const kind of [0, 12, 255]) assertInvalid(decodePayload, new Uint8Array(17).fill(kind, 0, 1));
+  for (const kind of [0, 13, 255]) assertInvalid(decodePayload, new Uint8Array(17).fill(kind, 0, 1));
   for (const kind of [4, 255]) assertInvalid(decodeOutcomes, new ByteWriter().u32(1).u8(kind).finish());
   assertInvalid(decodePayload, new Uint8Array(0));
 });
