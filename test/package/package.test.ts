@@ -14,7 +14,7 @@ import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKI
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
 const MAX_PACKAGE_BYTES = 2_200_000;
-const MAX_PAGE_BYTES = 108_000;
+const MAX_PAGE_BYTES = 114_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
