@@ -21,8 +21,8 @@ export interface RowChanges {
 }
 
 const LIST_OPTIONS: OptionTypes<ListRowsOptions> = {
-  after: "string?",
-  before: "string?",
+  after: "string or null?",
+  before: "string or null?",
   reverse: "boolean?",
   limit: "number?",
 };
@@ -125,11 +125,11 @@ export class CallRows {
       throw invalidArgument('The first argument of `rows.list` is a prefix, as in rows.list("", { limit: 10 }).');
     }
     checkOptions("rows.list", options, LIST_OPTIONS);
-    const { after, before = null, reverse = false, limit = Number.POSITIVE_INFINITY } = options;
+    const { after = null, before = null, reverse = false, limit = Number.POSITIVE_INFINITY } = options;
     if (!(limit >= 0 && Math.floor(limit) === limit)) {
       throw invalidArgument("The `limit` of `rows.list` must be a whole number from 0 on.");
     }
-    const start = after !== undefined && after >= prefix ? keyAfter(after) : prefix;
+    const start = after !== null && after >= prefix ? keyAfter(after) : prefix;
     const prefixEnd = endOf(prefix);
     const end = prefixEnd === null || (before !== null && before < prefixEnd) ? before : prefixEnd;
     this.#merge();

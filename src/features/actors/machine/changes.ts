@@ -42,8 +42,8 @@ export function describeChange(base: SavedActor | null, actor: ActorContent): Ac
 }
 
 /**
- * Returns the whole actor after a change, but before the changes of its rows. It checks the base by `saveId`, because a revision can be used again after a
- * deletion or a restore.
+ * Returns the whole actor after a change, but before the changes of its rows. It checks the base by `saveId`,
+ * because a revision can be used again after a deletion or a restore.
  *
  * @throws Rejection `LOST` if the change has another base; `INVALID_ARGUMENT`
  */

@@ -1,6 +1,6 @@
 /**
- * Commands that show actors, their rows and their processes, abort methods, and handle calls that were set aside because they
- * crashed their processes.
+ * Commands that show actors, their rows and their processes, abort methods, and handle calls that were set aside
+ * because they crashed their processes.
  */
 
 import { inspect } from "node:util";

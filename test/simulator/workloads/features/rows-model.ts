@@ -71,8 +71,8 @@ export function runOnModel(before: ModelRows, steps: readonly Step[]): { rows: M
     if (step.type === "set") return void rows.set(step.key, step.tag.padEnd(step.length));
     if (step.type === "delete") return rows.delete(step.key);
     if (step.type !== "list") return step.type === "size" ? rows.size : undefined;
-    const { after, before, reverse, limit } = step.options;
-    const isInRange = (key: string) => (after === undefined || key > after) && (before === undefined || key < before);
+    const { after = null, before = null, reverse, limit } = step.options;
+    const isInRange = (key: string) => (after === null || key > after) && (before === null || key < before);
     const found = sortRows(rows).filter(([key]) => key.startsWith(step.prefix) && isInRange(key));
     return describeRows((reverse === true ? found.reverse() : found).slice(0, limit));
   };

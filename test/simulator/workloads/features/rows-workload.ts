@@ -54,7 +54,7 @@ class RowsWorkload implements FeatureWorkload {
   readonly #calls: (readonly Step[])[] = [];
   /** For each actor, its rows after each saved call. */
   readonly #versions = new Map(IDS.map((id): [string, ModelRows[]] => [id, [new Map()]]));
-  /** What each saved call has seen. */
+  /** The observations of each saved call. */
   readonly #saved = new Map<number, string>();
   readonly #failed = new Set<number>();
   readonly #saveIds = new Set<number>();
