@@ -179,7 +179,7 @@ test("actors run in the context of no caller, also if a request has called join"
 /** The callbacks that are not in `OF_CLIENT`. */
 const OTHER_CALLBACKS = [
   // The tests above cover these functions, each of which treats all of its callbacks alike.
-  /^(join|connect|Client|TestCluster\.connect|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
+  /^(join|connect|Client|TestCluster\.(connect|restart)|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
   // These share `ScheduledJob` with `runInOneProcess`, call their callback from a promise of the caller, or never call it.
   /^(oneProcessModule|InOneProcess|Store\.\w+|KeyvStore\.on|bootstrap)\(/,
   // The program implements these interfaces.
