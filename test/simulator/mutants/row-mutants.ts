@@ -81,8 +81,8 @@ export const ROW_MUTANTS: readonly Mutant[] = [
     "replaced-page-kept",
     "A page is deleted when its first row is.",
     "machine/pages.ts",
-    "!after.has(firstKey)",
-    "after.size === 0",
+    "isReplaced ||= firstKey === group.firstKey;",
+    "isReplaced = true;",
   ),
   mutantOf(
     "keys-in-order-of-utf8",

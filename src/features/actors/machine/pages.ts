@@ -28,6 +28,7 @@ export const MAX_LOADED_BYTES = 512 * 1024;
 /** Only a page with a single row is larger. */
 const PAGE_BYTES = 2 * 1024;
 const SMALL_PAGE_BYTES = PAGE_BYTES / 4;
+const NO_PAGE = [null, new Uint8Array()] as const;
 const MAX_ASCII = 0x7f;
 
 const bytesWithLength = (length: number): number => length + (length < 2 ** 7 ? 1 : length < 2 ** 14 ? 2 : 3);
@@ -43,7 +44,7 @@ const writeRow = (writer: ByteWriter, [key, value]: EncodedRow): ByteWriter =>
 export const sortChanges = (changes: ReadonlyMap<string, Uint8Array>): EncodedRow[] =>
   [...changes].sort(([one], [other]) => (one < other ? -1 : 1));
 
-export const packRows = (rows: readonly EncodedRow[]): Uint8Array => rows.reduce(writeRow, new ByteWriter()).finish();
+export const packRows = (rows: readonly EncodedRow[]): Uint8Array => rows.reduce(writeRow, new ByteWriter(64)).finish();
 
 /** Returns the rows of a page, or the changes of a save. @throws RangeError, TypeError if the bytes are invalid */
 export function unpackRows(bytes: Uint8Array): EncodedRow[] {
@@ -70,8 +71,11 @@ export const pageOf = (pages: Pages, key: string): string | undefined =>
 export function findRow(pages: Pages, key: string): Uint8Array | undefined {
   const page = pages.getPairOrNextLower(key)?.[1];
   if (page === undefined) return undefined;
-  const cursor = new Cursor(page);
-  return cursor.seek(key) ? cursor.value : undefined;
+  const offsets = offsetsOf(page);
+  const { index, exists } = search(page, offsets, key);
+  if (!exists) return undefined;
+  const end = offsets[index + 1] ?? 0;
+  return page.subarray(end - lengthAt(page, skip(page, offsets[index] ?? 0)), end);
 }
 
 /** Stores a page in `Pages`, or deletes it if `page` is null. */
@@ -84,18 +88,21 @@ type PutPage = (firstKey: string, page: Uint8Array | null) => void;
  * @param changes in the order of their keys
  */
 export function changeRows(pages: Pages, changes: readonly EncodedRow[], put: PutPage): number {
-  const written: string[] = [];
+  const smallKeys: string[] = [];
   let growth = 0;
-  for (const [firstKey, ofPage] of groupByPage(pages, changes)) {
-    const before = (firstKey !== undefined && pages.get(firstKey)) || new Uint8Array();
-    const { bytes, addedRows } = merge(before, ofPage);
-    const after = new Map(split(bytes).map((page) => [firstKeyOf(page), page]));
-    for (const [key, page] of after) put(key, page);
-    if (firstKey !== undefined && !after.has(firstKey)) put(firstKey, null);
-    written.push(...after.keys());
+  for (const group of groupByPage(pages, changes)) {
+    const { bytes, addedRows } = merge(group.page, group.changes);
+    let isReplaced = false;
+    for (const page of split(bytes)) {
+      const firstKey = firstKeyOf(page);
+      put(firstKey, page);
+      isReplaced ||= firstKey === group.firstKey;
+      if (page.length < SMALL_PAGE_BYTES) smallKeys.push(firstKey);
+    }
+    if (group.firstKey !== null && !isReplaced) put(group.firstKey, null);
     growth += addedRows;
   }
-  for (const firstKey of written) joinIfSmall(pages, firstKey, put);
+  for (const firstKey of smallKeys) joinIfSmall(pages, firstKey, put);
   return growth;
 }
 
@@ -109,112 +116,116 @@ function joinIfSmall(pages: Pages, firstKey: string, put: PutPage): void {
     [own, pages.nextHigherPair(firstKey)],
   ]) {
     if (left === undefined || right === undefined || left[1].length + right[1].length > PAGE_BYTES) continue;
-    put(left[0], new ByteWriter().raw(left[1]).raw(right[1]).finish().slice());
+    put(left[0], concat([left[1], right[1]]));
     put(right[0], null);
     return;
   }
 }
 
-function groupByPage(pages: Pages, changes: readonly EncodedRow[]): Map<string | undefined, EncodedRow[]> {
-  const groups = new Map<string | undefined, EncodedRow[]>();
+/** A page with its changes. If an actor has no rows yet, `firstKey` is null, and the page is empty. */
+interface ChangedPage {
+  readonly firstKey: string | null;
+  readonly page: Uint8Array;
+  readonly changes: EncodedRow[];
+}
+
+function groupByPage(pages: Pages, changes: readonly EncodedRow[]): ChangedPage[] {
+  const groups: ChangedPage[] = [];
   for (const change of changes) {
-    const firstKey = pageOf(pages, change[0]);
-    const group = groups.get(firstKey);
-    if (group === undefined) groups.set(firstKey, [change]);
-    else group.push(change);
+    const [firstKey, page] = pages.getPairOrNextLower(change[0]) ?? pages.nextHigherPair(undefined) ?? NO_PAGE;
+    const last = groups.at(-1);
+    if (last?.page === page) last.changes.push(change);
+    else groups.push({ firstKey, page, changes: [change] });
   }
   return groups;
 }
 
 /** Returns the rows of a page after the changes. They might not fit into one page. */
 function merge(page: Uint8Array, changes: readonly EncodedRow[]): { bytes: Uint8Array; addedRows: number } {
-  const writer = new ByteWriter(changes.reduce((sum, [key, value]) => sum + bytesOfRow(key, value), page.length));
-  const cursor = new Cursor(page);
-  let addedRows = 0;
+  const offsets = offsetsOf(page);
+  const parts: Uint8Array[] = [];
+  let [kept, addedRows] = [0, 0];
   for (const change of changes) {
-    const { start } = cursor;
-    const exists = cursor.seek(change[0]);
-    const isKept = change[1].length > 0;
-    writer.raw(page.subarray(start, cursor.start));
-    if (exists) cursor.next();
-    if (isKept) writeRow(writer, change);
-    addedRows += Number(isKept) - Number(exists);
+    const { index, exists } = search(page, offsets, change[0]);
+    const isDeletion = change[1].length === 0;
+    parts.push(page.subarray(offsets[kept], offsets[index]));
+    if (!isDeletion) parts.push(packRows([change]));
+    kept = index + Number(exists);
+    addedRows += Number(!isDeletion) - Number(exists);
   }
-  return { bytes: writer.raw(page.subarray(cursor.start)).finish(), addedRows };
+  parts.push(page.subarray(offsets[kept]));
+  return { bytes: concat(parts), addedRows };
 }
 
-/** Cuts rows into pages of about equal size. Each page is a copy, so that it keeps no larger buffer in memory. */
+/** The result has a buffer of its own, so that a page keeps nothing else in memory. */
+function concat(parts: readonly Uint8Array[]): Uint8Array {
+  const bytes = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0));
+  let at = 0;
+  for (const part of parts) {
+    bytes.set(part, at);
+    at += part.length;
+  }
+  return bytes;
+}
+
+/** Cuts rows into pages of about equal size. */
 function split(bytes: Uint8Array): Uint8Array[] {
-  const pages: Uint8Array[] = [];
+  if (bytes.length <= PAGE_BYTES) return bytes.length === 0 ? [] : [bytes];
   const evenBytes = bytes.length / Math.ceil(bytes.length / PAGE_BYTES);
-  let start = 0;
-  for (const cursor = new Cursor(bytes); bytes.length - start > PAGE_BYTES && cursor.hasRow; cursor.next()) {
-    const filled = cursor.start - start;
-    if (filled === 0 || (filled < evenBytes && cursor.end - start <= PAGE_BYTES)) continue;
-    pages.push(bytes.slice(start, cursor.start));
-    start = cursor.start;
+  const pages: Uint8Array[] = [];
+  let [start, end] = [0, 0];
+  for (const next of offsetsOf(bytes)) {
+    if (end > start && (end - start >= evenBytes || next - start > PAGE_BYTES)) {
+      pages.push(bytes.slice(start, end));
+      start = end;
+    }
+    end = next;
   }
-  if (start < bytes.length) pages.push(bytes.slice(start));
-  return pages;
+  return [...pages, bytes.slice(start)];
 }
 
-/** Moves through the rows of a valid page, without decoding them. */
-class Cursor {
-  readonly #page: Uint8Array;
-  readonly #reader: ByteReader;
-  /** The offset of the present row. After the last row, this is the length of the page. */
-  start = 0;
-  /** The offset of the next row. */
-  end = 0;
-  #keyStart = 0;
-  #keyLength = 0;
-  #valueLength = 0;
+// The functions below read valid pages without a `ByteReader`, because they take most of the time of a call.
 
-  constructor(page: Uint8Array) {
-    this.#page = page;
-    this.#reader = new ByteReader(page);
-    this.next();
+/** Returns the length that is encoded at `at`. A length in a page has at most three bytes. */
+function lengthAt(page: Uint8Array, at: number): number {
+  const byte = page[at] ?? 0;
+  return byte < 128 ? byte : byte - 128 + 128 * lengthAt(page, at + 1);
+}
+
+/** Returns the offset after the key or value whose length is at `at`. */
+const skip = (page: Uint8Array, at: number): number => at + bytesWithLength(lengthAt(page, at));
+
+/** Returns the offset of each row of a page, and then the length of the page. */
+function offsetsOf(page: Uint8Array): number[] {
+  const offsets = [0];
+  for (let at = 0; at < page.length; offsets.push(at)) at = skip(page, skip(page, at));
+  return offsets;
+}
+
+/** Returns the index of the row with this key, or the index at which that row belongs. */
+function search(page: Uint8Array, offsets: readonly number[], key: string): { index: number; exists: boolean } {
+  let [low, high] = [0, offsets.length - 1];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    const order = compareKey(page, offsets[middle] ?? 0, key);
+    if (order === 0) return { index: middle, exists: true };
+    if (order < 0) low = middle + 1;
+    else high = middle;
   }
+  return { index: low, exists: false };
+}
 
-  get hasRow(): boolean {
-    return this.start < this.#page.length;
-  }
-
-  get value(): Uint8Array {
-    return this.#page.subarray(this.end - this.#valueLength, this.end);
-  }
-
-  next(): void {
-    const reader = this.#reader;
-    this.start = this.end;
-    if (!this.hasRow) return;
-    this.#keyLength = reader.count();
-    this.#keyStart = this.#page.length - reader.remaining;
-    reader.skip(this.#keyLength);
-    this.#valueLength = reader.count();
-    reader.skip(this.#valueLength);
-    this.end = this.#page.length - reader.remaining;
-  }
-
-  /** Moves forward to the first row whose key is not before `key`. Returns whether that row has this key. */
-  seek(key: string): boolean {
-    for (; this.hasRow; this.next()) {
-      const order = this.#compareWith(key);
-      if (order >= 0) return order === 0;
+/** Compares the key at `at` with `key`, as JavaScript compares strings. A key in ASCII needs no decoding for that. */
+function compareKey(page: Uint8Array, at: number, key: string): number {
+  const length = lengthAt(page, at);
+  const start = skip(page, at) - length;
+  for (let i = 0; i < length && i < key.length; i++) {
+    const byte = page[start + i] ?? 0;
+    if (byte > MAX_ASCII) {
+      const own = firstKeyOf(page.subarray(at));
+      return own < key ? -1 : Number(own > key);
     }
-    return false;
+    if (byte !== key.charCodeAt(i)) return byte - key.charCodeAt(i);
   }
-
-  /** Compares the present key with `key`, as JavaScript compares strings. A key in ASCII needs no decoding for that. */
-  #compareWith(key: string): number {
-    for (let i = 0; i < this.#keyLength && i < key.length; i++) {
-      const byte = this.#page[this.#keyStart + i] ?? 0;
-      if (byte > MAX_ASCII) {
-        const own = firstKeyOf(this.#page.subarray(this.start));
-        return own < key ? -1 : Number(own > key);
-      }
-      if (byte !== key.charCodeAt(i)) return byte - key.charCodeAt(i);
-    }
-    return this.#keyLength - key.length;
-  }
+  return length - key.length;
 }

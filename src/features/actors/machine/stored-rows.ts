@@ -117,8 +117,9 @@ export class StoredRows {
     if (record === undefined) return 0;
     const pages: Pages = this.#pages.get(record.rowsId) ?? emptyTree();
     const hadPages = pages.size > 0;
-    if (after === undefined) pages.delete(firstKeyOf(record.bytes));
-    else pages.set(firstKeyOf(record.bytes), record.bytes);
+    const firstKey = firstKeyOf(record.bytes);
+    if (after === undefined) pages.delete(firstKey);
+    else pages.set(firstKey, record.bytes);
     if (pages.size > 0) this.#pages.set(record.rowsId, pages);
     else this.#pages.delete(record.rowsId);
     return (Number(pages.size > 0) - Number(hadPages)) * TREE_BYTES;
