@@ -54,7 +54,11 @@ export const topics: Feature = {
       await killLeader();
       await allReceive(2);
       assert.is(await clients[0].publish("rooms/7", "after"), 3);
-      for (const received of await allReceive(3)) assert.equal(received, ["before", "gap", "after"]);
+      for (const received of subscribers) {
+        while (!received.all.includes("after")) await received.first(received.all.length + 1);
+        // A client reports a gap each time that it connects again, which can happen twice during a takeover.
+        assert.match(received.all.join(), /^before(,gap)+,after$/);
+      }
     });
   },
 };
