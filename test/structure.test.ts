@@ -35,8 +35,8 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "server/ui/build-page.ts": ["node:*"],
   "server/ui/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],
   "features/schedule/cron.ts": ["croner"],
-  "features/queue/threads/pool.ts": ["#environment"],
-  "features/queue/threads/conclave-job.ts": ["node:worker_threads"],
+  "features/queue/worker/threads/pool.ts": ["#environment"],
+  "features/queue/worker/threads/conclave-job.ts": ["node:worker_threads"],
   "features/": ["valibot"],
   "client.ts": ["#environment"],
   "backup.ts": ["node:path"],
@@ -213,6 +213,12 @@ const MACHINE_EXCEPTIONS: Readonly<Record<string, string>> = {
   "features/key-value/checks.ts": "client/options.ts",
 };
 
+/** The two folders of a feature whose code runs in clients. */
+const SIDES = [
+  ["features/actors/host/", "features/actors/caller/"],
+  ["features/queue/worker/", "features/queue/caller/"],
+] as const;
+
 test("replicated machines import no clock, no I/O, and no code of clients or hosts", () => {
   const replicated = new Set(files.filter((file) => /(^|\/)machine(\/|s?\.ts$)/.test(file)));
   assert.ok(replicated.has("features/actors/machine/pages.ts") && replicated.has("features/lock/machine.ts"));
@@ -221,16 +227,18 @@ test("replicated machines import no clock, no I/O, and no code of clients or hos
       if (!isIn(target, ["machine/", "features/"])) {
         assert.ok(isIn(target, PURE_IMPORTS) || MACHINE_EXCEPTIONS[file] === target, `${file} imports ${target}`);
       } else if (!isTypeOnly) replicated.add(target);
-      assert.not(isIn(target, ["features/actors/host/", "features/actors/caller/"]), `${file} imports ${target}`);
+      assert.not(isIn(target, SIDES.flat()), `${file} imports ${target}`);
     }
   }
 });
 
-test("the host and the caller of actors import only types from each other", () => {
-  const [host, caller] = ["features/actors/host/", "features/actors/caller/"];
-  for (const file of files.filter((name) => isIn(name, [host, caller]))) {
-    for (const { target, isTypeOnly } of importsOf(file)) {
-      assert.ok(isTypeOnly || !target.startsWith(file.startsWith(host) ? caller : host), `${file} imports ${target}`);
+test("the callers of actors and queues, and their hosts and workers, import only types from each other", () => {
+  for (const [runner, caller] of SIDES) {
+    for (const file of files.filter((name) => isIn(name, [runner, caller]))) {
+      const other = file.startsWith(runner) ? caller : runner;
+      for (const { target, isTypeOnly } of importsOf(file)) {
+        assert.ok(isTypeOnly || !target.startsWith(other), `${file} imports ${target}`);
+      }
     }
   }
 });

@@ -100,7 +100,7 @@ async function writeModules(): Promise<void> {
       "chunks/conclave-thread": "./src/join/thread/conclave-thread.ts",
       "chunks/conclave-host-thread": "./src/join/one-host/conclave-host-thread.ts",
       "chunks/conclave-postgres-thread": "./src/adapters/postgres/conclave-postgres-thread.ts",
-      "chunks/conclave-job": "./src/features/queue/threads/conclave-job.ts",
+      "chunks/conclave-job": "./src/features/queue/worker/threads/conclave-job.ts",
     },
     output: { ...output(), dir: "dist" },
   });

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { slotOf } from "../../src/features/actors/machine/state.ts";
 import { locks } from "../../src/features/lock/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { queues } from "../../src/features/queue/machine.ts";
+import { queues } from "../../src/features/queue/machine/machine.ts";
 import { updateRateLimit } from "../../src/features/rate-limit/machine.ts";
 import { suite } from "../support/suite.ts";
 import { TestMachine } from "./test-machine.ts";

@@ -1,13 +1,13 @@
-/** Moves the rows of the outbox into their queues. `features/queue/receipts.ts` says why each is added exactly once. */
+/** Moves the rows of the outbox into their queues. `features/queue/machine/receipts.ts` says why each is added exactly once. */
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
+import { checkForOutbox, toNewJob } from "../../features/queue/caller/push.ts";
 import { decodeData } from "../../features/queue/data.ts";
-import { queues } from "../../features/queue/machine.ts";
+import { queues } from "../../features/queue/machine/machine.ts";
+import type { Descendant } from "../../features/queue/machine/producers.ts";
+import type { OutboxJob } from "../../features/queue/machine/receipts.ts";
 import { ROW_OPTIONS, type RowOptions } from "../../features/queue/options.ts";
-import type { Descendant } from "../../features/queue/producers.ts";
-import { checkForOutbox, toNewJob } from "../../features/queue/push.ts";
-import type { OutboxJob } from "../../features/queue/receipts.ts";
 import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/records.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";

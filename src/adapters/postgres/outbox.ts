@@ -5,8 +5,8 @@
  */
 
 import { closedError } from "../../client/errors.ts";
-import type { Outbox } from "../../features/queue/job.ts";
-import type { NewJob, PushTarget } from "../../features/queue/producers.ts";
+import type { Outbox } from "../../features/queue/context.ts";
+import type { NewJob, PushTarget } from "../../features/queue/machine/producers.ts";
 import { MAX_DATA_BYTES } from "../../features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";

@@ -20,13 +20,15 @@ import { isAborted } from "../../platform/runtime/abort.ts";
 import { parseCron } from "../schedule/cron.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
-import { Completions } from "./completions.ts";
+import { callOptionsOf, Pusher } from "./caller/push.ts";
+import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./caller/reader.ts";
+import { type QueueClientOptions, warnOfQueue } from "./context.ts";
 import { encodeJobData } from "./data.ts";
 import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
-import { type Job, type QueueClientOptions, type TakenJob, warnOfQueue } from "./job.ts";
-import type { Cursor } from "./job-list.ts";
-import type { queues } from "./machine.ts";
-import type { Drained } from "./manage.ts";
+import type { Cursor } from "./machine/job-list.ts";
+import type { queues } from "./machine/machine.ts";
+import type { Drained } from "./machine/manage.ts";
+import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import {
   type BulkJob,
   DRAIN_OPTIONS,
@@ -50,13 +52,12 @@ import {
   toSelectedGroup,
   toSentOptions,
 } from "./options.ts";
-import { callOptionsOf, Pusher } from "./push.ts";
-import type { GroupInfo, JobCounts, QueueStatus } from "./queries.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./reader.ts";
 import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, type JobLimits, type QueueLimits, type Repetition } from "./records.ts";
-import { takeJob } from "./taker.ts";
-import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker.ts";
+import { Completions } from "./worker/completions.ts";
+import type { Job, TakenJob } from "./worker/job.ts";
+import { takeJob } from "./worker/taker.ts";
+import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker/worker.ts";
 
 const RETURNED_MS = 1_000;
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";

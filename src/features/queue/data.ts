@@ -66,6 +66,9 @@ export interface EncodedResult {
   readonly resultError?: string;
 }
 
+export const resultNotStored = (id: string, why: string): ConclaveError =>
+  new ConclaveError("RESULT_NOT_STORED", `Job "${id}" is completed, but its result is missing: ${why}`);
+
 export function encodeResult(returned: unknown): EncodedResult {
   try {
     return returned === undefined ? {} : { result: encodeData("result", returned) };

@@ -4,7 +4,7 @@ import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
-import type { DeduplicationOptions } from "./producers.ts";
+import type { DeduplicationOptions } from "./machine/producers.ts";
 import type { Backoff, JobLimits, JobState, KeepJobs, QueueLimits, SentOptions } from "./records.ts";
 
 /** The options of a job. They can also be the defaults of a queue, and the options of a schedule. */

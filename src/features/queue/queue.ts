@@ -2,8 +2,9 @@
 
 import type { CallOptions, ReadOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
 import type { QueueEvent } from "./events.ts";
-import type { Job } from "./job.ts";
+import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import type {
   BulkJob,
   DrainOptions,
@@ -14,10 +15,9 @@ import type {
   PushOptions,
   ScheduleOptions,
 } from "./options.ts";
-import type { GroupInfo, JobCounts, QueueStatus } from "./queries.ts";
-import type { FlowNode, JobInfo, ListedJob } from "./reader.ts";
 import type { JobLimits, QueueLimits } from "./records.ts";
-import type { QueueWorker, WorkOptions } from "./worker.ts";
+import type { Job } from "./worker/job.ts";
+import type { QueueWorker, WorkOptions } from "./worker/worker.ts";
 
 /** A schedule of a queue. It has either `cron` and `timeZone`, or `everyMs`. */
 export interface Schedule {

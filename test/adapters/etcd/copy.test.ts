@@ -13,7 +13,7 @@ import { keyvStore } from "../../../src/adapters/keyv.ts";
 import type { BaseClient } from "../../../src/features/base-client.ts";
 import type { Value } from "../../../src/features/key-value/payloads.ts";
 import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

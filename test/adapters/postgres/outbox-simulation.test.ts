@@ -9,7 +9,7 @@ import * as assert from "uvu/assert";
 import type { Connection } from "../../../src/adapters/postgres/connection.ts";
 import { Mover } from "../../../src/adapters/postgres/mover.ts";
 import { OutboxTable } from "../../../src/adapters/postgres/outbox.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Client } from "../../../src/index.ts";
 import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

@@ -1,7 +1,7 @@
 /** A job fails only for its own faults, and its failure leaves a trace. */
 
 import * as assert from "uvu/assert";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { type Client, type Job, type Queue, realEnvironment } from "../../../src/index.ts";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
 import { delayAnswers } from "../../simulator/workloads/features/slow-worker.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Queue } from "../../../src/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";

@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import type { NewJob } from "../../../src/features/queue/producers.ts";
+import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import { MAX_PRIORITY } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues } from "./test-queues.ts";

@@ -1,8 +1,8 @@
 /** Workers that wait for a job, beside others that have died or do not answer. */
 
 import * as assert from "uvu/assert";
-import { MAX_ANSWER_MS } from "../../../src/features/queue/idle.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { MAX_ANSWER_MS } from "../../../src/features/queue/machine/idle.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";
 import type { Client } from "../../../src/index.ts";
 import { eventually } from "../../support/network.ts";

@@ -1,8 +1,8 @@
 /** The machine of queues without a cluster. */
 
-import type { Cursor } from "../../../src/features/queue/job-list.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
-import type { NewJob } from "../../../src/features/queue/producers.ts";
+import type { Cursor } from "../../../src/features/queue/machine/job-list.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
+import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
 import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
 import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { eventTopic } from "../../../src/features/queue/events.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Job, Queue } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { codeOf } from "../../support/network.ts";

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { barriers } from "../../../src/features/barrier/machine.ts";
 import { locks } from "../../../src/features/lock/machine.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { suite } from "../../support/suite.ts";
 import { TestMachine } from "../test-machine.ts";

@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { locks } from "../../../src/features/lock/machine.ts";
-import { queues } from "../../../src/features/queue/machine.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { defineMachine } from "../../../src/machine/typed/definition.ts";
 import type { Tables } from "../../../src/machine/typed/tables.ts";
 import { TestMachine } from "../../features/test-machine.ts";

@@ -36,7 +36,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
   ],
   "threads, locks of the operating system, and Next.js": [
     "platform/runtime/thread/",
-    "features/queue/threads/",
+    "features/queue/worker/threads/",
     "join/thread/",
     "join/connect",
     "join/one-host/",

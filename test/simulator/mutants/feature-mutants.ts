@@ -178,7 +178,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["timer-safety"],
     edits: [
       {
-        file: "features/queue/worker.ts",
+        file: "features/queue/worker/worker.ts",
         find: "failure = { delayMs, reason",
         replace: "failure = { delayMs: 0, reason",
       },
@@ -190,7 +190,9 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-schedules"],
     caughtBy: ["queue-exact"],
-    edits: [{ file: "features/queue/groups.ts", find: "isPaused || queue.ready === 0", replace: "queue.ready === 0" }],
+    edits: [
+      { file: "features/queue/machine/groups.ts", find: "isPaused || queue.ready === 0", replace: "queue.ready === 0" },
+    ],
   },
   {
     name: "scheduled-job-added-early",
@@ -200,7 +202,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["schedule-exact"],
     edits: [
       {
-        file: "features/queue/schedules.ts",
+        file: "features/queue/machine/schedules.ts",
         find: "const leftMs = timeMs - context.loggedAt;",
         replace: "const leftMs = timeMs - context.loggedAt - 1_000_000;",
       },
@@ -270,7 +272,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["invalid-rejected"],
     edits: [
       {
-        file: "features/queue/arguments.ts",
+        file: "features/queue/machine/arguments.ts",
         find: "priority: v.optional(PRIORITY),",
         replace: "priority: v.optional(v.number()),",
       },

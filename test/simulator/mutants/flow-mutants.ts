@@ -23,14 +23,14 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "A parent waits for all its children.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/children.ts", find: "pending: jobs.length,", replace: "pending: 1," }],
+    edits: [{ file: "features/queue/machine/children.ts", find: "pending: jobs.length,", replace: "pending: 1," }],
   },
   {
     name: "parent-ignores-its-delay",
     rule: "The delay of a parent starts when its children have finished.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/steps.ts", find: "children.delayMs, context);", replace: "0, context);" }],
+    edits: [{ file: "features/queue/machine/steps.ts", find: "children.delayMs, context);", replace: "0, context);" }],
   },
   {
     name: "child-results-reversed",
@@ -39,7 +39,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/queries.ts",
+        file: "features/queue/machine/queries.ts",
         find: "job.children, index) as",
         replace: "job.children, jobs.length - 1 - index) as",
       },
@@ -52,7 +52,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/steps.ts",
+        file: "features/queue/machine/steps.ts",
         find: "isCompleted ? { result, resultError }",
         replace: "isCompleted && options.removeOnComplete?.count !== 0 ? { result, resultError }",
       },
@@ -63,7 +63,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "A child that fails for good fails its parent.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/steps.ts", find: "if (children.failed > 0) {", replace: "if (false) {" }],
+    edits: [{ file: "features/queue/machine/steps.ts", find: "if (children.failed > 0) {", replace: "if (false) {" }],
   },
   {
     name: "optional-child-fails-parent",
@@ -71,7 +71,11 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      { file: "features/queue/children.ts", find: " && children.jobs[index]?.isOptional === false", replace: "" },
+      {
+        file: "features/queue/machine/children.ts",
+        find: " && children.jobs[index]?.isOptional === false",
+        replace: "",
+      },
     ],
   },
   {
@@ -81,7 +85,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/manage.ts",
+        file: "features/queue/machine/manage.ts",
         find: '    reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);\n',
         replace: "",
       },
@@ -94,7 +98,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact", "resources-released"],
     edits: [
       {
-        file: "features/queue/steps.ts",
+        file: "features/queue/machine/steps.ts",
         find: "    state.history.replace(link.queue, { ...parent, children });\n",
         replace: "",
       },
@@ -107,7 +111,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/manage.ts",
+        file: "features/queue/machine/manage.ts",
         find: "if (other === undefined) addAgain(state, link, context);",
         replace: "",
       },
@@ -118,7 +122,9 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "A parent stays failed as long as one of its children is.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/manage.ts", find: "if (other === undefined) addAgain(", replace: "addAgain(" }],
+    edits: [
+      { file: "features/queue/machine/manage.ts", find: "if (other === undefined) addAgain(", replace: "addAgain(" },
+    ],
   },
   {
     name: "retried-parent-skips-children",
@@ -126,7 +132,11 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      { file: "features/queue/manage.ts", find: "of causesOf(state, of)) addAgain", replace: "of [of]) addAgain" },
+      {
+        file: "features/queue/machine/manage.ts",
+        find: "of causesOf(state, of)) addAgain",
+        replace: "of [of]) addAgain",
+      },
     ],
   },
   {
@@ -136,7 +146,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/manage.ts",
+        file: "features/queue/machine/manage.ts",
         find: "return 1 + removeDescendants(state, job, context);",
         replace: "return 1;",
       },
@@ -149,7 +159,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/queue/history.ts",
+        file: "features/queue/machine/history.ts",
         find: "job.id);\n    if (job.children !== undefined) dropOutcomes",
         replace: "job.id);\n    if (false) dropOutcomes",
       },
@@ -161,8 +171,8 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      { file: "features/queue/manage.ts", find: "if (isSelected && job.serial", replace: "if (job.serial" },
-      { file: "features/queue/queries.ts", find: "if (isByGroup && !isSelected) return;", replace: "" },
+      { file: "features/queue/machine/manage.ts", find: "if (isSelected && job.serial", replace: "if (job.serial" },
+      { file: "features/queue/machine/queries.ts", find: "if (isByGroup && !isSelected) return;", replace: "" },
     ],
   },
 ];

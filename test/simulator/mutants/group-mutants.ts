@@ -10,7 +10,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     rule: "An ordered job waits for the earlier ones of its group.",
     ...GROUPS,
     caughtBy: ["group-order"],
-    edits: [{ file: "features/queue/steps.ts", find: "job.isBehind = true;", replace: "void 0;" }],
+    edits: [{ file: "features/queue/machine/steps.ts", find: "job.isBehind = true;", replace: "void 0;" }],
   },
   {
     name: "ordered-job-overtakes-retry",
@@ -19,7 +19,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["group-order"],
     edits: [
       {
-        file: "features/queue/job-list.ts",
+        file: "features/queue/machine/job-list.ts",
         find: "compareGroups(a, b) || a.serial - b.serial",
         replace: "compareGroups(a, b) || positionOf(a) - positionOf(b)",
       },
@@ -32,7 +32,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-start"],
     edits: [
       {
-        file: "features/queue/steps.ts",
+        file: "features/queue/machine/steps.ts",
         find: "if (next?.isBehind) moveJob",
         replace: "if (next?.isBehind && job.taken !== undefined) moveJob",
       },
@@ -47,7 +47,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["snapshot-exact", "state-machine-safety", "group-order"],
     edits: [
       {
-        file: "features/queue/job-rows.ts",
+        file: "features/queue/machine/job-rows.ts",
         find: "      return job as unknown as Job;",
         replace: "      delete job.isBehind;\n      return job as unknown as Job;",
       },
@@ -74,7 +74,11 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     ...GROUPS,
     caughtBy: ["groups-fair"],
     edits: [
-      { file: "features/queue/groups.ts", find: "starts: groupStarts, turn: null }", replace: "starts: groupStarts }" },
+      {
+        file: "features/queue/machine/groups.ts",
+        find: "starts: groupStarts, turn: null }",
+        replace: "starts: groupStarts }",
+      },
     ],
   },
   {
@@ -84,7 +88,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["groups-fair"],
     edits: [
       {
-        file: "features/queue/groups.ts",
+        file: "features/queue/machine/groups.ts",
         find: "(group.turn ?? context.fencingToken())",
         replace: "context.fencingToken()",
       },
@@ -97,7 +101,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-limits"],
     edits: [
       {
-        file: "features/queue/groups.ts",
+        file: "features/queue/machine/groups.ts",
         find: "roomOf(limits, active, starts));",
         replace: "roomOf(limits, 0, starts));",
       },
@@ -110,7 +114,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-limits"],
     edits: [
       {
-        file: "features/queue/groups.ts",
+        file: "features/queue/machine/groups.ts",
         find: "roomOf(limits, queue.lists.active.size,",
         replace: "roomOf(limits, 0,",
       },
@@ -123,7 +127,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-limits"],
     edits: [
       {
-        file: "features/queue/groups.ts",
+        file: "features/queue/machine/groups.ts",
         find: "if (limits.rateLimit) queue.update(",
         replace: "if (false) queue.update(",
       },
@@ -136,7 +140,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-limits"],
     edits: [
       {
-        file: "features/queue/limits.ts",
+        file: "features/queue/machine/limits.ts",
         find: "atMs + durationMs + 1;",
         replace: "atMs - (atMs % durationMs) + durationMs + 1;",
       },
@@ -147,7 +151,13 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     rule: "The starts of a group count for its rate limit also while it has no jobs.",
     ...GROUPS,
     caughtBy: ["queue-limits"],
-    edits: [{ file: "features/queue/groups.ts", find: "all === 0 && starts.length === 0 &&", replace: "all === 0 &&" }],
+    edits: [
+      {
+        file: "features/queue/machine/groups.ts",
+        find: "all === 0 && starts.length === 0 &&",
+        replace: "all === 0 &&",
+      },
+    ],
   },
   {
     name: "new-limits-forget-starts",
@@ -156,7 +166,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-limits"],
     edits: [
       {
-        file: "features/queue/manage.ts",
+        file: "features/queue/machine/manage.ts",
         find: "recentStarts(row.starts, limits, context.elapsedMs);",
         replace: "[];",
       },
@@ -167,14 +177,18 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     rule: "Changed default limits apply to the groups that exist.",
     ...GROUPS,
     caughtBy: ["queue-limits", "jobs-start"],
-    edits: [{ file: "features/queue/manage.ts", find: 'hasChanged ? "" : row.staleAfter', replace: "row.staleAfter" }],
+    edits: [
+      { file: "features/queue/machine/manage.ts", find: 'hasChanged ? "" : row.staleAfter', replace: "row.staleAfter" },
+    ],
   },
   {
     name: "own-limits-replace-defaults",
     rule: "A group with a concurrency of its own keeps the default rate limit.",
     ...GROUPS,
     caughtBy: ["queue-limits"],
-    edits: [{ file: "features/queue/groups.ts", find: "rateLimit = defaults.rateLimit }", replace: "rateLimit }" }],
+    edits: [
+      { file: "features/queue/machine/groups.ts", find: "rateLimit = defaults.rateLimit }", replace: "rateLimit }" },
+    ],
   },
   {
     name: "limited-job-uses-attempt",
@@ -183,7 +197,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/take.ts",
+        file: "features/queue/machine/take.ts",
         find: "    if (job === undefined) return {",
         replace:
           "    const next = job === undefined ? queue.lists.waiting.first : undefined;\n    if (next) queue.state.jobs.put(queue.name, { ...next, attempts: (next.attempts ?? 0) + 1 });\n    if (job === undefined) return {",
@@ -197,7 +211,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-start", "resources-released"],
     edits: [
       {
-        file: "features/queue/groups.ts",
+        file: "features/queue/machine/groups.ts",
         find: ": nextRoomMs(limits, starts);",
         replace: ": Number.POSITIVE_INFINITY;",
       },
@@ -208,7 +222,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     rule: "Workers that wait are notified when the rate limit of the queue has room again.",
     ...GROUPS,
     caughtBy: ["jobs-start", "resources-released"],
-    edits: [{ file: "features/queue/settle.ts", find: "?? NEVER, roomMs);", replace: "?? NEVER);" }],
+    edits: [{ file: "features/queue/machine/settle.ts", find: "?? NEVER, roomMs);", replace: "?? NEVER);" }],
   },
   {
     name: "end-of-job-wakes-no-worker",
@@ -217,7 +231,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-start"],
     edits: [
       {
-        file: "features/queue/settle.ts",
+        file: "features/queue/machine/settle.ts",
         find: "if (available > Math.min(",
         replace: "if (available === queue.ready && available > Math.min(",
       },
@@ -230,7 +244,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/queue/groups.ts",
+        file: "features/queue/machine/groups.ts",
         find: "    queue.state.groups.delete(queue.name, id);\n    return;\n",
         replace: "",
       },

@@ -11,7 +11,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/producers.ts",
+        file: "features/queue/machine/producers.ts",
         find: "if (queue.job(id) !== undefined) return",
         replace: "if (queue.job(id) ?? queue.state.history.find({ queue: queue.name, id })) return",
       },
@@ -25,7 +25,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/history.ts",
+        file: "features/queue/machine/history.ts",
         find: "if (isRecent(job, context)) this.#keepOutcome",
         replace: "if (false) this.#keepOutcome",
       },
@@ -39,7 +39,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/history.ts",
+        file: "features/queue/machine/history.ts",
         find: "if (own?.count === 0) this.#keepOutcome(queue, job, context);",
         replace: "if (own?.count === 0) return;",
       },
@@ -51,7 +51,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/reader.ts", find: "serial = job.serial;", replace: "" }],
+    edits: [{ file: "features/queue/caller/reader.ts", find: "serial = job.serial;", replace: "" }],
   },
   {
     name: "too-many-jobs-kept",
@@ -59,7 +59,13 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/history.ts", find: "jobs.size > count ? 0", replace: "jobs.size > count + 1 ? 0" }],
+    edits: [
+      {
+        file: "features/queue/machine/history.ts",
+        find: "jobs.size > count ? 0",
+        replace: "jobs.size > count + 1 ? 0",
+      },
+    ],
   },
   {
     name: "kept-jobs-never-expire",
@@ -68,7 +74,11 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-jobs"],
     caughtBy: ["resources-released"],
     edits: [
-      { file: "features/queue/history.ts", find: "if (nowMs + delayMs >= row.dueMs) return;", replace: "return;" },
+      {
+        file: "features/queue/machine/history.ts",
+        find: "if (nowMs + delayMs >= row.dueMs) return;",
+        replace: "return;",
+      },
     ],
   },
   {
@@ -77,7 +87,9 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/progress.ts", find: "return this.#unstored;", replace: "return undefined;" }],
+    edits: [
+      { file: "features/queue/worker/progress.ts", find: "return this.#unstored;", replace: "return undefined;" },
+    ],
   },
   {
     name: "stalled-job-fails",
@@ -85,7 +97,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/attempts.ts", find: ", isStalled: true }", replace: " }" }],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: ", isStalled: true }", replace: " }" }],
   },
   {
     name: "debounce-changes-active-job",
@@ -94,7 +106,11 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
     edits: [
-      { file: "features/queue/producers.ts", find: "isOutdated && other.taken === undefined", replace: "isOutdated" },
+      {
+        file: "features/queue/machine/producers.ts",
+        find: "isOutdated && other.taken === undefined",
+        replace: "isOutdated",
+      },
     ],
   },
   {
@@ -103,7 +119,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/attempts.ts", find: " && job.hasSuccessor !== true", replace: "" }],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: " && job.hasSuccessor !== true", replace: "" }],
   },
   {
     name: "throttle-ends-with-job",
@@ -113,7 +129,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/steps.ts",
+        file: "features/queue/machine/steps.ts",
         find: "deduplication?.job === id && !deduplication.hasTtl",
         replace: "deduplication?.job === id",
       },
@@ -127,7 +143,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/attempts.ts",
+        file: "features/queue/machine/attempts.ts",
         find: "withoutAttempt(job), request.delayMs",
         replace: "job, request.delayMs",
       },
@@ -139,7 +155,9 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/attempts.ts", find: "own = job.options.attempts;", replace: "own = undefined;" }],
+    edits: [
+      { file: "features/queue/machine/attempts.ts", find: "own = job.options.attempts;", replace: "own = undefined;" },
+    ],
   },
   {
     name: "unrecoverable-job-retried",
@@ -149,7 +167,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/worker.ts",
+        file: "features/queue/worker/worker.ts",
         find: "isUnrecoverable: isUnrecoverable(error)",
         replace: "isUnrecoverable: false",
       },
@@ -163,7 +181,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["no-unexpected-error", "workload"],
     edits: [
       {
-        file: "features/queue/worker.ts",
+        file: "features/queue/worker/worker.ts",
         find: "void this.#report(error, job);",
         replace: "this.#options.onError?.(error, job);",
       },
@@ -177,7 +195,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/state.ts",
+        file: "features/queue/machine/state.ts",
         find: "this.#options.get(text)?.options ?? parseOptions",
         replace: "this.#options.values().next().value?.options ?? parseOptions",
       },
@@ -189,7 +207,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-workers"],
     caughtBy: ["mutual-exclusion", "queue-exact"],
-    edits: [{ file: "features/queue/taker.ts", find: "first: this.#received", replace: "first: 0" }],
+    edits: [{ file: "features/queue/worker/taker.ts", find: "first: this.#received", replace: "first: 0" }],
   },
   {
     name: "unconfirmed-attempt-counts",
@@ -197,7 +215,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/attempts.ts", find: "taken.isUnconfirmed || ", replace: "" }],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: "taken.isUnconfirmed || ", replace: "" }],
   },
   {
     name: "unstarted-attempt-counts",
@@ -205,6 +223,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/attempts.ts", find: "  cancelStalledAttempt(queue, taker);\n", replace: "" }],
+    edits: [
+      { file: "features/queue/machine/attempts.ts", find: "  cancelStalledAttempt(queue, taker);\n", replace: "" },
+    ],
   },
 ];

@@ -40,7 +40,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-exact", "mutual-exclusion"],
     edits: [
       {
-        file: "features/queue/attempts.ts",
+        file: "features/queue/machine/attempts.ts",
         find: "job?.taken?.token !== token || job.taken.taker !== taker",
         replace: "job?.taken === undefined || job.taken.token < token",
       },
@@ -54,12 +54,12 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-exact"],
     edits: [
       {
-        file: "features/queue/idle.ts",
+        file: "features/queue/machine/idle.ts",
         find: "if (available > 0) this.notify(available, context, REPLACEMENTS);",
         replace: "",
       },
       {
-        file: "features/queue/settle.ts",
+        file: "features/queue/machine/settle.ts",
         find: "Math.min(availableBefore, queue.idle.notifiedJobs)",
         replace: "availableBefore",
       },
@@ -73,7 +73,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["queue-exact"],
     edits: [
       {
-        file: "features/queue/settle.ts",
+        file: "features/queue/machine/settle.ts",
         find: "Math.min(availableBefore, queue.idle.notifiedJobs)",
         replace: "availableBefore",
       },
@@ -87,7 +87,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/queue/take.ts",
+        file: "features/queue/machine/take.ts",
         find: 'context.attach(joinNames(name, taker), "leave", { queue: name, taker });',
         replace: "void 0;",
       },
@@ -101,7 +101,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion", "queue-exact"],
     edits: [
       {
-        file: "features/queue/take.ts",
+        file: "features/queue/machine/take.ts",
         find: "const active = held === undefined",
         replace: 'context.attach(taker, "leave", { queue: queue.name, taker });\n    const active = held === undefined',
       },
@@ -115,7 +115,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released", "queue-exact"],
     edits: [
       {
-        file: "features/queue/attempts.ts",
+        file: "features/queue/machine/attempts.ts",
         find: "  enqueue(queue, isUnstarted ?",
         replace: "  if (!isStalled) enqueue(queue, isUnstarted ?",
       },

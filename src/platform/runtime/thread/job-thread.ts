@@ -32,7 +32,7 @@ function findFile(): string {
   const [, sources] = /^(file:.*)\/platform\/runtime\/thread\/[^/]*\.ts(\?.*)?$/.exec(url) ?? [];
   // The build for `require` uses the ES module too.
   const [, built] = /^(file:.*\/dist)(\/require)?\/chunks\/[^/]*$/.exec(url) ?? [];
-  if (sources !== undefined) return fileURLToPath(`${sources}/features/queue/threads/conclave-job.ts`);
+  if (sources !== undefined) return fileURLToPath(`${sources}/features/queue/worker/threads/conclave-job.ts`);
   if (built !== undefined) return fileURLToPath(`${built}/chunks/conclave-job.js`);
   throw new Error("Conclave is not loaded from its files. Install it as a package, and keep it out of bundles.");
 }

@@ -1,7 +1,7 @@
 /** Commands that show jobs and their flows. */
 
-import type { QueueSummary } from "../../../features/queue/queries.ts";
-import type { FlowNode, JobInfo } from "../../../features/queue/reader.ts";
+import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts";
+import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { JobState, WaitingFor } from "../../../features/queue/records.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";

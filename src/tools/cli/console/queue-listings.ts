@@ -1,7 +1,7 @@
 /** Commands that show queues, with their groups, limits and schedules. */
 
-import { queues } from "../../../features/queue/machine.ts";
-import type { GroupInfo, QueueSummary } from "../../../features/queue/queries.ts";
+import { queues } from "../../../features/queue/machine/machine.ts";
+import type { GroupInfo, QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";

@@ -1,6 +1,6 @@
 /** A job in the model of queues. */
 
-import type { NewJob } from "../../../../src/features/queue/producers.ts";
+import type { NewJob } from "../../../../src/features/queue/machine/producers.ts";
 import type { JobState, OfJob } from "../../../../src/features/queue/records.ts";
 
 export interface ModelJob extends OfJob {

@@ -1,7 +1,7 @@
 /** Producers, workers and operators of queues with groups, limits and flows. `QueueModel` checks their commands. */
 
 import type { ChildJob, FlowNode, Job, JobLimits, Queue, QueueWorker } from "../../../../src/client.ts";
-import { queues } from "../../../../src/features/queue/machine.ts";
+import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Prng } from "../../engine/prng.ts";
 import type { Worker } from "../../workload.ts";

@@ -1,9 +1,9 @@
 /** The jobs of a queue, and the clients that have taken them, according to the log. */
 
-import type { Pushed } from "../../../../src/features/queue/producers.ts";
-import type { JobAnswer, JobCounts } from "../../../../src/features/queue/queries.ts";
+import type { Pushed } from "../../../../src/features/queue/machine/producers.ts";
+import type { JobAnswer, JobCounts } from "../../../../src/features/queue/machine/queries.ts";
+import type { TakeAnswer } from "../../../../src/features/queue/machine/take.ts";
 import type { AssignedJob } from "../../../../src/features/queue/records.ts";
-import type { TakeAnswer } from "../../../../src/features/queue/take.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";

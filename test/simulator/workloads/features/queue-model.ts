@@ -4,11 +4,11 @@
  */
 
 import { decodeData } from "../../../../src/features/queue/data.ts";
-import type { Drained, DrainRequest } from "../../../../src/features/queue/manage.ts";
-import type { BulkEntry, NewJob } from "../../../../src/features/queue/producers.ts";
-import type { JobAnswer, JobCounts } from "../../../../src/features/queue/queries.ts";
+import type { Drained, DrainRequest } from "../../../../src/features/queue/machine/manage.ts";
+import type { BulkEntry, NewJob } from "../../../../src/features/queue/machine/producers.ts";
+import type { JobAnswer, JobCounts } from "../../../../src/features/queue/machine/queries.ts";
+import type { TakeAnswer, TakeRequest } from "../../../../src/features/queue/machine/take.ts";
 import type { Ack, Failure, JobLimits, JobState, OfJob, OfTaker } from "../../../../src/features/queue/records.ts";
-import type { TakeAnswer, TakeRequest } from "../../../../src/features/queue/take.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";

@@ -1,7 +1,7 @@
 /** Clients that add jobs and wait for their results, and workers whose function fails for some of them. */
 
 import type { Job, Queue, QueueEvent, QueueWorker } from "../../../../src/client.ts";
-import type { JobAnswer } from "../../../../src/features/queue/queries.ts";
+import type { JobAnswer } from "../../../../src/features/queue/machine/queries.ts";
 import type { Report } from "../../../../src/features/queue/records.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";

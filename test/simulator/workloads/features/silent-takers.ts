@@ -3,7 +3,7 @@
  * killed or frozen while its lease lasts.
  */
 
-import { queues } from "../../../../src/features/queue/machine.ts";
+import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type FeatureContext } from "./feature.ts";
 

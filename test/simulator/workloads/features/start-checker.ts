@@ -3,8 +3,8 @@
  * job is forgotten.
  */
 
+import type { TakeAnswer } from "../../../../src/features/queue/machine/take.ts";
 import type { JobLimits, QueueLimits } from "../../../../src/features/queue/records.ts";
-import type { TakeAnswer } from "../../../../src/features/queue/take.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { MachineReader } from "./log-observer.ts";

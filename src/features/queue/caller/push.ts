@@ -1,0 +1,313 @@
+/** Adds jobs and flows to a queue: one, or many in several commands. */
+
+import { callListener } from "../../../client/call-listener.ts";
+import type { CallOptions } from "../../../client/options.ts";
+import { validateArgs } from "../../../machine/typed/validate-args.ts";
+import { encodeValue } from "../../../platform/codec/value-codec.ts";
+import { ConclaveError, checkSize, invalidArgument, messageOf } from "../../../platform/errors.ts";
+import { checkOptions } from "../../../platform/options.ts";
+import { sleep } from "../../../platform/runtime/abort.ts";
+import { translateRejections } from "../../shared/rejections.ts";
+import type { QueueClientOptions } from "../context.ts";
+import { encodeJobData } from "../data.ts";
+import { MAX_BULK_SIZE, QUEUE_ARGS } from "../machine/arguments.ts";
+import type { BulkEntry, Descendant, NewJob, Pushed, PushTarget } from "../machine/producers.ts";
+import {
+  BULK_JOB,
+  type BulkJob,
+  CHILD_JOB,
+  type ChildJob,
+  type JobOptions,
+  type NewJobOptions,
+  PUSH_BULK_OPTIONS,
+  PUSH_OPTIONS,
+  type PushBulkOptions,
+  type PushOptions,
+  toDuration,
+  toId,
+  toSentOptions,
+  withoutUndefined,
+} from "../options.ts";
+import {
+  byteLengthOf,
+  DEFAULT_MAX_BYTES,
+  DEFAULT_MAX_ITEMS,
+  depthOf,
+  type JobData,
+  MAX_FLOW_DEPTH,
+  MAX_FLOW_SIZE,
+  type SimilarJob,
+  TOO_DEEP,
+} from "../records.ts";
+
+/**
+ * The maximum total size of the jobs in one command. It fits the smallest allowed message limit. A larger job is sent
+ * alone.
+ */
+const MAX_BULK_BYTES = 500_000;
+/**
+ * The maximum total size of all descendants of a job. Together with the job's own data, they must fit into one command.
+ */
+const MAX_FLOW_BYTES = 1_000_000;
+/**
+ * The number of characters of a random job id, which has 96 bits. Ids are short because each waiting job stores its id.
+ */
+const ID_LENGTH = 16;
+
+/** Maps each result of `client.queue` to its pusher, so that the option `queue` of a child can be such an object. */
+const pushers = new WeakMap<object, Pusher>();
+
+export class Pusher {
+  readonly #client: QueueClientOptions;
+  readonly #target: PushTarget;
+  readonly #defaults: JobOptions;
+
+  constructor(client: QueueClientOptions, target: PushTarget, defaults: JobOptions) {
+    this.#client = client;
+    this.#target = target;
+    this.#defaults = defaults;
+  }
+
+  /** Registers this pusher for a queue object, see `pushers`. */
+  standFor(queue: object): this {
+    pushers.set(queue, this);
+    return this;
+  }
+
+  async push(data: unknown, options: PushOptions): Promise<string> {
+    checkOptions("queue.push", options, PUSH_OPTIONS);
+    const job = this.#toNewJob("queue.push", data, options);
+    if (options.transaction !== undefined) {
+      await this.#addToOutbox(options.transaction, options, [options], [[job]]);
+      return job.id;
+    }
+    const request = { ...this.#target, ...job };
+    return idOf(await translateRejections(this.#client.machine().push(request, callOptionsOf(options))), options);
+  }
+
+  async pushBulk(jobs: readonly BulkJob<unknown>[], options: PushBulkOptions): Promise<string[]> {
+    checkOptions("queue.pushBulk", options, PUSH_BULK_OPTIONS);
+    if (!Array.isArray(jobs))
+      throw invalidArgument("The jobs of queue.pushBulk must be an array of { data, ...options }.");
+    const all = [...jobs]; // Copies the array, because the caller can change it while this call waits.
+    const batches = await this.#toBatches(all);
+    if (options.transaction !== undefined) {
+      await this.#addToOutbox(options.transaction, options, all, batches);
+      return batches.flat().map(({ id }) => id);
+    }
+    const ids: string[] = [];
+    // Sends one batch at a time. Other calls of this client can then run in between, and no batch is added after an
+    // earlier batch has failed.
+    for (const batch of batches) {
+      const pushing = this.#client
+        .machine()
+        .pushBulk({ ...this.#target, jobs: toEntries(batch) }, callOptionsOf(options));
+      const pushed = await translateRejections(pushing).catch((error: unknown) => {
+        if (ids.length === 0 || !(error instanceof ConclaveError)) throw error;
+        const message = `${error.message} The first ${ids.length} jobs were added before: see \`details.ids\`.`;
+        throw new ConclaveError(error.code, message, { cause: error, details: { ...error.details, ids } });
+      });
+      for (const one of pushed) ids.push(idOf(one, all[ids.length] ?? {}));
+    }
+    return ids;
+  }
+
+  /**
+   * Inserts jobs into the PostgreSQL table `Outbox`, within the program's transaction. Checks all jobs first, because
+   * after the commit no caller would learn that the cluster has rejected a job.
+   */
+  async #addToOutbox(
+    transaction: object,
+    { timeoutMs, signal }: CallOptions,
+    given: readonly NewJobOptions[],
+    batches: readonly NewJob[][],
+  ): Promise<void> {
+    const { outbox } = this.#client;
+    if (outbox === undefined) {
+      const remedy = "Pass `storage: postgres(url)` to join or connect. With other clients, leave the option out.";
+      throw new ConclaveError("NOT_SUPPORTED", `The option \`transaction\` needs the storage in PostgreSQL. ${remedy}`);
+    }
+    if ((timeoutMs ?? signal) !== undefined) {
+      throw invalidArgument("`timeoutMs` and `signal` can't end a statement of your `transaction`. Leave them out.");
+    }
+    if (given.some(({ onDuplicate }) => onDuplicate !== undefined)) {
+      throw invalidArgument("With `transaction`, duplicates are found only after the commit. Leave `onDuplicate` out.");
+    }
+    for (const job of batches.flat()) checkForOutbox(this.#target, job);
+    for (const batch of batches) await outbox.add(transaction, this.#target, batch);
+  }
+
+  /** Checks and encodes all jobs, and splits them into batches. Yields to the event loop between batches. */
+  async #toBatches(jobs: readonly BulkJob<unknown>[]): Promise<NewJob[][]> {
+    const batches: NewJob[][] = [];
+    let [bytes, count] = [Number.POSITIVE_INFINITY, 0];
+    for (const [i, given] of jobs.entries()) {
+      const [job, jobBytes] = this.#toBulkJob(given, i);
+      const jobCount = 1 + (job.descendants?.length ?? 0);
+      [bytes, count] = [bytes + jobBytes, count + jobCount];
+      if (bytes > MAX_BULK_BYTES || count > MAX_BULK_SIZE) {
+        if (batches.push([]) > 1) await sleep(this.#client.environment.clock, 0);
+        [bytes, count] = [jobBytes, jobCount];
+      }
+      batches.at(-1)?.push(job);
+    }
+    return batches;
+  }
+
+  #toBulkJob(given: BulkJob<unknown>, index: number): readonly [NewJob, bytes: number] {
+    return describeInvalid(`jobs[${index}] of queue.pushBulk`, () => {
+      checkOptions("a job", given, BULK_JOB);
+      const job = this.#toNewJob("a job", given.data, given);
+      validateJob(this.#target, job);
+      return [job, encodeValue(job).byteLength];
+    });
+  }
+
+  #toNewJob(owner: string, data: unknown, options: NewJobOptions): NewJob {
+    const { deduplication, children = [] } = options;
+    if (options.id !== undefined && deduplication?.replace === true) {
+      throw invalidArgument("A job with an `id` can't use `replace` of `deduplication`. Leave `id` out.");
+    }
+    if (children.length > 0 && deduplication?.replace === true) {
+      throw invalidArgument("A job with `children` can't replace another. Leave `replace` of `deduplication` out.");
+    }
+    const job = toNewJob(owner, this.#toJobId(options.id), encodeJobData(data), options, this.#defaults);
+    if (children.length === 0) return job;
+    const descendants: Descendant[] = [];
+    this.#addChildren(descendants, children, -1, job.group, "children");
+    if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
+    checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
+    return { ...job, descendants };
+  }
+
+  /**
+   * Flattens a tree: appends each child to `all`, followed by its own descendants.
+   *
+   * @param path the position of `children` in the tree, for error messages
+   */
+  #addChildren(
+    all: Descendant[],
+    children: readonly ChildJob[],
+    parent: number,
+    group: string | undefined,
+    path: string,
+  ): void {
+    for (const [i, child] of children.entries()) {
+      if (all.length === MAX_FLOW_SIZE - 1) {
+        const remedy =
+          "Let each child do more work, or add several flows. Also check that no job is its own descendant.";
+        throw new ConclaveError("TOO_LARGE", `A flow can have at most ${MAX_FLOW_SIZE} jobs. ${remedy}`);
+      }
+      const pusher = describeInvalid(`${path}[${i}] of the flow`, () => {
+        checkOptions("a child", child, CHILD_JOB);
+        const of = this.#pusherOf(child.queue);
+        const defaults = group === undefined ? of.#defaults : { ...of.#defaults, group };
+        const job = toNewJob("a child", this.#toJobId(child.id), encodeJobData(child.data), child, defaults);
+        validateJob(of.#target, job);
+        all.push({ ...job, ...of.#target, parent, isOptional: child.optional === true });
+        return of;
+      });
+      pusher.#addChildren(all, child.children ?? [], all.length - 1, all.at(-1)?.group, `${path}[${i}].children`);
+    }
+  }
+
+  #pusherOf(queue: ChildJob["queue"] = this.#target.queue): Pusher {
+    if (queue === this.#target.queue) return this;
+    if (typeof queue === "string") {
+      return new Pusher(this.#client, { queue, maxItems: DEFAULT_MAX_ITEMS, maxBytes: DEFAULT_MAX_BYTES }, {});
+    }
+    const pusher = pushers.get(queue);
+    if (pusher !== undefined) return pusher;
+    throw invalidArgument("Its `queue` must be a name, or a queue that `client.queue` has returned.");
+  }
+
+  #toJobId(id: string | number | undefined): string {
+    return id === undefined ? this.#client.environment.random.id().slice(-ID_LENGTH) : toId(id);
+  }
+}
+
+/** Compacts a batch: consecutive jobs with equal options become one entry, see `BulkEntry.similar`. */
+function toEntries(jobs: readonly NewJob[]): BulkEntry[] {
+  const entries: (NewJob & { similar?: SimilarJob[] })[] = [];
+  let lastOptions: string | null = null;
+  for (const job of jobs) {
+    const { id, data, delayMs, ...options } = job;
+    const text = (job.deduplication ?? job.descendants) === undefined ? JSON.stringify(options) : null;
+    const last = text !== null && text === lastOptions ? entries.at(-1) : undefined;
+    if (last === undefined) entries.push({ ...job });
+    else if (last.similar?.push([id, data, delayMs]) === undefined) last.similar = [[id, data, delayMs]];
+    lastOptions = text;
+  }
+  return entries;
+}
+
+/** Runs a function that checks one of several jobs, and adds to its error which job is invalid. */
+function describeInvalid<T>(job: string, check: () => T): T {
+  try {
+    return check();
+  } catch (cause) {
+    const code = cause instanceof ConclaveError ? cause.code : "INVALID_ARGUMENT";
+    throw new ConclaveError(code, `${job} is invalid. ${messageOf(cause)}`, { cause });
+  }
+}
+
+/**
+ * Builds a job as it is sent to the cluster.
+ *
+ * @param owner the name of the calling function, for error messages
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export function toNewJob(
+  owner: string,
+  id: string,
+  data: JobData,
+  options: NewJobOptions,
+  defaults: JobOptions,
+): NewJob {
+  const { delayMs = 0, deduplication } = options;
+  return {
+    id,
+    data,
+    delayMs: toDuration(delayMs),
+    ...toSentOptions(owner, options, defaults),
+    ...(deduplication && {
+      deduplication: withoutUndefined({
+        ...deduplication,
+        id: toId(deduplication.id),
+        ttlMs: toDuration(deduplication.ttlMs ?? 0),
+      }),
+    }),
+  };
+}
+
+const validateJob = (target: PushTarget, job: NewJob): unknown =>
+  validateArgs({ name: "queues", args: QUEUE_ARGS }, "push", { ...target, ...job });
+
+/**
+ * Checks that the cluster can accept a job from the outbox.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`; `TOO_LARGE` if the job would not fit even into an empty queue, and so would
+ * stay in the outbox forever
+ */
+export function checkForOutbox(target: PushTarget, job: NewJob): void {
+  validateJob(target, job);
+  const queues = new Map<string, { items: number; bytes: number }>();
+  for (const { queue, maxItems, maxBytes, id, data } of [{ ...target, ...job }, ...(job.descendants ?? [])]) {
+    const { items = 0, bytes = 0 } = queues.get(queue) ?? {};
+    const used = { items: items + 1, bytes: bytes + id.length + byteLengthOf(data) };
+    queues.set(queue, used);
+    checkSize(items === 0 ? "job" : "flow", used.bytes, maxBytes);
+    if (used.items <= maxItems) continue;
+    throw new ConclaveError("TOO_LARGE", `The flow has more jobs for the queue "${queue}" than its \`maxItems\`.`);
+  }
+}
+
+export const callOptionsOf = ({ timeoutMs, signal }: CallOptions): CallOptions => ({
+  ...(timeoutMs !== undefined && { timeoutMs }),
+  ...(signal !== undefined && { signal }),
+});
+
+function idOf({ id, isDuplicate }: Pushed, { onDuplicate }: NewJobOptions): string {
+  if (isDuplicate && onDuplicate !== undefined) callListener(onDuplicate, id);
+  return id;
+}

@@ -1,0 +1,244 @@
+/** Reads the jobs of a queue, and follows them until they have finished. */
+
+import type { ReadOptions } from "../../../client/options.ts";
+import { ConclaveError, hasCode, invalidArgument, shorten } from "../../../platform/errors.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
+import { translateRejections } from "../../shared/rejections.ts";
+import { nextChange } from "../../shared/watch-state.ts";
+import type { QueueClientOptions } from "../context.ts";
+import { decodeData, readData, resultNotStored } from "../data.ts";
+import { isJobId } from "../machine/arguments.ts";
+import type { Cursor } from "../machine/job-list.ts";
+import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
+import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
+import { type JobData, type JobState, jobTopic, type WaitingFor } from "../records.ts";
+
+/** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
+export interface JobInfo<T> {
+  readonly id: string;
+  /** The option `name` with which the job was added, or "". */
+  readonly name: string;
+  /** The option `group` with which the job was added, or null. */
+  readonly group: string | null;
+  /** The data of the job. Undefined if it can't be decoded, and `failedReason` then says why. */
+  readonly data: T;
+  readonly state: JobState;
+  /**
+   * The reason why the job is not running. Null if it is active or has finished. `watchJob` does not yield the job
+   * again if only this field changes.
+   */
+  readonly waitingFor: WaitingFor | null;
+  /** The job's parent in a flow, or null. */
+  readonly parent: { readonly queue: string; readonly id: string } | null;
+  /** The number of the job's children, and how many of them have not finished. Null if the job has no children. */
+  readonly children: { readonly count: number; readonly pending: number } | null;
+  readonly priority: number;
+  /** The most recent value of `job.progress`; undefined if there is none. */
+  readonly progress: unknown;
+  /** The value that the function of the worker has returned. */
+  readonly result: unknown;
+  /** The reason why the result of a completed job could not be stored or read. Otherwise null. */
+  readonly resultError: string | null;
+  /** The error message of the most recent failed attempt. Null if no attempt has failed. */
+  readonly failedReason: string | null;
+  /**
+   * The stack of the most recent failed attempt's error, with its causes: one string of at most 2,000 characters. The
+   * array is empty if the job's function has never thrown.
+   */
+  readonly stacktrace: readonly string[];
+  /** The number of attempts that have ended. */
+  readonly attemptsMade: number;
+  readonly createdAt: number;
+  /** The time at which the delay ends. Null if the job is not delayed. */
+  readonly dueAt: number | null;
+  /** The time at which a worker most recently took the job, or null. */
+  readonly processedAt: number | null;
+  readonly finishedAt: number | null;
+}
+
+/** A job in a page of `getJobs`. */
+export interface ListedJob<T> extends JobInfo<T> {
+  /** For the option `after`, to get the jobs that follow this one. */
+  readonly cursor: string;
+}
+
+/** A job of a flow with its descendants, as `getFlow` returns it. `getJob` has its data and its result. */
+export interface FlowNode extends Pick<JobInfo<never>, "id" | "name" | "waitingFor" | "failedReason"> {
+  readonly queue: string;
+  /** Null if the state is unknown: the job is no longer kept, and its parent has not stored how it ended. */
+  readonly state: JobState | null;
+  readonly optional: boolean;
+  /** Empty if the job is no longer kept. */
+  readonly children: readonly FlowNode[];
+}
+
+const MAX_PAGE_SIZE = 500;
+const MAX_ID_SHOWN = 100;
+
+export class JobReader<T> {
+  readonly #client: QueueClientOptions;
+  readonly #queue: string;
+
+  constructor(client: QueueClientOptions, queue: string) {
+    this.#client = client;
+    this.#queue = queue;
+  }
+
+  async getJob(id: string, options: ReadOptions): Promise<JobInfo<T> | null> {
+    if (!isJobId(id)) return null; // The id can come straight from a URL, so an invalid id is not an error.
+    const { job } = await this.#read("job", { queue: this.#queue, id }, options);
+    return job?.data === undefined ? null : toJobInfo(job);
+  }
+
+  async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
+    const { state, limit = 100, after, name, group, isBrief, ...options } = given;
+    const filter = { name, group: toSelectedGroup(group), isBrief };
+    const listed: ListedJob<T>[] = [];
+    let cursor = after === undefined ? null : parseCursor(after);
+    do {
+      const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, MAX_PAGE_SIZE) };
+      const { jobs, next } = await this.#client.machine().jobs({ ...request, ...filter }, options);
+      for (const job of jobs) listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
+      cursor = next;
+    } while (cursor !== null && listed.length < limit);
+    return listed;
+  }
+
+  async getGroups({ prefix = "", limit = 100, after = "", ...options }: GetGroupsOptions): Promise<GroupInfo[]> {
+    const groups: GroupInfo[] = [];
+    for (;;) {
+      const size = Math.min(limit - groups.length, MAX_PAGE_SIZE);
+      const request = { queue: this.#queue, prefix, after: groups.at(-1)?.id ?? after, limit: size };
+      const page = await this.#client.machine().groups(request, options);
+      if (groups.push(...page) >= limit || page.length < size) return groups;
+    }
+  }
+
+  async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
+    const read = async (queue: string, id: string): Promise<JobView | null> =>
+      (await this.#read("job", { queue, id, isBrief: true, isForFlow: true }, options)).job;
+    const toNode = async (queue: string, job: JobView, optional: boolean): Promise<FlowNode> => {
+      const { id, name = "", state, waitingFor, reason = null, links = [] } = job;
+      const children = links.map(async ({ queue, id, name = "", isOptional, state: known }): Promise<FlowNode> => {
+        const child = await read(queue, id);
+        if (child !== null && child.parent?.key === job.children?.key) return toNode(queue, child, isOptional);
+        const end = known ?? (state === "completed" && !isOptional ? state : null);
+        return {
+          queue,
+          id,
+          name,
+          state: end,
+          waitingFor: null,
+          failedReason: null,
+          optional: isOptional,
+          children: [],
+        };
+      });
+      return {
+        queue,
+        id,
+        name,
+        state,
+        waitingFor,
+        failedReason: reason,
+        optional,
+        children: await Promise.all(children),
+      };
+    };
+    let [queue, root] = [this.#queue, isJobId(id) ? await read(this.#queue, id) : null];
+    while (fromRoot && root?.parent !== undefined) {
+      const parent = await read(root.parent.queue, root.parent.id);
+      if (parent?.children?.key !== root.parent.key) break; // An unrelated job might have reused the parent's id.
+      [queue, root] = [root.parent.queue, parent];
+    }
+    return root && toNode(queue, root, false);
+  }
+
+  async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
+    let data: JobData | undefined;
+    for await (const job of this.#follow(id, false, signal)) {
+      data = job.data ?? data; // Remembers the data, because the cluster no longer has it once the job is removed.
+      yield toJobInfo({ ...job, data });
+    }
+  }
+
+  async result<R>(id: string, signal: AbortSignal | undefined): Promise<R> {
+    for await (const { state, result, resultError, reason } of this.#follow(id, true, signal)) {
+      if (resultError !== undefined) throw resultNotStored(id, resultError);
+      if (state === "completed") return decodeData(`result of job "${id}"`, result);
+      if (state !== "failed") continue;
+      throw new ConclaveError("JOB_FAILED", `Job "${id}" has failed${reason === undefined ? "." : `: ${reason}`}`);
+    }
+    throw notFound(id);
+  }
+
+  /** Yields a job now and after each change, until it has finished. Ignores later jobs that reuse its id. */
+  async *#follow(id: string, isBrief: boolean, signal: AbortSignal | undefined): AsyncGenerator<JobView> {
+    if (!isJobId(id)) throw notFound(id);
+    const options = signal === undefined ? {} : { signal };
+    // `result` starts with the command `watchJob`, because a query could overtake a `push` that this client has just
+    // sent. If the secret may not send commands, `read` below falls back to the query `job`.
+    let method: "job" | "watchJob" = isBrief ? "watchJob" : "job";
+    let { outbox } = this.#client;
+    for (let serial: number | undefined; ; ) {
+      const request = { queue: this.#queue, id, serial, isBrief };
+      const read = () =>
+        this.#read(method, request, options).catch((error: unknown) => {
+          if (request.serial !== undefined || method === "job" || !hasCode(error, "FORBIDDEN")) throw error;
+          return this.#read("job", request, options);
+        });
+      const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
+      // The wanted job might still be in the PostgreSQL table `Outbox`. A finished job might be an earlier job with the
+      // same id.
+      if (outbox !== undefined && (job === null || job.finishedAt !== undefined)) {
+        await outbox.waitUntilMoved(this.#queue, id, this.#client.environment, signal);
+        outbox = undefined;
+        continue;
+      }
+      outbox = undefined;
+      if (job === null) throw notFound(id);
+      serial = job.serial;
+      const isFinished = job.finishedAt !== undefined;
+      method = isFinished || job.isWatched ? "job" : "watchJob";
+      if (method === "watchJob") continue;
+      yield job;
+      if (isFinished) return;
+      await nextChange(this.#client.machine(), jobTopic(this.#queue, id), revision, signal);
+    }
+  }
+
+  #read(method: "job" | "watchJob", request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
+    return translateRejections(this.#client.machine()[method](request, options));
+  }
+}
+
+const notFound = (id: string): ConclaveError =>
+  new ConclaveError(
+    "JOB_NOT_FOUND",
+    `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was removed, or is no longer kept (see \`removeOnComplete\` ` +
+      "and `removeOnFail`).",
+  );
+
+function toJobInfo<T>(job: JobView): JobInfo<T> {
+  const { id, name = "", group = null, state, waitingFor, priority, attemptsMade, createdAt } = job;
+  const { dueAt = null, processedAt = null, finishedAt = null } = job;
+  const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
+  const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
+  const [progress] = readData(`progress of job "${id}"`, job.progress);
+  const errors = { resultError: job.resultError ?? resultProblem, failedReason: job.reason ?? dataProblem };
+  const stacktrace = job.stack === undefined ? [] : [job.stack];
+  const times = { createdAt, dueAt, processedAt, finishedAt };
+  const parent = job.parent === undefined ? null : { queue: job.parent.queue, id: job.parent.id };
+  const children = job.children === undefined ? null : { count: job.children.count, pending: job.children.pending };
+  const place = { state, waitingFor, parent, children, priority };
+  return { id, name, group, data, ...place, progress, result, ...errors, stacktrace, attemptsMade, ...times };
+}
+
+const formatCursor = ({ rank, position, group }: Cursor): string => `${rank}_${position}_${group}`;
+
+function parseCursor(text: string): Cursor {
+  const [, rank, position, group = ""] = /^(\d+)_(-?\d+)_(.*)$/s.exec(text) ?? [];
+  if (position === undefined)
+    throw invalidArgument("`after` must be the `cursor` of a job that `getJobs` has returned.");
+  return { group, rank: Number(rank), position: Number(position) };
+}

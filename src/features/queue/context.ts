@@ -1,0 +1,52 @@
+/** The parts of a client that the code in `caller` and `worker` uses. */
+
+import type { Leases } from "../../client/leases.ts";
+import type { ClientOf } from "../../client/machine-client.ts";
+import type { CallOptions } from "../../client/options.ts";
+import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { warn } from "../../platform/runtime/warning.ts";
+import type { queues } from "./machine/machine.ts";
+import type { NewJob, PushTarget } from "./machine/producers.ts";
+import type { OpenJobs } from "./worker/open-jobs.ts";
+
+/**
+ * A table in the program's PostgreSQL database. `push` with `transaction` inserts jobs there, and after the commit they
+ * are moved into their queues.
+ */
+export interface Outbox {
+  /** Inserts jobs. @throws ConclaveError `INVALID_ARGUMENT`, `DATABASE_REJECTED`; the errors of the driver */
+  add(transaction: object, target: PushTarget, jobs: readonly NewJob[]): Promise<void>;
+  /**
+   * Waits until a committed job with this id has left the table for its queue. Resolves at once if there is no such
+   * job.
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`
+   */
+  waitUntilMoved(queue: string, id: string, environment: ClientEnvironment, signal?: AbortSignal): Promise<void>;
+}
+
+export interface QueueClientOptions {
+  /** Set only if the cluster keeps its state in PostgreSQL. */
+  outbox?: Outbox;
+  readonly environment: ClientEnvironment;
+  readonly leases: Pick<Leases, "acquire" | "defaultTtlMs">;
+  readonly openJobs: OpenJobs;
+  machine(): ClientOf<typeof queues>;
+  publish(topic: string, message: unknown, options: CallOptions): Promise<unknown>;
+  subscribe(topic: string, onMessage: (message: unknown) => void, options: SubscribeOptions): Promise<Subscription>;
+}
+
+/**
+ * Emits a process warning about a queue. Warnings are rate-limited for each kind and queue, so that many warnings of
+ * one queue can't suppress the warnings of another queue.
+ */
+export function warnOfQueue(
+  environment: ClientEnvironment,
+  kind: string,
+  queue: string,
+  text: string,
+  detail = "",
+): void {
+  (environment.warn ?? warn)(`${kind} ${queue}`, `Queue "${queue}": ${text}`, detail);
+}

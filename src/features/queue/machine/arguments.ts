@@ -1,0 +1,207 @@
+/** The arguments of the commands and queries that clients can send to the machine of queues. */
+
+import * as v from "valibot";
+import { isObject, isPlainObject } from "../../../platform/codec/plain-value.ts";
+import { MAX_STACK_LENGTH } from "../../../platform/stack.ts";
+import { MISSED_RUNS } from "../../schedule/last-runs.ts";
+import {
+  args,
+  BOOLEAN,
+  BYTES,
+  COUNT,
+  fields,
+  integer,
+  list,
+  matching,
+  NAME,
+  number,
+  PREFIX,
+  TTL,
+  text,
+} from "../../shared/arguments.ts";
+import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../../shared/checks.ts";
+import { PAGE } from "../../shared/named-page.ts";
+import {
+  JOB_STATES,
+  type JobData,
+  jobIdOf,
+  type KeepJobs,
+  MAX_FLOW_SIZE,
+  MAX_PRIORITY,
+  MAX_TEXT_LENGTH,
+  SCHEDULED,
+  type SimilarJob,
+} from "../records.ts";
+
+/** The maximum length of the stored message of a failed attempt, in UTF-16 code units. */
+export const MAX_REASON_LENGTH = 1_000;
+/** The maximum number of jobs in one command. */
+export const MAX_BULK_SIZE = 500;
+/** The maximum number of jobs that one command takes, or completes. */
+export const MAX_TAKE_COUNT = 100;
+/**
+ * The maximum number of receipts that the cluster stores, see `receipts.ts`. A mover, which moves jobs from PostgreSQL
+ * into queues, deletes the receipts of one batch before it sends the next batch, so this limit is reached only if many
+ * movers fail in between.
+ */
+export const MAX_RECEIPTS = 5_000;
+/** The period of a rate limit is at most a year. */
+const MAX_RATE_DURATION_MS = 366 * 24 * 3_600_000;
+const MAX_ITEMS = 10_000_000;
+const MAX_BYTES = 4 * 1024 * 1024 * 1024;
+/** The id of a scheduled job is the schedule's id with a prefix and a time, so it can be longer than other names. */
+const MAX_JOB_ID_LENGTH = MAX_NAME_LENGTH + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
+
+export const isJobId = (id: unknown): id is string => isName(id, MAX_JOB_ID_LENGTH);
+
+const isOwnId = (id: unknown): boolean => isName(id) && !id.startsWith(SCHEDULED);
+const isData = (data: unknown): boolean =>
+  data instanceof Uint8Array || (typeof data === "string" && data.length <= MAX_TEXT_LENGTH);
+
+function isSimilarJob(job: unknown): job is SimilarJob {
+  const [id, data, delayMs] = Array.isArray(job) && job.length === 3 ? job : [];
+  return (
+    isOwnId(id) && isData(data) && typeof delayMs === "number" && delayMs >= 0 && delayMs <= Number.MAX_SAFE_INTEGER
+  );
+}
+
+const oneOf = <const Names extends readonly string[]>(names: Names) =>
+  v.picklist(names, `must be one of ${names.join(", ")}`);
+
+const DURATION = number(0, Number.MAX_SAFE_INTEGER);
+const POSITIVE = integer(1, Number.MAX_SAFE_INTEGER);
+const PRIORITY = integer(0, MAX_PRIORITY);
+const DATA = matching<JobData>(isData, `a Uint8Array, or a string with at most ${MAX_TEXT_LENGTH} characters`);
+const REASON = v.optional(text(MAX_REASON_LENGTH));
+/**
+ * Requires a plain object. If all fields of a schema are optional, any object would pass it otherwise, and a Date would
+ * be read as "no limits".
+ */
+const plain = <T>(schema: v.GenericSchema<T>): v.GenericSchema<T> =>
+  v.pipe(
+    matching<T>((value) => isObject(value) && isPlainObject(value), "an object"),
+    schema,
+  );
+const KEEP = plain<KeepJobs>(fields({ count: v.exactOptional(COUNT), ageMs: v.exactOptional(DURATION) }));
+const JOB_OPTIONS = {
+  name: v.optional(text(MAX_NAME_LENGTH)),
+  group: v.optional(NAME),
+  ordered: v.optional(BOOLEAN),
+  priority: v.optional(PRIORITY),
+  attempts: v.optional(POSITIVE),
+  backoff: v.optional(
+    fields({ type: oneOf(["fixed", "exponential"]), delayMs: DURATION, jitter: v.exactOptional(number(0, 1)) }),
+  ),
+  removeOnComplete: v.optional(KEEP),
+  removeOnFail: v.optional(KEEP),
+};
+const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
+const SENT_JOB = {
+  id: matching<string>(isOwnId, `${NAME_RULE}, and not begin with "${SCHEDULED}"`),
+  data: DATA,
+  delayMs: DURATION,
+  ...JOB_OPTIONS,
+};
+const DESCENDANT = { ...SENT_JOB, ...BOUNDS, queue: NAME, parent: integer(-1, MAX_FLOW_SIZE), isOptional: BOOLEAN };
+const NEW_JOB = {
+  ...SENT_JOB,
+  deduplication: v.optional(
+    fields({
+      id: NAME,
+      ttlMs: v.exactOptional(DURATION),
+      extend: v.exactOptional(BOOLEAN),
+      replace: v.exactOptional(BOOLEAN),
+    }),
+  ),
+  descendants: v.optional(list(fields(DESCENDANT), MAX_FLOW_SIZE - 1)),
+};
+const SIMILAR = list(matching<SimilarJob>(isSimilarJob, "the id, the data and the delay of a job"), MAX_BULK_SIZE);
+const TARGET = { queue: NAME, ...BOUNDS };
+const LIMITS = {
+  concurrency: v.nullish(COUNT),
+  rateLimit: v.nullish(fields({ max: POSITIVE, durationMs: integer(1, MAX_RATE_DURATION_MS) })),
+};
+const RECEIPT = text(36);
+const JOB = { queue: NAME, id: matching<string>(isJobId, NAME_RULE) };
+const JOB_REQUEST = args({
+  ...JOB,
+  serial: v.optional(COUNT),
+  isBrief: v.optional(BOOLEAN),
+  isForFlow: v.optional(BOOLEAN),
+});
+const TAKER = { queue: NAME, taker: NAME };
+const TAKEN_JOB = { ...JOB, ...TAKER, serial: v.optional(COUNT), token: COUNT };
+const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES) };
+const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
+const { queue: _, ...ACK_OF_QUEUE } = ACK;
+const SCHEDULE = { queue: NAME, id: NAME };
+const CURSOR = fields({ group: PREFIX, rank: COUNT, position: matching<number>(Number.isSafeInteger, "an integer") });
+const SELECTION = { queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CURSOR), group: v.optional(PREFIX) };
+
+export const QUEUE_ARGS = {
+  push: args({ ...TARGET, ...NEW_JOB }),
+  pushBulk: args({ ...TARGET, jobs: list(fields({ ...NEW_JOB, similar: v.optional(SIMILAR) }), MAX_BULK_SIZE) }),
+  pushFromOutbox: args({
+    queue: NAME,
+    round: COUNT,
+    rows: list(fields({ ...NEW_JOB, ...BOUNDS, receipt: RECEIPT }), MAX_BULK_SIZE),
+  }),
+  deleteReceipts: args({ receipts: list(RECEIPT, MAX_RECEIPTS) }),
+  take: args({
+    ...TAKER,
+    client: v.optional(NAME),
+    first: v.optional(COUNT),
+    count: v.optional(integer(1, MAX_TAKE_COUNT)),
+    wait: BOOLEAN,
+    visibilityTimeoutMs: TTL,
+    maxAttempts: POSITIVE,
+  }),
+  extend: args(TAKEN_JOB),
+  leave: args(TAKER),
+  progress: args({ ...TAKEN_JOB, progress: BYTES }),
+  ack: args(ACK),
+  ackBulk: args({ queue: NAME, acks: list(fields(ACK_OF_QUEUE), MAX_TAKE_COUNT) }),
+  nack: args({
+    ...REPORT,
+    delayMs: DURATION,
+    reason: REASON,
+    stack: v.optional(text(MAX_STACK_LENGTH)),
+    isUnrecoverable: v.optional(BOOLEAN),
+  }),
+  moveToDelayed: args({ ...REPORT, delayMs: DURATION }),
+  watchJob: JOB_REQUEST,
+  retry: args(JOB),
+  changeDelay: args({ ...JOB, delayMs: DURATION }),
+  remove: args(JOB),
+  drain: args({ ...SELECTION, lastSerial: v.nullable(COUNT) }),
+  setPaused: args({ queue: NAME, isPaused: BOOLEAN }),
+  setLimits: args({ queue: NAME, limits: plain(fields({ ...LIMITS, group: v.optional(plain(fields(LIMITS))) })) }),
+  setGroupLimits: args({ queue: NAME, group: NAME, limits: plain(fields(LIMITS)) }),
+  schedule: args({
+    ...SCHEDULE,
+    cron: v.optional(NAME),
+    timeZone: v.optional(NAME),
+    everyMs: v.optional(POSITIVE),
+    missed: oneOf(MISSED_RUNS),
+    data: DATA,
+    timeMs: COUNT,
+    ...JOB_OPTIONS,
+  }),
+  continueSchedule: args({ ...SCHEDULE, lastMs: COUNT, nextMs: COUNT }),
+  unschedule: args(SCHEDULE),
+  status: args({ queue: NAME }),
+  counts: args({ queue: NAME }),
+  summary: args({ queue: NAME }),
+  list: args({ queue: PREFIX, ...PAGE }),
+  limits: args({ queue: NAME }),
+  groups: args({ queue: NAME, prefix: v.optional(PREFIX), ...PAGE }),
+  children: args({ ...JOB, serial: COUNT, first: COUNT }),
+  schedules: args({ queue: NAME }),
+  job: JOB_REQUEST,
+  jobs: args({
+    ...SELECTION,
+    limit: PAGE.limit,
+    name: v.optional(text(MAX_JOB_ID_LENGTH)),
+    isBrief: v.optional(BOOLEAN),
+  }),
+};

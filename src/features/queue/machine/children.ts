@@ -1,0 +1,57 @@
+/**
+ * The results and errors that a parent job stores of its finished children, called their outcomes. They are deleted
+ * when the parent completes or is deleted.
+ */
+
+import { sizeOf } from "../../../machine/size.ts";
+import type { Row, Table } from "../../../machine/typed/tables.ts";
+import type { ChildLink, ChildOutcome, Children } from "../records.ts";
+
+type Outcomes = Table<ChildOutcome & Row>;
+
+/** Memory estimates: a `Children` object without its list of jobs, and the table entry of one outcome. */
+const CHILDREN_BYTES = 100;
+const ENTRY_BYTES = 56;
+
+const idOf = ({ key }: Children, index: number): string => `${key} ${index}`;
+const sizeOfOutcome = (row: ChildOutcome | undefined): number => (row === undefined ? 0 : ENTRY_BYTES + sizeOf(row));
+
+export function newChildren(key: number, jobs: readonly ChildLink[], delayMs: number): Children {
+  return { key, jobs, pending: jobs.length, failed: 0, delayMs, bytes: CHILDREN_BYTES + sizeOf(jobs) };
+}
+
+/** Returns how the child at an index has ended, or undefined if it has not. @param queue the queue of the parent */
+export const outcomeOf = (
+  table: Outcomes,
+  queue: string,
+  children: Children,
+  index: number,
+): ChildOutcome | undefined => table.get(queue, idOf(children, index));
+
+/** Sets the outcome of a child, or deletes it. Returns the new `children` of the parent. */
+export function setOutcome(
+  table: Outcomes,
+  queue: string,
+  children: Children,
+  index: number,
+  outcome: ChildOutcome | undefined,
+): Children {
+  const id = idOf(children, index);
+  const [before, after] = [table.get(queue, id), outcome && { id, ...outcome }];
+  if (after === undefined) table.delete(queue, id);
+  else table.put(queue, after);
+  const failuresOf = (row: ChildOutcome | undefined): number =>
+    Number(row?.state === "failed" && children.jobs[index]?.isOptional === false);
+  return {
+    ...children,
+    pending: children.pending + Number(after === undefined) - Number(before === undefined),
+    failed: children.failed + failuresOf(after) - failuresOf(before),
+    bytes: children.bytes + sizeOfOutcome(after) - sizeOfOutcome(before),
+  };
+}
+
+/** Deletes all outcomes that a parent has stored. Returns the parent's new `children`, which only list the jobs. */
+export function dropOutcomes(table: Outcomes, queue: string, children: Children): Children {
+  for (const index of children.jobs.keys()) table.delete(queue, idOf(children, index));
+  return { ...newChildren(children.key, children.jobs, 0), pending: 0 };
+}

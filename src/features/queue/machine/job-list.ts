@@ -1,0 +1,90 @@
+/**
+ * The sorted lists of a queue's jobs. They are only indexes, and are rebuilt from the jobs when a snapshot is loaded.
+ */
+
+import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
+import { groupOf, MAX_PRIORITY, type OpenJob, type SentOptions } from "../records.ts";
+
+/** The fields by which lists sort jobs. */
+export interface SortKey extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind"> {
+  readonly options: Pick<SentOptions, "group" | "priority">;
+}
+
+/** A position in a list. A client gets it with each page, and sends it back to get the next page. */
+export interface Cursor {
+  readonly group: string;
+  /** `dueMs` for a delayed job, and the result of `rankOf` for any other job. */
+  readonly rank: number;
+  readonly position: number;
+}
+
+const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
+const compareGroups = (a: SortKey, b: SortKey): number =>
+  a.options === b.options ? 0 : compareTexts(groupOf(a), groupOf(b));
+const positionOf = ({ position, serial }: SortKey): number => position ?? serial;
+
+/** Returns the priority by which a waiting job is sorted. An ordered job that waits for an earlier job sorts last. */
+const rankOf = ({ isBehind, options }: SortKey): number => (isBehind ? MAX_PRIORITY + 1 : (options.priority ?? 0));
+
+export const cursorOf = (job: SortKey): Cursor => ({
+  group: groupOf(job),
+  rank: job.dueMs ?? rankOf(job),
+  position: positionOf(job),
+});
+
+export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
+  options: { group, priority: rank },
+  dueMs: rank,
+  serial: position,
+});
+
+/** Returns a key that sorts just before the jobs of a group whose priority number is at least `rank`. */
+export const startOf = (group: string, rank = 0): SortKey =>
+  sortKeyOf({ group, rank, position: -Number.MAX_SAFE_INTEGER });
+
+export const ORDERS = {
+  /** By group, then by priority, then oldest first. The first job of each group is the job that it starts next. */
+  waiting: (a, b) => compareGroups(a, b) || rankOf(a) - rankOf(b) || positionOf(a) - positionOf(b),
+  delayed: (a, b) => (a.dueMs ?? 0) - (b.dueMs ?? 0) || positionOf(a) - positionOf(b),
+  oldestFirst: (a, b) => positionOf(a) - positionOf(b),
+  newestFirst: (a, b) => positionOf(b) - positionOf(a),
+  /** By group, and then in the order in which the jobs were added. */
+  added: (a, b) => compareGroups(a, b) || a.serial - b.serial,
+} satisfies Record<string, (a: SortKey, b: SortKey) => number>;
+
+export class JobList<Job extends SortKey> {
+  readonly #tree: Tree<SortKey, undefined>;
+
+  constructor(order: (typeof ORDERS)[keyof typeof ORDERS]) {
+    this.#tree = emptyTree(order);
+  }
+
+  get size(): number {
+    return this.#tree.size;
+  }
+
+  get first(): Job | undefined {
+    return this.#tree.minKey() as Job | undefined;
+  }
+
+  get last(): Job | undefined {
+    return this.#tree.maxKey() as Job | undefined;
+  }
+
+  /** Adds a job if `sign` is 1, and otherwise removes it. */
+  update(job: Job, sign: 1 | -1): void {
+    if (sign === 1) this.#tree.set(job, undefined);
+    else this.#tree.delete(job);
+  }
+
+  /** Returns the first job that sorts after a key. */
+  after(place: SortKey): Job | undefined {
+    return this.#tree.nextHigherKey(place) as Job | undefined;
+  }
+
+  /** Returns the first job of a group whose priority number is at least `priority`. Only for lists sorted by group. */
+  firstOf(group: string, priority = 0): Job | undefined {
+    const job = this.after(startOf(group, priority));
+    return job !== undefined && groupOf(job) === group ? job : undefined;
+  }
+}

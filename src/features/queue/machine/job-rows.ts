@@ -1,0 +1,146 @@
+/**
+ * Creates the rows of jobs, estimates their memory, and writes them to snapshots. The code saves bytes wherever it can,
+ * because a queue can have millions of jobs.
+ */
+
+import { shallowSizeOf, sizeOf, sizeOfText } from "../../../machine/size.ts";
+import type { RowFormat } from "../../../machine/typed/tables.ts";
+import { readValue, writeValue } from "../../../platform/codec/value-codec.ts";
+import type { FinishedJob, JobData, OpenJob, StoredOptions } from "../records.ts";
+
+/** The options of a job before they are stored. */
+export type JobSettings = Omit<StoredOptions, "epochMs" | "text">;
+
+/**
+ * A job stores its creation time relative to a multiple of this period, which is 12 days. The offset then stays a small
+ * integer, which V8 stores without allocating a heap number.
+ */
+const EPOCH_MS = 2 ** 30;
+
+/** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal texts. */
+export function toOptionsText(settings: JobSettings, createdAt: number): string {
+  const { name, group, ordered, attempts, backoff, removeOnComplete, removeOnFail, schedule } = settings;
+  const priority = ordered === true ? undefined : settings.priority;
+  const epochMs = createdAt - (createdAt % EPOCH_MS);
+  // biome-ignore format: one line for each kind of option
+  return JSON.stringify({
+    name, group, ordered, priority,
+    attempts, backoff, removeOnComplete, removeOnFail,
+    schedule, epochMs,
+  });
+}
+
+export const parseOptions = (text: string): StoredOptions => ({ ...JSON.parse(text), text });
+
+/**
+ * Creates a job with only the fields that it needs. The fields are all in one object literal, because V8 stores such
+ * fields inside the object. Adding a field later costs 40 more bytes.
+ */
+export function newJob(
+  id: string,
+  data: JobData,
+  options: StoredOptions,
+  serial: number,
+  createdMs: number,
+  dueMs?: number,
+  dueAfterMs?: number,
+): { -readonly [Field in keyof OpenJob]: OpenJob[Field] } {
+  if (dueAfterMs === undefined) return { id, data, options, serial, createdMs };
+  return { id, data, options, serial, createdMs, dueMs, dueAfterMs };
+}
+
+/** The memory of a job with the five basic fields, including its entries in its table and in one list. */
+const JOB_BYTES = 108;
+/** The extra memory of a job that was delayed, of a job with any optional field, and of an active job. */
+const DELAY_BYTES = 16;
+const DETAILS_BYTES = 120;
+const ATTEMPT_BYTES = 200;
+/** The memory of a job's entry in one more list or Map. */
+const ENTRY_BYTES = 56;
+const OPTIONS_BYTES = 250;
+
+export const sizeOfOptions = ({ text }: StoredOptions): number => OPTIONS_BYTES + 2 * sizeOfText(text);
+
+/** Returns the size of a job without its options. */
+export function sizeOfJob(job: OpenJob): number {
+  const { taken, stalledTaker } = job;
+  let bytes = JOB_BYTES + sizeOfText(job.id) + shallowSizeOf(job.data) + sizeOfDetails(job);
+  if (job.dueAfterMs !== undefined) bytes += DELAY_BYTES;
+  if (job.options.ordered === true) bytes += ENTRY_BYTES;
+  if (taken !== undefined) bytes += ATTEMPT_BYTES + sizeOfText(taken.taker);
+  return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
+}
+
+/**
+ * Estimates the memory of a finished job. Its options count in full, because it might be the only job that uses them.
+ */
+export const sizeOfFinished = (job: FinishedJob): number =>
+  JOB_BYTES +
+  DETAILS_BYTES +
+  sizeOfOptions(job.options) +
+  sizeOfText(job.id) +
+  shallowSizeOf(job.data) +
+  shallowSizeOf(job.result) +
+  shallowSizeOf(job.resultError) +
+  sizeOfDetails(job);
+
+function sizeOfDetails(job: OpenJob | FinishedJob): number {
+  const { attempts, progress, reason, stack, deduplicationId, traceparent, parent, children } = job;
+  if ((attempts ?? deduplicationId ?? traceparent ?? parent ?? children) === undefined) return 0;
+  const flowBytes = (parent === undefined ? 0 : sizeOf(parent)) + (children?.bytes ?? 0);
+  const textBytes = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
+  return DETAILS_BYTES + flowBytes + textBytes + shallowSizeOf(traceparent) + shallowSizeOf(progress);
+}
+
+type AnyJob = OpenJob & FinishedJob;
+type OptionalField = Exclude<keyof AnyJob, "id" | "data" | "options" | "serial" | "createdMs" | "dueMs" | "dueAfterMs">;
+
+/** The fields that `newJob` does not set. The compiler checks that none is missing. */
+// biome-ignore format: a table
+const OPTIONAL_FIELDS = Object.keys({
+  position: 0, attempts: 0, processedAt: 0, progress: 0, reason: 0, stack: 0, deduplicationId: 0, traceparent: 0,
+  parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledTaker: 0, isWatched: 0, hasSuccessor: 0,
+  state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
+} satisfies Record<OptionalField, 0>) as OptionalField[];
+const TRUSTED = { isTrusted: true };
+
+/**
+ * Returns the snapshot format of jobs. Each distinct text of options is written once, and later jobs refer to it by
+ * number. A bit mask says which optional fields a job has.
+ */
+export function newJobFormat<Job extends OpenJob | FinishedJob>(): RowFormat<Job> {
+  const numbers = new Map<string, number>();
+  const known: StoredOptions[] = [];
+  return {
+    write(writer, row) {
+      const job = row as AnyJob;
+      const { text } = job.options;
+      const number = numbers.get(text);
+      writer.count(number ?? numbers.size);
+      if (number === undefined) {
+        numbers.set(text, numbers.size);
+        writer.shortText(text);
+      }
+      writer.shortText(job.id);
+      for (const value of [job.data, job.serial, job.createdMs, job.dueMs, job.dueAfterMs]) writeValue(writer, value);
+      let mask = 0;
+      for (const [i, field] of OPTIONAL_FIELDS.entries()) if (job[field] !== undefined) mask |= 1 << i;
+      writer.count(mask);
+      if (mask === 0) return;
+      for (const field of OPTIONAL_FIELDS) if (job[field] !== undefined) writeValue(writer, job[field], TRUSTED);
+    },
+
+    read(reader) {
+      const number = reader.count();
+      if (number === known.length) known.push(parseOptions(reader.shortText()));
+      const options = known[number];
+      if (options === undefined) throw new RangeError(`no options of jobs have the number ${number}`);
+      const next = <T>(): T => readValue(reader) as T;
+      const job: Record<string, unknown> = newJob(reader.shortText(), next(), options, next(), next(), next(), next());
+      for (let mask = reader.count(), i = 0; mask !== 0; mask >>>= 1, i++) {
+        if ((mask & 1) === 1) job[OPTIONAL_FIELDS[i] as OptionalField] = next();
+      }
+      return job as unknown as Job;
+    },
+  };
+}

@@ -1,0 +1,347 @@
+/** The queries of the queue machine, and its metrics. */
+
+import type { QueryContext } from "../../../machine/typed/definition.ts";
+import type { Metric } from "../../../platform/codec/prometheus.ts";
+import { type PageRequest, pageOf } from "../../shared/named-page.ts";
+import {
+  byteLengthOf,
+  type ChildLink,
+  type ChildOutcome,
+  createdAtOf,
+  type FinishedJob,
+  groupOf,
+  isFinished,
+  JOB_STATES,
+  type JobData,
+  type JobLimits,
+  type JobState,
+  type OfJob,
+  type OfSerial,
+  type OpenJob,
+  type OpenState,
+  type QueueLimits,
+  stateOf,
+} from "../records.ts";
+import { outcomeOf } from "./children.ts";
+import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
+import { type Cursor, cursorOf, type JobList, sortKeyOf, startOf } from "./job-list.ts";
+import type { QueueState, State } from "./state.ts";
+
+type OfQueue = Pick<OfJob, "queue">;
+
+/** The status of a queue. */
+export interface QueueStatus {
+  /** The number of clients that wait for jobs. Each client counts once, whatever its `concurrency`. */
+  readonly idleWorkers: number;
+  /** The size of the ids and the data of all unfinished jobs. */
+  readonly bytes: number;
+  /** True from `pause` to `resume`. */
+  readonly isPaused: boolean;
+}
+
+/** The number of jobs in each state. `completed` and `failed` count only the jobs that are still kept. */
+export type JobCounts = Readonly<Record<JobState, number>>;
+
+/** A queue as the command-line prompt and the live web page show it. */
+export interface QueueSummary extends QueueStatus {
+  readonly name: string;
+  readonly counts: JobCounts;
+  readonly limits: QueueLimits;
+  /** The number of its groups. */
+  readonly groups: number;
+  /** The number of its schedules. */
+  readonly schedules: number;
+}
+
+/** A job as clients get it. */
+export type JobView = ReturnType<typeof viewOf> & { readonly links?: ReturnType<typeof linksOf> };
+
+export interface JobRequest extends OfSerial {
+  /** If true, the answer leaves out the job's data and progress. */
+  readonly isBrief?: boolean | undefined;
+  /** If true, the answer has `links` to the job's children, and leaves out its result and stack. */
+  readonly isForFlow?: boolean | undefined;
+}
+
+export interface JobAnswer {
+  /** Null if the job is unknown. A recently removed job is returned without its data. */
+  readonly job: JobView | null;
+  readonly revision: number;
+}
+
+/** A group that has jobs, limits of its own, or recent starts that count for its rate limit. */
+export interface GroupInfo {
+  readonly id: string;
+  /** The number of the group's unfinished jobs in each state. */
+  readonly counts: Readonly<Record<OpenState, number>>;
+  /** The limits that apply to the group: its own limits, or else the defaults that `setLimits` has set. */
+  readonly limits: JobLimits;
+  /** The limits that `setGroupLimits` has set. */
+  readonly ownLimits: JobLimits;
+  /** The limit that currently keeps the group's jobs from starting, or null. */
+  readonly limitedBy: "concurrency" | "rate-limit" | null;
+}
+
+export interface GroupsRequest extends OfQueue, PageRequest {
+  readonly prefix?: string | undefined;
+}
+
+/** The jobs of a queue in one state, after a cursor. */
+export interface JobSelection extends OfQueue {
+  readonly state: JobState;
+  readonly cursor: Cursor | null;
+  /** Selects only the jobs of this group. "" selects the jobs without a group. */
+  readonly group?: string | undefined;
+}
+
+export interface JobsRequest extends JobSelection {
+  readonly limit: number;
+  /** Only jobs with this name. */
+  readonly name?: string | undefined;
+  /** Without data, progress and results that are larger than `MAX_BRIEF_BYTES`. */
+  readonly isBrief?: boolean | undefined;
+}
+
+const MAX_BRIEF_BYTES = 2 * 1024;
+const MAX_PAGE_BYTES = 1024 * 1024;
+/**
+ * The maximum number of jobs that are scanned for one page, and for one metric in each queue. This keeps queries short.
+ */
+const MAX_PAGE_VISITS = 5_000;
+const MAX_METRIC_VISITS = 1_000;
+
+export const queueQueries = {
+  status: (state: State, { queue }: OfQueue): QueueStatus => statusOf(state, queue),
+
+  counts: (state: State, { queue }: OfQueue): JobCounts => countsOf(state, queue),
+
+  limits: ({ queues }: State, { queue }: OfQueue): QueueLimits => limitsOfQueue(queues.get(queue)),
+
+  summary: (state: State, { queue }: OfQueue): QueueSummary => summaryOf(state, queue),
+
+  /** The summary of each queue whose name starts with `queue`. */
+  list(state: State, { queue: prefix, ...request }: OfQueue & PageRequest) {
+    const all = { keys: () => namesOf(state), get: () => null };
+    return pageOf(all, prefix, request, (name) => summaryOf(state, name));
+  },
+
+  /** The groups whose ids start with `prefix` and follow `after`, in order. */
+  groups({ queues }: State, { queue: name, prefix = "", after, limit }: GroupsRequest): GroupInfo[] {
+    const queue = queues.get(name);
+    if (queue === undefined) return [];
+    const groups: GroupInfo[] = [];
+    let id = after < prefix ? queue.groupIds.getPairOrNextHigher(prefix)?.[0] : queue.groupIds.nextHigherKey(after);
+    for (; id?.startsWith(prefix) && groups.length < limit; id = queue.groupIds.nextHigherKey(id)) {
+      const { all, behind, ...counts } = queue.countsOf(id);
+      const row = groupRow(queue, id);
+      const { concurrency = null, rateLimit = null } = limitsOf(queue, row);
+      groups.push({
+        id,
+        counts,
+        limits: { concurrency, rateLimit },
+        ownLimits: row.limits ?? {},
+        limitedBy: limitOfGroup(queue, row),
+      });
+    }
+    return groups;
+  },
+
+  /** All schedules of a queue, without their data. */
+  schedules: (state: State, { queue }: OfQueue) =>
+    Array.from(state.schedules.valuesOf(queue), ({ id, repetition, timeMs, isAdded }) => ({
+      id,
+      ...repetition,
+      nextAt: isAdded ? null : timeMs,
+    })),
+
+  /**
+   * Returns a page of a job's children with their outcomes, starting at the index `first`. Returns null if the job has
+   * finished, or still waits for children.
+   */
+  children(state: State, { queue, id, serial, first }: OfSerial & { readonly first: number }) {
+    const job = state.jobs.get(queue, id);
+    if (job?.children?.pending !== 0 || job.serial !== serial) return null;
+    const { jobs } = job.children;
+    const page: (ChildLink & ChildOutcome)[] = [];
+    for (let bytes = 0, index = first; index < jobs.length && bytes < MAX_PAGE_BYTES; index++) {
+      const outcome = outcomeOf(state.childOutcomes, queue, job.children, index) as ChildOutcome;
+      page.push({ ...outcome, ...(jobs[index] as ChildLink) });
+      bytes += byteLengthOf(outcome.result ?? outcome.reason ?? "");
+    }
+    return { page, count: jobs.length };
+  },
+
+  job: findJob,
+
+  /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
+  jobs(state: State, request: JobsRequest) {
+    const jobs: (JobView & { readonly cursor: Cursor })[] = [];
+    let [bytes, visits] = [0, 0];
+    for (const [job, isSelected] of jobsAfter(state, request)) {
+      const cursor = cursorOf(job);
+      if (isSelected && (request.name === undefined || request.name === job.options.name)) {
+        const whole = viewOf(state, request.queue, job.id, job);
+        const view = request.isBrief === true ? withoutLargeData(whole) : whole;
+        jobs.push({ ...view, cursor });
+        bytes += sizeOfView(view);
+      }
+      const isFull = jobs.length === request.limit || bytes >= MAX_PAGE_BYTES || ++visits === MAX_PAGE_VISITS;
+      if (isFull) return { jobs, next: cursor };
+    }
+    return { jobs, next: null };
+  },
+};
+
+export function findJob(state: State, request: JobRequest, { revision }: Pick<QueryContext, "revision">): JobAnswer {
+  const { queue, id, serial, isBrief } = request;
+  const open = state.jobs.get(queue, id);
+  const isOpen = open !== undefined && (serial === undefined || serial === open.serial);
+  const found = isOpen ? open : state.history.find(request);
+  if (found === undefined) return { job: null, revision };
+  const view = viewOf(state, queue, id, found);
+  const ofFlow = request.isForFlow && { links: linksOf(state, queue, found), result: undefined, stack: undefined };
+  const job = { ...view, ...(isBrief && { data: undefined, progress: undefined }), ...ofFlow };
+  return { job, revision };
+}
+
+/**
+ * Converts a stored job for clients. @param id the public id. `job.id` of a finished job can have its serial appended
+ */
+function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob) {
+  const { serial, data, options, progress, reason, stack, attempts = 0, processedAt, parent, children } = job;
+  const { name, group, priority = 0 } = options;
+  const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
+  const open = isFinished(job) ? undefined : job;
+  const createdAt = createdAtOf(job);
+  return {
+    ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
+    state: (isFinished(job) ? job.state : stateOf(job)) as JobState,
+    waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
+    isWatched: open?.isWatched === true,
+    attemptsMade: open?.taken === undefined ? attempts : attempts - 1,
+    dueAt: open?.dueMs === undefined ? undefined : createdAt + (open.dueAfterMs ?? 0),
+    ...{ createdAt, processedAt, finishedAt, parent },
+    children: children && { key: children.key, count: children.jobs.length, pending: children.pending },
+  };
+}
+
+/** Returns the children of a job, each with its final state if the job still stores the child's outcome. */
+function linksOf(state: State, queue: string, { children }: OpenJob | FinishedJob) {
+  return children?.jobs.map((link, i) => ({
+    ...link,
+    state: outcomeOf(state.childOutcomes, queue, children, i)?.state,
+  }));
+}
+
+const ifBrief = <T extends JobData>(part: T | undefined): T | undefined =>
+  byteLengthOf(part ?? "") <= MAX_BRIEF_BYTES ? part : undefined;
+
+const withoutLargeData = (job: JobView): JobView => ({
+  ...job,
+  ...{ data: ifBrief(job.data), progress: ifBrief(job.progress), result: ifBrief(job.result) },
+});
+
+const sizeOfView = ({ data, progress, result, reason, stack }: JobView): number =>
+  [data, progress, result, reason, stack].reduce((sum, part) => sum + byteLengthOf(part ?? ""), 0);
+
+/**
+ * Yields the jobs of a list after a cursor, each with whether it is in the selected group. It is safe to change the
+ * list during the iteration.
+ */
+export function* jobsAfter(
+  { queues, history }: State,
+  { queue, state, cursor, group }: JobSelection,
+): Generator<readonly [OpenJob | FinishedJob, isSelected: boolean]> {
+  const isOpen = state !== "completed" && state !== "failed";
+  const list: JobList<OpenJob | FinishedJob> | undefined = isOpen
+    ? queues.get(queue)?.lists[state]
+    : history.listOf(queue, state);
+  const isByGroup = state === "waiting" && group !== undefined;
+  const start = cursor === null ? (isByGroup ? startOf(group) : null) : sortKeyOf(cursor);
+  for (let job = start === null ? list?.first : list?.after(start); job !== undefined; job = list?.after(job)) {
+    const isSelected = group === undefined || group === groupOf(job);
+    if (isByGroup && !isSelected) return;
+    yield [job, isSelected];
+  }
+}
+
+function* namesOf({ queues, history }: State): Generator<string> {
+  yield* queues.keys();
+  for (const name of history.queues()) if (!queues.has(name)) yield name;
+}
+
+function statusOf({ queues, idleClients }: State, name: string): QueueStatus {
+  const queue = queues.get(name);
+  return {
+    idleWorkers: idleClients.countOf(name),
+    bytes: queue?.dataBytes ?? 0,
+    isPaused: queue?.row.isPaused ?? false,
+  };
+}
+
+const summaryOf = (state: State, name: string): QueueSummary => ({
+  name,
+  ...statusOf(state, name),
+  counts: countsOf(state, name),
+  limits: limitsOfQueue(state.queues.get(name)),
+  groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),
+  schedules: state.schedules.countOf(name),
+});
+
+function limitsOfQueue(queue: QueueState | undefined): QueueLimits {
+  const { group, ...limits } = queue?.row.limits ?? {};
+  return group === undefined ? limits : { ...limits, group };
+}
+
+function countsOf({ queues, history }: State, name: string): JobCounts {
+  const lists = queues.get(name)?.lists;
+  const countOf = (state: JobState): number =>
+    (state === "completed" || state === "failed" ? history.listOf(name, state) : lists?.[state])?.size ?? 0;
+  return Object.fromEntries(JOB_STATES.map((state) => [state, countOf(state)])) as JobCounts;
+}
+
+/**
+ * Returns the time since which the oldest waiting job of a queue has been due. Only the first job of each priority in
+ * each group can be the oldest. The search is bounded, so it starts with the groups that have had jobs the longest.
+ */
+function oldestWaitingAt({ counts, lists: { waiting } }: QueueState): number {
+  let [oldestAt, visits] = [Number.POSITIVE_INFINITY, 0];
+  for (const [group, { waiting: count }] of counts) {
+    for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined; ) {
+      oldestAt = Math.min(oldestAt, createdAtOf(job) + (job.dueAfterMs ?? 0));
+      if (++visits === MAX_METRIC_VISITS) return oldestAt;
+      job = waiting.firstOf(group, cursorOf(job).rank + 1);
+    }
+  }
+  return oldestAt;
+}
+
+/**
+ * Returns the metrics of all queues together. A label for each queue is not possible, because the number of queues is
+ * unbounded.
+ */
+export function metricsOf(state: State): Metric[] {
+  const totals = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, completed: 0, failed: 0 };
+  for (const name of namesOf(state)) {
+    const counts = countsOf(state, name);
+    for (const each of JOB_STATES) totals[each] += counts[each];
+  }
+  let oldestMs = Number.POSITIVE_INFINITY;
+  for (const queue of state.queues.values()) {
+    if (queue.lists.waiting.size > 0) oldestMs = Math.min(oldestMs, oldestWaitingAt(queue));
+  }
+  return [
+    {
+      name: "conclave_queue_jobs",
+      type: "gauge",
+      help: "Jobs in all queues of the cluster, by state. Completed and failed jobs count while they are kept.",
+      samples: Object.entries(totals).map(([state, value]) => ({ labels: { state }, value })),
+    },
+    {
+      name: "conclave_queue_oldest_waiting_job_timestamp_seconds",
+      type: "gauge",
+      help: "The time at which the oldest waiting job became due, in seconds since 1970.",
+      samples: totals.waiting === 0 ? [] : [{ value: oldestMs / 1_000 }],
+    },
+  ];
+}

@@ -1,0 +1,120 @@
+/**
+ * The commands for schedules, which add jobs at intervals or at the times of a cron expression.
+ *
+ * The machine does not evaluate cron expressions, because nodes with different time zone data would get different
+ * results. Clients compute the times instead. The client that creates a schedule sends the first time. The client that
+ * takes a scheduled job sends the next time. As a side effect, jobs do not pile up while no worker runs.
+ */
+
+import { checkInteger, full, invalid, joinNames } from "../../shared/checks.ts";
+import { jobIdOf, type OfJob, type Repetition, type SentOptions } from "../records.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
+import { addJob, checkBytes, deleteJob } from "./steps.ts";
+
+/** The maximum number of schedules of one queue. */
+const MAX_SCHEDULES = 1_000;
+const MAX_ITEM_BYTES = 64 * 1024;
+/** With `missed: "skip"`, a job is deleted if no worker has taken it this long after its time. */
+const MISSED_AFTER_MS = 60_000;
+
+export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "missed" | "data" | "timeMs"> {
+  readonly cron?: string | undefined;
+  readonly timeZone?: string | undefined;
+  readonly everyMs?: number | undefined;
+}
+
+export const scheduleCommands = {
+  /**
+   * Creates or changes a schedule, whose first time is `timeMs`. Returns null on success.
+   *
+   * If the client's clock is behind, the schedule might already have added a job for `timeMs`. Then the command changes
+   * nothing, and returns the time of the schedule's most recent job. The client has to try again with a later `timeMs`.
+   */
+  schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
+    const { cron, timeZone, everyMs, missed, data, timeMs, ...options } = request;
+    checkBytes("data", data, MAX_ITEM_BYTES);
+    const repetition = toRepetition(request);
+    const queue = openQueue(state, name, context);
+    const present = state.schedules.get(name, id);
+    // Accepts an earlier next time, because the stored time might come from a client whose clock was ahead.
+    const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
+    const isKept =
+      present !== undefined &&
+      present.repetition.cron === cron &&
+      present.repetition.timeZone === timeZone &&
+      present.repetition.everyMs === everyMs &&
+      (present.isAdded ? queue.job(jobIdOf(id, present.timeMs)) !== undefined : !isEarlier);
+    const doneMs = state.lastRuns.doneUntil(joinNames(name, id));
+    if (!isKept && timeMs <= doneMs) return doneMs;
+    if (present === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
+      throw full("schedules", { schedules: MAX_SCHEDULES }, "Delete some with `unschedule`, or use another queue.");
+    }
+    const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
+    state.schedules.put(name, { id, repetition, missed, data, options, ...time });
+    addJobWhenDue(queue, id, context);
+    return null;
+  },
+
+  /**
+   * Sets the next time of a schedule. The client that has taken the job for `lastMs` computes that time. Returns false
+   * if the client must not run that job, for example because `missed: "skip"` has deleted it.
+   */
+  continueSchedule(
+    state: State,
+    { queue: name, id, lastMs, nextMs }: OfJob & { readonly lastMs: number; readonly nextMs: number },
+    context: Context,
+  ): boolean {
+    checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
+    context.useReserve();
+    const queue = openQueue(state, name, context);
+    const schedule = state.schedules.get(name, id);
+    const job = jobIdOf(id, lastMs);
+    if (schedule?.isAdded === true && schedule.timeMs === lastMs) {
+      state.schedules.put(name, { ...schedule, timeMs: nextMs, isAdded: false });
+      const isSkipped = schedule.missed === "skip" && context.loggedAt - lastMs > MISSED_AFTER_MS;
+      const skipped = isSkipped ? queue.job(job) : undefined;
+      if (skipped !== undefined) deleteJob(queue, skipped, context);
+      addJobWhenDue(queue, id, context);
+    }
+    return queue.job(job) !== undefined;
+  },
+
+  /** Deletes a schedule. Jobs that it has added remain. Returns false if no schedule has this id. */
+  unschedule(state: State, { queue: name, id }: OfJob, context: Context): boolean {
+    openQueue(state, name, context);
+    context.clearTimer(timerOf(name, id));
+    return state.schedules.delete(name, id);
+  },
+
+  /** Runs when the timer of a schedule has fired. */
+  scheduleDue(state: State, { queue: name, id }: OfJob, context: Context): void {
+    addJobWhenDue(openQueue(state, name, context), id, context);
+  },
+};
+
+function toRepetition({ cron, timeZone, everyMs }: Pick<ScheduleRequest, keyof Repetition>): Repetition {
+  if (cron !== undefined && timeZone !== undefined && everyMs === undefined) return { cron, timeZone };
+  if (cron === undefined && timeZone === undefined && everyMs !== undefined) return { everyMs };
+  throw invalid("A schedule needs either `cron` with `timeZone`, or `everyMs`.");
+}
+
+const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
+
+/** Adds the next job of a schedule if its time has come by the leader's clock. Otherwise sets a timer for that time. */
+function addJobWhenDue(queue: QueueState, id: string, context: Context): void {
+  const { state, name } = queue;
+  const schedule = state.schedules.get(name, id);
+  if (schedule === undefined || schedule.isAdded) return;
+  const { data, options, timeMs } = schedule;
+  const leftMs = timeMs - context.loggedAt;
+  if (leftMs > 0) {
+    context.setTimer(timerOf(name, id), leftMs, "scheduleDue", { queue: name, id });
+    return;
+  }
+  state.schedules.put(name, { ...schedule, isAdded: true });
+  state.lastRuns.record(joinNames(name, id), { doneMs: timeMs, owner: null }, context);
+  const job = jobIdOf(id, timeMs);
+  const stored = queue.optionsOf({ ...options, schedule: id }, context.loggedAt);
+  if (queue.job(job) === undefined) addJob(queue, { id: job, data, delayMs: 0, options: stored }, context);
+}

@@ -1,0 +1,60 @@
+/** Reads the results of a job's children, for `job.getChildren` and `job.getChildrenValues`. */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { hasCode } from "../../../platform/errors.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { decodeData, readData, resultNotStored } from "../data.ts";
+import type { queues } from "../machine/machine.ts";
+import type { ChildLink, ChildOutcome, OfJob } from "../records.ts";
+
+/** A finished child of a running job, as `job.getChildren` returns it. */
+export interface ChildResult<R> {
+  readonly queue: string;
+  readonly id: string;
+  /** The option `name` of the child, or "". */
+  readonly name: string;
+  /** "failed" occurs only for an optional child, and also stands for a child that was removed. */
+  readonly state: "completed" | "failed";
+  /** The value that the child's function has returned. */
+  readonly result: R | undefined;
+  /** The reason why the result of a completed child could not be stored or read. Otherwise null. */
+  readonly resultError: string | null;
+  readonly failedReason: string | null;
+}
+
+/** A child as the cluster sends it. */
+export type SentChild = ChildLink & ChildOutcome;
+
+/** Reads the children of a job, page by page. Returns null if the job has finished. @throws the reason of the signal */
+export async function fetchChildren(
+  environment: ClientEnvironment,
+  machine: ClientOf<typeof queues>,
+  parent: OfJob & { readonly serial: number },
+  signal: AbortSignal,
+): Promise<SentChild[] | null> {
+  const children: SentChild[] = [];
+  const read = () => machine.children({ ...parent, first: children.length }, { signal });
+  try {
+    for (;;) {
+      const answer = await retryUntilAvailable(environment, read, signal);
+      if (answer === null) return null;
+      children.push(...answer.page);
+      if (children.length === answer.count) return children;
+    }
+  } catch (error) {
+    throw hasCode(error, "ABORTED") ? signal.reason : error;
+  }
+}
+
+/** @throws ConclaveError `RESULT_NOT_STORED`, `BAD_MESSAGE` */
+export function toChildValue<R>({ id, result, resultError }: SentChild): R {
+  if (resultError !== undefined) throw resultNotStored(id, resultError);
+  return decodeData(`result of job "${id}"`, result);
+}
+
+export function toChildResult<R>(child: SentChild): ChildResult<R> {
+  const { queue, id, name = "", state, reason = null } = child;
+  const [result, problem] = readData<R>(`result of job "${id}"`, child.result);
+  return { queue, id, name, state, result, resultError: child.resultError ?? problem, failedReason: reason };
+}

@@ -1,0 +1,78 @@
+/**
+ * Batches the completions of a worker. Jobs that end in the same tick share one command for their acknowledgements, and
+ * one message for their events.
+ */
+
+import { hasCode } from "../../../platform/errors.ts";
+import { runSoon } from "../../../platform/runtime/clock.ts";
+import type { QueueClientOptions } from "../context.ts";
+import { type EventMessage, eventTopic } from "../events.ts";
+import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
+import type { Ack } from "../records.ts";
+import type { Job } from "./job.ts";
+
+/** A completion whose result and progress are larger than this is sent by itself, to keep batches small. */
+const MAX_SHARED_BYTES = 2 * 1024;
+
+interface OpenAck {
+  readonly ack: Ack;
+  readonly job: Job<unknown>;
+  resolve(isDone: boolean | Promise<boolean>): void;
+}
+
+/** Returns a function that collects small items, and sends them together at the end of the current tick. */
+function collect<T>(send: (items: readonly T[]) => void): (item: T, bytes: number) => void {
+  const items: T[] = [];
+  const flush = (): void => {
+    while (items.length > 0) send(items.splice(0, MAX_TAKE_COUNT));
+  };
+  return (item, bytes) => {
+    if (bytes > MAX_SHARED_BYTES) send([item]);
+    else if (items.push(item) === 1) runSoon(flush);
+  };
+}
+
+export class Completions {
+  readonly #client: QueueClientOptions;
+  readonly #queue: string;
+  readonly #addAck = collect<OpenAck>((acks) => (acks.length === 1 ? this.#ackEach(acks) : this.#ackAll(acks)));
+  readonly #addEvent = collect<EventMessage>((events) => this.#publishAll(events));
+
+  constructor(client: QueueClientOptions, queue: string) {
+    this.#client = client;
+    this.#queue = queue;
+  }
+
+  /** Acknowledges a job, in a batch if possible. Returns false if the worker has lost the job. */
+  ack(ack: Ack, job: Job<unknown>): Promise<boolean> {
+    const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
+    return new Promise((resolve) => this.#addAck({ ack, job, resolve }, bytes));
+  }
+
+  /** Publishes the event of a completed job, in a batch if possible. Does not wait for the cluster. */
+  publish(event: EventMessage & { readonly type: "completed" }): void {
+    this.#addEvent(event, event.result?.byteLength ?? 0);
+  }
+
+  #publishAll(events: readonly EventMessage[]): void {
+    this.#client.publish(eventTopic(this.#queue), events, {}).catch((error: unknown) => {
+      // The batch can exceed a `maxValueBytes` that was set low, although each event fits.
+      if (events.length > 1 && hasCode(error, "TOO_LARGE")) for (const event of events) this.#publishAll([event]);
+    });
+  }
+
+  #ackEach(all: readonly OpenAck[]): void {
+    for (const { ack, job, resolve } of all) resolve(this.#client.machine().ack(ack, { signal: job.signal }));
+  }
+
+  #ackAll(all: readonly OpenAck[]): void {
+    const acks = all.map(({ ack: { queue: _, ...ack } }) => ack);
+    const resolveAll = (answers: readonly boolean[]): void => {
+      for (const [i, { resolve }] of all.entries()) resolve(answers[i] === true);
+    };
+    const acked = this.#client.machine().ackBulk({ queue: this.#queue, acks });
+    // If the batch fails, sends each acknowledgement again by itself, so that each job gets its own result or error.
+    // Repeating an acknowledgement is safe.
+    acked.then(resolveAll, () => this.#ackEach(all));
+  }
+}

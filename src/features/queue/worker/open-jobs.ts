@@ -1,0 +1,55 @@
+/**
+ * Tracks the jobs that a client has taken or asked for, so that it can give them back when it is closed. Jobs are not
+ * attached to a lease, so they would otherwise stay active until their visibility timeout.
+ */
+
+import { waitAtMost } from "../../../client/lease.ts";
+import { MAX_CLOSE_MS } from "../../../client/leases.ts";
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { ShortLivedSet } from "../../../platform/runtime/collections.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { queues } from "../machine/machine.ts";
+import type { OfTaker } from "../records.ts";
+
+const RELEASE_TIMEOUT_MS = 5_000;
+
+export class OpenJobs {
+  /**
+   * A random id that this client sends with all its requests for jobs, called takers, so that the cluster can treat
+   * them as one client.
+   */
+  readonly clientId: string;
+  readonly #environment: ClientEnvironment;
+  readonly #machine: () => ClientOf<typeof queues>;
+  /** Everything that `close` has to release: the taken jobs, and the takers that wait for jobs. */
+  readonly holders = new ShortLivedSet<{ release(): unknown }>();
+  /** The takers that further calls of `take` can join, by queue and options. See `taker.ts`. */
+  readonly takers = new Map<string, { add(signal: AbortSignal | undefined): Promise<unknown> }>();
+  /** The `leave` commands that the cluster has not answered yet. */
+  readonly #releases = new Set<Promise<unknown>>();
+
+  constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
+    this.clientId = environment.random.id();
+    this.#environment = environment;
+    this.#machine = machine;
+  }
+
+  /**
+   * Gives the job of a taker back, without counting the attempt. Never rejects, because after a failure the job still
+   * returns to its queue at its visibility timeout.
+   */
+  async leave(taker: OfTaker): Promise<void> {
+    const released = this.#machine()
+      .leave(taker, { timeoutMs: RELEASE_TIMEOUT_MS })
+      .catch(() => {});
+    this.#releases.add(released);
+    await released;
+    this.#releases.delete(released);
+  }
+
+  /** Gives all jobs back. Returns null if there is nothing to wait for. */
+  close(): Promise<void> | null {
+    for (const holder of [...this.holders]) holder.release();
+    return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));
+  }
+}

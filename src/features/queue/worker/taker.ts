@@ -1,0 +1,242 @@
+/**
+ * Fetches jobs from the cluster for calls of `take`. Several calls share one `Taker`, which needs only one command and
+ * one notification for all of them.
+ *
+ * A call joins a taker that has not sent its request yet, or that waits for a notification. It never joins a taker
+ * whose request is in flight, because it would have to wait for that answer. While the queue is empty, a new call needs
+ * no request at all.
+ */
+
+import { abortedError, closedError } from "../../../client/errors.ts";
+import type { LeaseHandle } from "../../../client/lease.ts";
+import { ConclaveError, hasCode } from "../../../platform/errors.ts";
+import { isAborted, onAbort, sleep } from "../../../platform/runtime/abort.ts";
+import { runSoon } from "../../../platform/runtime/clock.ts";
+import { joinNames } from "../../shared/checks.ts";
+import { translateRejections } from "../../shared/rejections.ts";
+import { nextChange } from "../../shared/watch-state.ts";
+import { type QueueClientOptions, warnOfQueue } from "../context.ts";
+import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
+import type { TakeAnswer } from "../machine/take.ts";
+import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "../records.ts";
+import { TakenJob } from "./job.ts";
+
+/**
+ * The `ttlMs` of the lease of a waiting taker. It can be short, because a taker that loses the lease only loses its
+ * position among the waiting takers.
+ */
+const WAITING_TTL_MS = 5_000;
+/** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
+const CONFIRMATION_SHARE = 0.8;
+
+const LAST_ATTEMPT =
+  "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
+
+/**
+ * Returns true if the taker should ask for no other job while this job runs. That is the case for the final attempt of
+ * a job that might keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a
+ * job with `attempts: 1` is not enough evidence.
+ */
+const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
+
+type Options = TakeOptions & Pick<OfTaker, "queue">;
+
+interface Call {
+  resolve(job: TakenJob<unknown>): void;
+  reject(error: unknown): void;
+  readonly removeListener: (() => void) | undefined;
+}
+
+/** Waits for a job. The wait is tied to the client's lease, while the taken job is tied to its visibility timeout. */
+export function takeJob<T>(client: QueueClientOptions, options: Options, signal?: AbortSignal): Promise<TakenJob<T>> {
+  if (isAborted(signal)) return Promise.reject(abortedError(signal));
+  const key = joinNames(options.queue, `${options.visibilityTimeoutMs} ${options.maxAttempts}`);
+  const taker = client.openJobs.takers.get(key) ?? new Taker(client, options, key);
+  return taker.add(signal) as Promise<TakenJob<T>>;
+}
+
+class Taker {
+  readonly #client: QueueClientOptions;
+  readonly #options: Options;
+  readonly #key: string;
+  /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
+  readonly #id: string;
+  /** The calls of `take` that have no job yet, the oldest first. */
+  readonly #calls = new Set<Call>();
+  readonly #ended = new AbortController();
+  /** The number of jobs that this taker has delivered or given back. It is also the number of its next job. */
+  #received = 0;
+  /** The number of jobs that the cluster might have assigned to this taker, and that no call has got yet. */
+  #unanswered = 0;
+
+  constructor(client: QueueClientOptions, options: Options, key: string) {
+    this.#client = client;
+    this.#options = options;
+    this.#key = key;
+    this.#id = client.environment.random.id();
+    client.openJobs.holders.add(this);
+    this.#setOpen(true);
+    runSoon(() => void this.#run());
+  }
+
+  add(signal: AbortSignal | undefined): Promise<TakenJob<unknown>> {
+    return new Promise((resolve, reject) => {
+      const call: Call = {
+        resolve,
+        reject,
+        removeListener: signal && onAbort(signal, () => this.#abort(call, signal)),
+      };
+      this.#calls.add(call);
+      if (this.#calls.size === MAX_TAKE_COUNT) this.#setOpen(false);
+    });
+  }
+
+  /** Rejects all calls, and returns the jobs that the cluster might have assigned for them. */
+  release(error: unknown = closedError()): void {
+    if (!this.#leave()) return;
+    this.#ended.abort(error);
+    for (const call of this.#calls) this.#remove(call).reject(error);
+    void this.#returnUnanswered();
+  }
+
+  #abort(call: Call, signal: AbortSignal): void {
+    const error = abortedError(signal);
+    this.#remove(call).reject(error);
+    if (this.#calls.size === 0) this.release(error);
+  }
+
+  async #run(): Promise<void> {
+    const { leases } = this.#client;
+    const options = { ttlMs: Math.min(leases.defaultTtlMs, WAITING_TTL_MS), signal: this.#ended.signal, wait: true };
+    try {
+      const { lease } = await leases.acquire(options, (lease, ended) => this.#serve(lease, ended));
+      void lease.release();
+    } catch (error) {
+      this.release(error);
+    }
+  }
+
+  /** Asks for jobs until all calls have one. */
+  async #serve(lease: LeaseHandle, ended: AbortSignal): Promise<void> {
+    const { environment, machine } = this.#client;
+    const { visibilityTimeoutMs } = this.#options;
+    while (this.#calls.size > 0) {
+      this.#setOpen(false);
+      const askedMs = environment.clock.nowMs();
+      const { jobs, isIdle, revision } = await this.#ask(this.#calls.size, lease, ended);
+      this.#ended.signal.throwIfAborted();
+      this.#unanswered = jobs.length;
+      const answeredMs = environment.clock.nowMs();
+      const isLate = answeredMs - askedMs >= visibilityTimeoutMs / 2;
+      const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
+      if (mustConfirm && !(await this.#confirm(jobs))) continue;
+      const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs);
+      if (this.#calls.size === 0) {
+        this.#leave();
+        if (!isIdle) lease.forget();
+      } else if (isIdle) {
+        this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
+        // The notification only says that jobs are available. Another taker might get them first.
+        await nextChange(machine(), joinNames(this.#options.queue, this.#id), revision, ended);
+      } else if (jobs.some(runsAlone)) {
+        this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
+        await sleep(environment.clock, visibilityTimeoutMs, first?.signal, ended);
+      }
+    }
+  }
+
+  /**
+   * Confirms the start of jobs by extending them, see `needsConfirmation`. If that does not succeed in time, gives the
+   * jobs back, and returns false.
+   */
+  async #confirm(jobs: readonly AssignedJob[]): Promise<boolean> {
+    const { environment, machine } = this.#client;
+    const { queue, visibilityTimeoutMs } = this.#options;
+    const options = { timeoutMs: visibilityTimeoutMs * CONFIRMATION_SHARE, signal: this.#ended.signal };
+    const deadlineMs = environment.clock.nowMs() + options.timeoutMs;
+    const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
+      // Warns before the job starts, because no worker can report the failure if the job crashes this process too.
+      if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", queue, `Job "${id}" ${LAST_ATTEMPT}`);
+      return machine()
+        .extend({ ...this.#takerOf(this.#received + i), id, token }, options)
+        .catch(() => false);
+    });
+    const isConfirmed = (await Promise.all(extensions)).every(Boolean);
+    this.#ended.signal.throwIfAborted();
+    if (isConfirmed && environment.clock.nowMs() <= deadlineMs) return true;
+    const text = `Jobs can't start, because the cluster's answers are too slow for a \`visibilityTimeoutMs\` of ${visibilityTimeoutMs}.`;
+    warnOfQueue(environment, "worker-too-slow", queue, `${text} Raise it, or check the network and the event loop.`);
+    await this.#returnUnanswered(); // Gives faster clients a chance to take the jobs.
+    return false;
+  }
+
+  async #ask(wanted: number, lease: LeaseHandle, signal: AbortSignal): Promise<TakeAnswer> {
+    const { machine, openJobs } = this.#client;
+    const before = this.#unanswered;
+    const count = Math.max(wanted, before);
+    const request = { ...this.#options, taker: this.#id, client: openJobs.clientId, first: this.#received, count };
+    this.#unanswered = count;
+    try {
+      return await translateRejections(machine().take({ ...request, wait: true }, { lease, signal }));
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      this.#unanswered = before;
+      // Gives back the jobs that earlier requests might have got, because each later request would otherwise have to
+      // include them.
+      void this.#returnUnanswered();
+      if (count > 1) return this.#ask(1, lease, signal);
+      // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.
+      throw new ConclaveError("BUSY", error.message, { cause: error });
+    }
+  }
+
+  #deliver(jobs: readonly AssignedJob[], requestedMs: number): TakenJob<unknown>[] {
+    const delivered: TakenJob<unknown>[] = [];
+    for (const call of this.#calls) {
+      const job = jobs[jobs.length - this.#unanswered];
+      if (job === undefined) break;
+      this.#unanswered--;
+      const taker = this.#takerOf(this.#received++);
+      const taken = new TakenJob(this.#client, taker, job, this.#options, requestedMs);
+      delivered.push(taken);
+      this.#remove(call).resolve(taken);
+    }
+    void this.#returnUnanswered(); // Any remaining jobs were meant for calls that have been aborted.
+    return delivered;
+  }
+
+  /**
+   * Gives back the jobs that no call has got. The last job goes first, because each returns to the front of its group,
+   * and this keeps their order.
+   */
+  #returnUnanswered(): Promise<unknown> {
+    const length = this.#unanswered;
+    this.#received += length;
+    this.#unanswered = 0;
+    const takers = Array.from({ length }, (_, i) => this.#takerOf(this.#received - 1 - i));
+    return Promise.all(takers.map((taker) => this.#client.openJobs.leave(taker)));
+  }
+
+  #takerOf(number: number): OfTaker {
+    return { queue: this.#options.queue, taker: takerOf(this.#id, number) };
+  }
+
+  #remove(call: Call): Call {
+    this.#calls.delete(call);
+    call.removeListener?.();
+    return call;
+  }
+
+  /** Unregisters this taker from its client. Returns false if it was already unregistered. */
+  #leave(): boolean {
+    this.#setOpen(false);
+    return this.#client.openJobs.holders.delete(this);
+  }
+
+  /** Sets whether new calls are added to this taker. */
+  #setOpen(isOpen: boolean): void {
+    const { takers } = this.#client.openJobs;
+    if (isOpen) takers.set(this.#key, this);
+    else if (takers.get(this.#key) === this) takers.delete(this.#key);
+  }
+}

@@ -1,0 +1,238 @@
+/** The threads of a worker whose function is the default export of a module. Each runs one job at a time. */
+
+import { startJobThread } from "#environment";
+import { closedError } from "../../../../client/errors.ts";
+import { waitAtMost } from "../../../../client/lease.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../../../platform/errors.ts";
+import { onAbort } from "../../../../platform/runtime/abort.ts";
+import type { ClientEnvironment, ProgramThread, Timer } from "../../../../platform/runtime/environment.ts";
+import { Bridge } from "../../../../platform/runtime/thread/bridge.ts";
+import { warn } from "../../../../platform/runtime/warning.ts";
+import { formatStack } from "../../../../platform/stack.ts";
+import { rejectOnAbort } from "../../../shared/waiting.ts";
+import { decodeData, type EncodedResult, encodeData } from "../../data.ts";
+import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
+import { ABORTED, Stage, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
+
+/** If a job's function still runs this long after its signal was aborted, its thread is stopped. */
+const MAX_STOP_MS = 1_000;
+const MAX_LOAD_MS = 60_000;
+/**
+ * How often the job's expiry is copied to its thread within the job's remaining time. The thread thus sees each
+ * extension before the old expiry.
+ */
+const UPDATES_PER_EXPIRY = 4;
+
+class JobThread {
+  readonly #thread: ProgramThread;
+  readonly #clock: ClientEnvironment["clock"];
+  readonly #bridge: Bridge<ThreadFunctions>;
+  /** Aborted as soon as the thread is known to end. The reason is the error for the job that runs in the thread. */
+  readonly #ending = new AbortController();
+  readonly exited: Promise<unknown>;
+  #job: TakenJob<unknown> | null = null;
+  /**
+   * True if the function has called `ack`, `nack` or `moveToDelayed`. Its thread is then not stopped after the abort.
+   */
+  #hasEndedJob = false;
+
+  constructor(thread: ProgramThread, clock: ClientEnvironment["clock"]) {
+    this.#thread = thread;
+    this.#clock = clock;
+    this.#bridge = new Bridge(thread);
+    const functions: WorkerFunctions = {
+      progress: (fencingToken, value) => {
+        if (this.#job?.fencingToken === fencingToken) this.#job.progress(decodeData("progress", value)).catch(() => {});
+      },
+      children: async (fencingToken) => this.#jobWith(fencingToken).fetchChildren(),
+      call: async (fencingToken, method, options, result) => {
+        const job = this.#jobWith(fencingToken);
+        this.#hasEndedJob ||= method !== "extend";
+        const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
+        await job[method](all as MoveToDelayedOptions);
+      },
+    };
+    thread.on("message", this.#bridge.serve(functions));
+    thread.on("error", (error) => this.stop(`has crashed: ${messageOf(error)}`, error));
+    this.exited = new Promise((resolve) => thread.on("exit", resolve)).then((code) =>
+      this.#end(`has exited with code ${code}`),
+    );
+  }
+
+  get ending(): AbortSignal {
+    return this.#ending.signal;
+  }
+
+  /** Terminates the thread. @param reason completes the sentence "The thread …" */
+  stop(reason: string, cause?: unknown): void {
+    if (this.ending.aborted) return;
+    this.#end(reason, cause);
+    void this.#thread.terminate();
+  }
+
+  async load(url: string): Promise<void> {
+    const timer = this.#clock.setTimer(MAX_LOAD_MS, () =>
+      this.stop(`has not loaded the module within ${MAX_LOAD_MS} ms`),
+    );
+    await this.#untilEnd(this.#bridge.ask("load", url)).finally(() => timer.cancel());
+  }
+
+  async run(job: TakenJob<unknown>, stage: Int32Array): Promise<EncodedResult | Thrown> {
+    const { id, name, group, attempt, fencingToken, signal } = job;
+    const data = encodeData("data", job.data, Number.POSITIVE_INFINITY);
+    const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
+    const startMs = this.#clock.nowMs();
+    let timer: Timer | undefined;
+    const update = (): void => {
+      const { remainingMs } = job;
+      if (signal.aborted) return;
+      Atomics.store(expiry, 0, BigInt(Math.floor(this.#clock.nowMs() - startMs + remainingMs)));
+      timer = this.#clock.setTimer(remainingMs / UPDATES_PER_EXPIRY, update);
+    };
+    const removeListener = onAbort(signal, () => {
+      const isReleased = hasCode(signal.reason, "RELEASED");
+      Atomics.store(expiry, 0, isReleased ? ABORTED.RELEASED : ABORTED.LOST);
+      this.#bridge.tell("check");
+      timer?.cancel();
+      if (isReleased && this.#hasEndedJob) return;
+      const reason = `was stopped, because its function went on for ${MAX_STOP_MS} ms after its signal was aborted`;
+      timer = this.#clock.setTimer(MAX_STOP_MS, () => this.stop(reason, signal.reason));
+    });
+    [this.#job, this.#hasEndedJob] = [job, false];
+    update();
+    try {
+      const sent = { id, name, group, data, attempt, fencingToken, expiry, stage };
+      return await this.#untilEnd(this.#bridge.ask("run", sent));
+    } finally {
+      this.#job = null;
+      timer?.cancel();
+      removeListener();
+      // Aborts the signal of this job, so that any work which the function has left running stops.
+      Atomics.store(expiry, 0, ABORTED.RELEASED);
+      this.#bridge.tell("check");
+    }
+  }
+
+  #jobWith(fencingToken: number): TakenJob<unknown> {
+    if (this.#job?.fencingToken === fencingToken) return this.#job;
+    throw new ConclaveError(
+      "LOST",
+      "The job can no longer be used, because its function has ended. Await all calls of the job.",
+    );
+  }
+
+  #end(reason: string, cause?: unknown): void {
+    this.#ending.abort(new ConclaveError("JOB_FAILED", `The thread ${reason}.`, { cause }));
+  }
+
+  #untilEnd<T>(answer: Promise<T>): Promise<T> {
+    if (this.ending.aborted) return Promise.reject(this.ending.reason);
+    return rejectOnAbort(answer, this.ending).catch((error) => Promise.reject(this.ending.reason ?? error));
+  }
+}
+
+/** @throws ConclaveError `NOT_SUPPORTED` in a browser */
+export function createThreadPool(environment: ClientEnvironment, url: URL): ThreadPool {
+  if (startJobThread !== null) return new ThreadPool(environment, url);
+  throw new ConclaveError("NOT_SUPPORTED", "A browser can't run jobs in threads. Pass a function to `work`.");
+}
+
+export class ThreadPool {
+  readonly #environment: ClientEnvironment;
+  readonly #url: string;
+  readonly #threads = new Set<JobThread>();
+  readonly #idle: JobThread[] = [];
+  readonly #runs = new Set<Promise<unknown>>();
+  /** Null before the first thread starts, and after the module has failed to load. */
+  #loaded: Promise<void> | null = null;
+  #isClosed = false;
+
+  constructor(environment: ClientEnvironment, { href }: URL) {
+    this.#environment = environment;
+    this.#url = href;
+  }
+
+  /** Resolves when a thread has loaded the module. @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
+  ready(signal: AbortSignal): Promise<void> {
+    this.#loaded ??= this.#start().then((thread) => void this.#idle.push(thread));
+    return rejectOnAbort(this.#loaded, signal);
+  }
+
+  /** Runs a job in an idle thread, or in a new one. @throws ConclaveError `JOB_FAILED` if the thread ends */
+  async run(job: TakenJob<unknown>): Promise<EncodedResult | Thrown> {
+    const idle = this.#idle.pop();
+    const stage = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
+    try {
+      return await this.#runIn(idle, job, stage);
+    } catch (error) {
+      const reached = Atomics.load(stage, 0);
+      const canRestart =
+        reached === Stage.sent || (reached === Stage.interrupted && job.canRepeat && !job.signal.aborted);
+      if (idle?.ending.aborted !== true || !canRestart) throw error;
+      warn(
+        "job-thread-ended",
+        `An earlier job has ended a thread for ${this.#url}, through work that it left running, such as a timer.`,
+        formatStack(error),
+      );
+      // The job is restarted at most once, because a new thread has no leftovers of earlier jobs.
+      return this.#runIn(undefined, job, stage);
+    }
+  }
+
+  async #runIn(
+    idle: JobThread | undefined,
+    job: TakenJob<unknown>,
+    stage: Int32Array,
+  ): Promise<EncodedResult | Thrown> {
+    let thread: JobThread;
+    try {
+      thread = idle ?? (await this.#start());
+    } catch (error) {
+      // The job is not at fault, so it keeps its attempt. `ready` loads the module again before the next job is taken.
+      this.#loaded = null;
+      await job.releaseUnstarted();
+      throw error;
+    }
+    // The job might have been lost while the thread started.
+    const running = job.signal.aborted
+      ? job.releaseUnstarted().then(() => Promise.reject(job.signal.reason))
+      : thread.run(job, stage);
+    this.#runs.add(running);
+    try {
+      return await running;
+    } finally {
+      this.#runs.delete(running);
+      if (!thread.ending.aborted) this.#idle.push(thread);
+    }
+  }
+
+  /** Ends all threads. Functions that still run get `MAX_STOP_MS` to react to their aborted signals. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    if (this.#runs.size > 0) await waitAtMost(this.#environment, MAX_STOP_MS, Promise.allSettled(this.#runs));
+    const threads = [...this.#threads];
+    for (const thread of threads) thread.stop("was stopped, because its worker was closed");
+    await Promise.all(threads.map(({ exited }) => exited));
+  }
+
+  async #start(): Promise<JobThread> {
+    if (this.#isClosed) throw closedError();
+    const thread = new JobThread(startJobThread(), this.#environment.clock);
+    this.#threads.add(thread);
+    void thread.exited.then(() => this.#threads.delete(thread));
+    onAbort(thread.ending, () => {
+      const index = this.#idle.indexOf(thread);
+      if (index === -1) return;
+      this.#idle.splice(index, 1);
+      if (!this.#isClosed)
+        warn("job-thread-ended", `A thread for ${this.#url} has ended between jobs.`, thread.ending.reason.message);
+    });
+    try {
+      await thread.load(this.#url);
+      return thread;
+    } catch (cause) {
+      thread.stop("can't load its module");
+      throw invalidArgument(`The module ${this.#url} of a worker can't be loaded: ${messageOf(cause)}`, cause);
+    }
+  }
+}

@@ -1,0 +1,58 @@
+/** The calls between a worker and a thread that runs its jobs. */
+
+import type { SentError } from "../../../../platform/runtime/thread/bridge.ts";
+import type { EncodedResult } from "../../data.ts";
+import type { SentChild } from "../child-results.ts";
+
+/** The values of `SentJob.expiry` after the job's signal was aborted. */
+export const ABORTED = { LOST: -1n, RELEASED: -2n } as const;
+
+/**
+ * How far a job has got in its thread. `interrupted` means that leftovers of an earlier job, such as a timer, have
+ * ended the thread.
+ */
+export const Stage = { sent: 0, started: 1, interrupted: 2 } as const;
+
+export interface SentJob {
+  readonly id: string;
+  readonly name: string;
+  readonly group: string | null;
+  readonly data: Uint8Array;
+  readonly attempt: number;
+  readonly fencingToken: number;
+  /**
+   * The time at which the job's signal is aborted, in milliseconds after the job's start. It is in shared memory
+   * instead of a message, because a computing thread receives no messages, and a blocked main thread sends none.
+   */
+  readonly expiry: BigInt64Array;
+  /**
+   * The job's `Stage`. It is in shared memory, so that the main thread can still read it after the thread has crashed.
+   */
+  readonly stage: Int32Array;
+}
+
+export interface Thrown {
+  readonly error: SentError;
+  /** See `formatStack`. */
+  readonly stack: string;
+  readonly isUnrecoverable: boolean;
+}
+
+export type JobMethod = "ack" | "nack" | "moveToDelayed" | "extend";
+
+export type ThreadFunctions = {
+  load(url: string): Promise<void>;
+  run(job: SentJob): Promise<EncodedResult | Thrown>;
+  /** Makes the thread read `expiry`, and abort the job's signal if necessary. */
+  check(): void;
+};
+
+/**
+ * The functions that a thread calls in the main thread. `fencingToken` tells the current job from leftover work of an
+ * earlier job.
+ */
+export type WorkerFunctions = {
+  progress(fencingToken: number, value: Uint8Array): void;
+  children(fencingToken: number): Promise<readonly SentChild[]>;
+  call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
+};
