@@ -2,7 +2,6 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { callListener } from "../../client/call-listener.ts";
 import { closableIterator } from "../../client/closable-iterator.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import {
@@ -13,22 +12,19 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
-import { invalidArgument, messageOf } from "../../platform/errors.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
-import { isAborted } from "../../platform/runtime/abort.ts";
-import { parseCron } from "../schedule/cron.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./caller/reader.ts";
-import { type QueueClientOptions, warnOfQueue } from "./context.ts";
+import { subscribe } from "./caller/subscription.ts";
+import type { QueueClientOptions } from "./context.ts";
 import { encodeJobData } from "./data.ts";
-import { eventTopic, type QueueEvent, toQueueEvent } from "./events.ts";
-import type { Cursor } from "./machine/job-list.ts";
+import type { QueueEvent } from "./events.ts";
 import type { queues } from "./machine/machine.ts";
-import type { Drained } from "./machine/manage.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
+import type { Retried } from "./machine/retry.ts";
 import {
   type BulkJob,
   DRAIN_OPTIONS,
@@ -39,12 +35,18 @@ import {
   type GetFlowOptions,
   type GetGroupsOptions,
   type GetJobsOptions,
+  GROUP_OPTIONS,
+  type GroupOptions,
   JOB_LIMITS,
+  PAUSE_OPTIONS,
+  type PauseOptions,
   type PushBulkOptions,
   type PushOptions,
   QUEUE_LIMITS,
   QUEUE_OPTIONS,
   type QueueOptions,
+  RETRY_ALL_OPTIONS,
+  type RetryAllOptions,
   SCHEDULE_OPTIONS,
   type ScheduleOptions,
   toDuration,
@@ -53,16 +55,14 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, type JobLimits, type QueueLimits, type Repetition } from "./records.ts";
+import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, type JobLimits, type QueueLimits } from "./records.ts";
+import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Job, TakenJob } from "./worker/job.ts";
-import { takeJob } from "./worker/taker.ts";
+import { takeNext } from "./worker/take.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker/worker.ts";
 
-const RETURNED_MS = 1_000;
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
-/** The order in which `drain` removes jobs. Parents come first, because removing a child would make its parent fail. */
-const DRAINED_STATES = ["waiting-children", "delayed", "waiting", "failed", "completed"] as const;
 
 /** The queue that `client.queue` returns. */
 export class WorkQueue<T> implements Queue<T> {
@@ -100,19 +100,7 @@ export class WorkQueue<T> implements Queue<T> {
     checkOptions("queue.take", options, SIGNAL_OPTIONS);
     const { visibilityTimeoutMs, maxAttempts } = this.#options;
     const request = { queue: this.name, visibilityTimeoutMs, maxAttempts };
-    for (;;) {
-      const job = await takeJob<T>(this.#client, request, options.signal);
-      if (job.schedule === undefined && job.dataProblem === null) return job.startTrace();
-      const problem = (await this.#continueSchedule(job)) ?? job.dataProblem;
-      if (isAborted(options.signal) || job.signal.aborted) {
-        await job.releaseUnstarted();
-        continue; // `takeJob` rejects if the call was aborted.
-      }
-      if (problem === null) return job.startTrace();
-      warnOfQueue(this.#client.environment, "job-invalid", this.name, `Job "${job.id}" can't start. ${problem}`);
-      // Gives the job back, because another client might be able to run it.
-      await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
-    }
+    return takeNext<T>(this.#client, request, options.signal);
   }
 
   jobs(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
@@ -169,19 +157,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   async subscribe(onEvent: (event: QueueEvent) => void, options: SubscribeOptions = {}): Promise<Subscription> {
     checkOptions("queue.subscribe", options, SUBSCRIBE_OPTIONS);
-    let isClosed = false; // The listener can close the subscription while one message still has further events.
-    const onMessage = (message: unknown): void => {
-      for (const one of Array.isArray(message) ? message : [message]) {
-        const event = toQueueEvent(one);
-        if (event !== null && !isClosed && !isAborted(options.signal)) callListener(onEvent, event);
-      }
-    };
-    const subscription = await this.#client.subscribe(eventTopic(this.name), onMessage, options);
-    const close = (): Promise<void> => {
-      isClosed = true;
-      return subscription.close();
-    };
-    return { topic: subscription.topic, close, [Symbol.asyncDispose]: close };
+    return subscribe(this.#client, this.name, onEvent, options);
   }
 
   async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
@@ -190,7 +166,9 @@ export class WorkQueue<T> implements Queue<T> {
     const next = await parseRepetition(repetition);
     const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
     const job = { data: encodeJobData(data), ...jobOptions };
-    const schedule = { queue: this.name, id, ...repetition, missed: options.missed ?? "last", ...job };
+    const { missed = "last", limit, endAt } = options;
+    const end = { limit, endAt: endAt === undefined ? undefined : Math.floor(Number(endAt)) };
+    const schedule = { queue: this.name, id, ...repetition, ...end, missed, ...job };
     for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
       const timeMs: number = next(afterMs);
       afterMs = await translateRejections(this.#machine.schedule({ ...schedule, timeMs }, callOptionsOf(options)));
@@ -209,12 +187,42 @@ export class WorkQueue<T> implements Queue<T> {
 
   async retry(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.retry", options, CALL_OPTIONS);
-    return translateRejections(this.#machine.retry({ queue: this.name, id: toId(id) }, options));
+    return this.#inOrder(options, () => this.#machine.retry({ queue: this.name, id: toId(id) }, options));
+  }
+
+  async retryAll(options: RetryAllOptions = {}): Promise<number> {
+    checkOptions("queue.retryAll", options, RETRY_ALL_OPTIONS);
+    const selection = { queue: this.name, group: toAffectedGroup("queue.retryAll", options), name: options.name };
+    const retryAll = async (): Promise<number> => {
+      let [total, range]: [number, Retried["next"]] = [0, null];
+      do {
+        const step: Retried = await this.#machine.retryAll({ ...selection, range }, callOptionsOf(options));
+        [total, range] = [total + step.retried, step.next];
+      } while (range !== null);
+      return total;
+    };
+    return translateRejections(this.#client.callOrder.startSeveral(this.name, options, retryAll));
+  }
+
+  async cancel(id: string | number, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.cancel", options, CALL_OPTIONS);
+    for (const job = { queue: this.name, id: toId(id) }; ; ) {
+      const answer = await this.#inOrder(options, () => this.#machine.cancel(job, options));
+      if (typeof answer === "boolean") return answer;
+      await translateRejections(this.#machine.continueSchedule(await toContinuation(this.name, answer), options));
+    }
+  }
+
+  async updateData(id: string | number, data: T, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.updateData", options, CALL_OPTIONS);
+    const request = { queue: this.name, id: toId(id), data: encodeJobData(data) };
+    return this.#inOrder(options, () => this.#machine.updateData(request, options));
   }
 
   async changeDelay(id: string | number, delayMs: number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.changeDelay", options, CALL_OPTIONS);
-    return this.#machine.changeDelay({ queue: this.name, id: toId(id), delayMs: toDuration(delayMs) }, options);
+    const request = { queue: this.name, id: toId(id), delayMs: toDuration(delayMs) };
+    return this.#inOrder(options, () => this.#machine.changeDelay(request, options));
   }
 
   async promote(id: string | number, options: CallOptions = {}): Promise<boolean> {
@@ -224,32 +232,20 @@ export class WorkQueue<T> implements Queue<T> {
 
   async remove(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.remove", options, CALL_OPTIONS);
-    return this.#machine.remove({ queue: this.name, id: toId(id) }, options);
+    return this.#inOrder(options, () => this.#machine.remove({ queue: this.name, id: toId(id) }, options));
   }
 
   async drain(given: DrainOptions = {}): Promise<number> {
     checkOptions("queue.drain", given, DRAIN_OPTIONS);
-    const { group, states = DRAINED_STATES.slice(0, 3), ...options } = given;
-    if (!states.every((state) => DRAINED_STATES.includes(state))) {
-      throw invalidArgument(`The \`states\` of queue.drain must be among ${DRAINED_STATES.join(", ")}.`);
+    const states = [...new Set(given.states ?? (["waiting", "delayed", "waiting-children"] as const))];
+    const request = { queue: this.name, group: toAffectedGroup("queue.drain", given), states };
+    const options = callOptionsOf(given);
+    let drain = await this.#inOrder(options, () => this.#machine.drain(request, options));
+    while (!drain.isDone) {
+      const next = await this.#machine.continueDrain({ queue: this.name, id: drain.id }, options);
+      drain = next ?? { ...drain, isDone: true };
     }
-    if (group === undefined && "group" in given) {
-      throw invalidArgument("The `group` of queue.drain is undefined. To remove the jobs of all groups, leave it out.");
-    }
-    const selection = { queue: this.name, group: toSelectedGroup(group) };
-    let [total, lastSerial]: [number, number | null] = [0, null];
-    // Repeats until a pass removes nothing, because a job can move into a list that the pass has already visited.
-    for (let totalBefore = -1; total > totalBefore; ) {
-      totalBefore = total;
-      for (const state of DRAINED_STATES.filter((one) => states.includes(one))) {
-        let cursor: Cursor | null = null;
-        do {
-          const step: Drained = await this.#machine.drain({ ...selection, state, cursor, lastSerial }, options);
-          [total, lastSerial, cursor] = [total + step.removed, step.lastSerial, step.next];
-        } while (cursor !== null);
-      }
-    }
-    return total;
+    return drain.removed;
   }
 
   async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
@@ -269,14 +265,17 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#machine.limits({ queue: this.name }, options);
   }
 
-  async pause(options: CallOptions = {}): Promise<void> {
-    checkOptions("queue.pause", options, CALL_OPTIONS);
-    return translateRejections(this.#machine.setPaused({ queue: this.name, isPaused: true }, options));
+  async pause(options: PauseOptions = {}): Promise<void> {
+    checkOptions("queue.pause", options, PAUSE_OPTIONS);
+    const durationMs = options.durationMs === undefined ? undefined : Math.ceil(toDuration(options.durationMs));
+    const request = { queue: this.name, group: toAffectedGroup("queue.pause", options), durationMs };
+    return translateRejections(this.#machine.pause(request, callOptionsOf(options)));
   }
 
-  async resume(options: CallOptions = {}): Promise<void> {
-    checkOptions("queue.resume", options, CALL_OPTIONS);
-    return translateRejections(this.#machine.setPaused({ queue: this.name, isPaused: false }, options));
+  async resume(options: GroupOptions = {}): Promise<void> {
+    checkOptions("queue.resume", options, GROUP_OPTIONS);
+    const request = { queue: this.name, group: toAffectedGroup("queue.resume", options) };
+    return translateRejections(this.#machine.resume(request, callOptionsOf(options)));
   }
 
   async status(options: ReadOptions = {}): Promise<QueueStatus> {
@@ -284,21 +283,9 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#machine.status({ queue: this.name }, options);
   }
 
-  /**
-   * If a schedule has added this job, computes the schedule's next time and sends it to the cluster. Releases the job
-   * if the cluster answers that the job is skipped. Returns an error message if this has failed, and otherwise null.
-   */
-  async #continueSchedule(job: TakenJob<T>): Promise<string | null> {
-    if (job.schedule === undefined) return null;
-    const { id, lastMs, afterMs } = job.schedule;
-    try {
-      const request = { queue: this.name, id, lastMs, nextMs: (await parseRepetition(job.schedule))(afterMs) };
-      const ask = () => this.#machine.continueSchedule(request, { signal: job.signal });
-      if (!(await retryUntilAvailable(this.#client.environment, ask, job.signal))) await job.release();
-      return null;
-    } catch (error) {
-      return messageOf(error); // This computer might not know the time zone, or the job has expired.
-    }
+  /** Sends a command about jobs, after the commands of this client's earlier calls for the queue. */
+  #inOrder<R>(options: CallOptions, send: () => Promise<R>): Promise<R> {
+    return translateRejections(this.#client.callOrder.start(this.name, options, send));
   }
 
   get #machine(): ClientOf<typeof queues> {
@@ -306,13 +293,12 @@ export class WorkQueue<T> implements Queue<T> {
   }
 }
 
-function toRepetition({ cron, timeZone, everyMs }: ScheduleOptions): Repetition {
-  if (cron !== undefined && everyMs === undefined) return { cron, timeZone: timeZone ?? "UTC" };
-  if (everyMs !== undefined && (cron ?? timeZone) === undefined) return { everyMs: Math.ceil(everyMs) };
-  throw invalidArgument("queue.schedule needs either `cron`, optionally with `timeZone`, or `everyMs`.");
-}
-
-/** Returns a function that computes the first scheduled time after a given time. */
-async function parseRepetition({ cron, timeZone, everyMs }: Repetition): Promise<(afterMs: number) => number> {
-  return everyMs === undefined ? parseCron(cron, timeZone) : (afterMs) => (Math.floor(afterMs / everyMs) + 1) * everyMs;
+/**
+ * Converts the option `group` of a call that affects all groups without it.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT` for an explicit `undefined`, which a missing variable would give
+ */
+function toAffectedGroup(owner: string, options: GroupOptions): string | undefined {
+  if (options.group !== undefined || !("group" in options)) return toSelectedGroup(options.group);
+  throw invalidArgument(`The \`group\` of ${owner} is undefined. To select all groups, leave it out.`);
 }

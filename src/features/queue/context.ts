@@ -2,10 +2,10 @@
 
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
-import type { CallOptions } from "../../client/options.ts";
-import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
+import type { CallOrder } from "./caller/call-order.ts";
+import type { JobWatches } from "./caller/job-watches.ts";
 import type { queues } from "./machine/machine.ts";
 import type { NewJob, PushTarget } from "./machine/producers.ts";
 import type { OpenJobs } from "./worker/open-jobs.ts";
@@ -32,9 +32,9 @@ export interface QueueClientOptions {
   readonly environment: ClientEnvironment;
   readonly leases: Pick<Leases, "acquire" | "defaultTtlMs">;
   readonly openJobs: OpenJobs;
+  readonly callOrder: CallOrder;
+  readonly jobWatches: JobWatches;
   machine(): ClientOf<typeof queues>;
-  publish(topic: string, message: unknown, options: CallOptions): Promise<unknown>;
-  subscribe(topic: string, onMessage: (message: unknown) => void, options: SubscribeOptions): Promise<Subscription>;
 }
 
 /**

@@ -1,39 +1,48 @@
-/** The events that workers publish for the subscribers of a queue. */
+/** The events that the subscribers of a queue get: one for each transition of a job, see `transitions.ts`. */
 
-import * as v from "valibot";
-import { readData } from "./data.ts";
+import type { FailureCause, JobState } from "./records.ts";
+import type { TransitionType } from "./transitions.ts";
 
-/** An event of a job, for the subscribers of its queue. */
-export type QueueEvent = {
+interface BaseEvent {
   readonly id: string;
+  /** The option `name` with which the job was added, or "". */
+  readonly name: string;
+  /** The state of the job before the event. Null for `added`. */
+  readonly previousState: JobState | null;
+  /** The state of the job after the event. Null if the job was removed or skipped. */
+  readonly state: JobState | null;
+  /** The number of the job's most recent attempt, from 1 on. 0 if no attempt has counted yet. */
   readonly attempt: number;
-} /** `hasResult` is false if the result exceeds 64 KiB or can't be stored. Use `Queue.result` then. */ & (
-  | { readonly type: "completed"; readonly result: unknown; readonly hasResult: boolean }
-  /** An attempt has failed. If `willRetry` is false, it was the final attempt, and the job has failed. */
-  | { readonly type: "failed"; readonly failedReason: string; readonly willRetry: boolean }
-  /** Published by `job.progress`. */
-  | { readonly type: "progress"; readonly progress: unknown }
-);
-
-export const MAX_EVENT_RESULT_BYTES = 64 * 1024;
-
-const OF_ATTEMPT = { id: v.string(), attempt: v.number() };
-const DATA = v.optional(v.custom<Uint8Array>((value) => value instanceof Uint8Array));
-const MESSAGE = v.variant("type", [
-  v.object({ ...OF_ATTEMPT, type: v.literal("completed"), result: DATA, hasResult: v.boolean() }),
-  v.object({ ...OF_ATTEMPT, type: v.literal("failed"), failedReason: v.string(), willRetry: v.boolean() }),
-  v.object({ ...OF_ATTEMPT, type: v.literal("progress"), progress: DATA }),
-]);
-
-/** An event as it is sent, with its data still encoded. A message of the topic has one event, or an array of events. */
-export type EventMessage = v.InferOutput<typeof MESSAGE>;
-
-/** Returns the topic on which a queue's events are published. */
-export const eventTopic = (queue: string): string => `${queue}:events`;
-
-/** Decodes an event. Returns null for anything else, because clients can publish any message on the topic. */
-export function toQueueEvent(message: unknown): QueueEvent | null {
-  if (!v.is(MESSAGE, message)) return null;
-  if (message.type === "completed") return { ...message, result: readData("result", message.result)[0] };
-  return message.type === "failed" ? message : { ...message, progress: readData("progress", message.progress)[0] };
+  /** The time of the event in milliseconds since 1970, by the clock of the cluster's leader. */
+  readonly at: number;
 }
+
+interface CompletedEvent extends BaseEvent {
+  readonly type: "completed";
+  readonly result: unknown;
+  /** False if the result could not be stored, or if it has more than 1 KiB and is no longer kept. */
+  readonly hasResult: boolean;
+}
+
+interface FailureEvent extends BaseEvent {
+  /** After `attempt-failed`, the job is tried again. `failed` is the end of the job. */
+  readonly type: "attempt-failed" | "failed";
+  readonly failedReason: string;
+  readonly failureCause: FailureCause;
+}
+
+interface ProgressEvent extends BaseEvent {
+  readonly type: "progress";
+  /** If the value has more than 1 KiB, this is the job's latest progress, or undefined if the job is no longer kept. */
+  readonly progress: unknown;
+}
+
+interface OtherEvent extends BaseEvent {
+  readonly type: Exclude<TransitionType, (CompletedEvent | FailureEvent | ProgressEvent)["type"]>;
+}
+
+/**
+ * A step in the life of a job. A job ends with `completed`, `failed`, `removed` or `skipped`. The guide "Queues" has a
+ * table of all types.
+ */
+export type QueueEvent = CompletedEvent | FailureEvent | ProgressEvent | OtherEvent;

@@ -4,7 +4,7 @@ import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
-import type { DeduplicationOptions } from "./machine/producers.ts";
+import type { DeduplicationOptions } from "./machine/deduplication.ts";
 import type { Backoff, JobLimits, JobState, KeepJobs, QueueLimits, SentOptions } from "./records.ts";
 
 /** The options of a job. They can also be the defaults of a queue, and the options of a schedule. */
@@ -36,12 +36,24 @@ export interface JobOptions {
    */
   readonly backoff?: Backoff | number;
   /**
-   * Limits the completed jobs that the queue keeps. `true` removes this job when it is completed. A number, or
-   * `{ count, ageMs }`, applies to all completed jobs of the queue from then on. With `false`, the queue keeps them as
-   * long as there is memory. Default: 10,000 jobs, for 24 hours.
+   * An attempt that runs for longer than this is stopped: its `job.signal` is aborted with `TIMEOUT`, and the attempt
+   * fails. Default: `maxRunMs` of the worker, which has no limit by default.
+   */
+  readonly maxRunMs?: number;
+  /**
+   * If true, the job does not wait for earlier jobs of its schedule, or for earlier jobs with its deduplication id.
+   * Default false.
+   */
+  readonly mayOverlap?: boolean;
+  /**
+   * Says how long the job is kept after it has completed. `true` removes it at once, and `false` keeps it until you
+   * remove it. A number, or `{ count, ageMs }`, keeps the newest jobs that have this same option. A job that is kept
+   * because of this option counts toward the memory quota, and is never deleted early.
+   *
+   * Default: the newest 10,000 jobs are kept for 24 hours, as far as there is spare memory.
    */
   readonly removeOnComplete?: boolean | number | KeepJobs;
-  /** Like `removeOnComplete`, for failed jobs. Default: 10,000 jobs, for 14 days. */
+  /** Like `removeOnComplete`, for failed jobs. The default keeps the newest 10,000 jobs for 14 days. */
   readonly removeOnFail?: boolean | number | KeepJobs;
 }
 
@@ -55,6 +67,8 @@ const JOB_OPTIONS = {
   priority: "number?",
   attempts: "number?",
   backoff: "number or object?",
+  maxRunMs: "number?",
+  mayOverlap: "boolean?",
   removeOnComplete: "boolean or number or object?" as "boolean or number?",
   removeOnFail: "boolean or number or object?" as "boolean or number?",
 } as const satisfies OptionTypes<JobOptions>;
@@ -107,7 +121,10 @@ export interface NewJobOptions extends JobOptions {
   readonly children?: readonly ChildJob[];
 }
 
-/** A child job in a flow. By default it has the queue and the group of its parent. It inherits no other option. */
+/**
+ * A child job in a flow. By default it has the queue and the group of its parent. In the queue of its parent, it also has
+ * its parent's priority. It inherits no other option.
+ */
 export interface ChildJob extends JobOptions, Pick<NewJobOptions, "delayMs" | "children"> {
   readonly data: unknown;
   /**
@@ -193,10 +210,23 @@ export interface ScheduleOptions extends JobOptions, CallOptions {
   readonly cron?: string;
   /** The IANA time zone of `cron`, such as "Europe/Berlin". Default: "UTC". */
   readonly timeZone?: string;
-  /** Adds a job at each multiple of this interval since 1970. For example, 3,600,000 means at each full hour. */
-  readonly everyMs?: number;
   /**
-   * Chooses what happens to scheduled times that pass while no worker runs, or the cluster is down. Default: `last`.
+   * Adds a job at each multiple of this interval since `startAt`, or else since 1970. For example, 3,600,000 without
+   * `startAt` means at each full hour.
+   */
+  readonly everyMs?: number;
+  /** The schedule adds no job before this time. It is a `Date`, or milliseconds since 1970. */
+  readonly startAt?: number | { getTime(): number };
+  /** The schedule adds no job for a later time than this. */
+  readonly endAt?: number | { getTime(): number };
+  /**
+   * The schedule adds at most this many jobs. Calling `schedule` again does not restart the count, unless the call
+   * changes `cron`, `timeZone`, `everyMs` or `startAt`.
+   */
+  readonly limit?: number;
+  /**
+   * Chooses what happens to scheduled times that pass while no worker runs, the cluster is down, or the schedule's
+   * previous job has not finished. Default: `last`.
    *
    * - `last`: one late job runs in place of all missed jobs.
    * - `all`: each missed time gets its job, in order.
@@ -211,6 +241,9 @@ export const SCHEDULE_OPTIONS: OptionTypes<ScheduleOptions> = {
   cron: "string?",
   timeZone: "string?",
   everyMs: "number?",
+  startAt: "number or object?",
+  endAt: "number or object?",
+  limit: "number?",
   missed: MISSED_RUNS,
 };
 
@@ -267,22 +300,40 @@ export interface GetFlowOptions extends ReadOptions {
 
 export const GET_FLOW_OPTIONS: OptionTypes<GetFlowOptions> = { ...READ_OPTIONS, fromRoot: "boolean?" };
 
-/** Options of `drain`. A large queue takes several requests to drain, and `timeoutMs` applies to each request. */
-export interface DrainOptions extends CallOptions {
+/** Options of a call that affects a whole queue, or one of its groups. */
+export interface GroupOptions extends CallOptions {
   /**
-   * Removes only the jobs of this group. Null selects the jobs without a group. An explicit `undefined` is rejected, so
-   * that a missing variable can't empty the whole queue.
+   * Affects only the jobs of this group. Null selects the jobs without a group. An explicit `undefined` is rejected, so
+   * that a missing variable can't affect the whole queue.
    */
   readonly group?: string | number | null;
+}
+
+export const GROUP_OPTIONS: OptionTypes<GroupOptions> = { ...CALL_OPTIONS, group: GROUP };
+
+/** Options of `drain`. A large queue takes several requests to drain, and `timeoutMs` applies to each request. */
+export interface DrainOptions extends GroupOptions {
   /** Only jobs in these states. Default: waiting, delayed and waiting-children. */
   readonly states?: readonly Exclude<JobState, "active">[];
 }
 
-export const DRAIN_OPTIONS: OptionTypes<DrainOptions> = {
-  ...CALL_OPTIONS,
-  group: GROUP,
-  states: "string[]?",
-};
+export const DRAIN_OPTIONS: OptionTypes<DrainOptions> = { ...GROUP_OPTIONS, states: "string[]?" };
+
+/** Options of `retryAll`. Many jobs take several requests, and `timeoutMs` applies to each request. */
+export interface RetryAllOptions extends GroupOptions {
+  /** Retries only the jobs with this name. */
+  readonly name?: string;
+}
+
+export const RETRY_ALL_OPTIONS: OptionTypes<RetryAllOptions> = { ...GROUP_OPTIONS, name: "string?" };
+
+/** Options of `pause`. */
+export interface PauseOptions extends GroupOptions {
+  /** The pause ends by itself after this time. Default: it lasts until `resume`. */
+  readonly durationMs?: number;
+}
+
+export const PAUSE_OPTIONS: OptionTypes<PauseOptions> = { ...GROUP_OPTIONS, durationMs: "number?" };
 
 export const JOB_LIMITS: OptionTypes<JobLimits> = { concurrency: "number or null?", rateLimit: "object or null?" };
 export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JOB_LIMITS };
@@ -319,6 +370,7 @@ export function withoutUndefined<T extends object>(object: T): T {
 export function toSentOptions(owner: string, options: JobOptions, defaults: JobOptions): SentOptions {
   const { name = defaults.name, priority = defaults.priority, attempts = defaults.attempts } = options;
   const { group = defaults.group, ordered = defaults.ordered } = options;
+  const { maxRunMs = defaults.maxRunMs, mayOverlap = defaults.mayOverlap } = options;
   return withoutUndefined({
     name: name?.toWellFormed(),
     group: group === undefined || group === null ? undefined : toId(group),
@@ -327,6 +379,8 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
     // In BullMQ, 0 means one attempt, and a huge number means no limit.
     attempts: attempts === undefined ? undefined : Math.max(1, Math.ceil(toDuration(attempts))),
     backoff: toBackoff(owner, options.backoff ?? defaults.backoff),
+    maxRunMs: maxRunMs === undefined ? undefined : Math.ceil(toDuration(maxRunMs)),
+    mayOverlap: mayOverlap || undefined,
     removeOnComplete: toKeepJobs(`removeOnComplete of ${owner}`, options.removeOnComplete ?? defaults.removeOnComplete),
     removeOnFail: toKeepJobs(`removeOnFail of ${owner}`, options.removeOnFail ?? defaults.removeOnFail),
   });

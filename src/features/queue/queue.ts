@@ -11,8 +11,11 @@ import type {
   GetFlowOptions,
   GetGroupsOptions,
   GetJobsOptions,
+  GroupOptions,
+  PauseOptions,
   PushBulkOptions,
   PushOptions,
+  RetryAllOptions,
   ScheduleOptions,
 } from "./options.ts";
 import type { JobLimits, QueueLimits } from "./records.ts";
@@ -25,8 +28,16 @@ export interface Schedule {
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
+  readonly startAt?: number | undefined;
+  readonly endAt?: number | undefined;
+  readonly limit?: number | undefined;
+  /** The number of jobs that the schedule has added, as `limit` counts them. */
+  readonly count: number;
+  /** True if the schedule has reached its `limit` or its `endAt`. */
+  readonly hasEnded: boolean;
   /**
-   * The time of the next job, in milliseconds since 1970. Null while the schedule's most recent job waits for a worker.
+   * The time of the next job, in milliseconds since 1970. It can be in the past while the previous job has not finished.
+   * Null if the schedule has ended, and while its most recent job waits for a worker.
    */
   readonly nextAt: number | null;
 }
@@ -51,7 +62,8 @@ export interface Queue<T> {
    * Adds jobs in order, and returns their ids. If any job is invalid, none is added.
    *
    * The jobs are sent in batches of 500 jobs or 500 kB, and each batch is atomic. If a later batch fails, `details.ids`
-   * of the error has the ids of the jobs that were added. With `transaction`, all jobs are committed together.
+   * of the error has the ids of the jobs that were added. With `transaction`, all jobs are committed together. A later
+   * call of this client for the same queue does not overtake these jobs, even if you do not await this call.
    *
    * @param options `timeoutMs` applies to each batch
    * @throws like `push`
@@ -84,8 +96,8 @@ export interface Queue<T> {
   getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
   /**
    * Lists the jobs in one state. Waiting jobs are sorted by group, and then in the order in which they will be taken.
-   * Delayed jobs are sorted by the end of their delay. Active jobs come oldest first, and jobs in other states newest
-   * first.
+   * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they have waited, and
+   * jobs in other states newest first.
    */
   getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]>;
   /**
@@ -93,7 +105,7 @@ export interface Queue<T> {
    * can mix earlier and later states.
    */
   getFlow(id: string | number, options?: GetFlowOptions): Promise<FlowNode | null>;
-  /** Lists the groups that have jobs or limits, in the order of their ids. */
+  /** Lists the groups that have jobs, limits or a pause, in the order of their ids. */
   getGroups(options?: GetGroupsOptions): Promise<GroupInfo[]>;
   /** Returns the number of jobs in each state. */
   getJobCounts(options?: ReadOptions): Promise<JobCounts>;
@@ -108,20 +120,24 @@ export interface Queue<T> {
    * Waits until a job has finished, and returns the value that the worker's function has returned. If the job is
    * removed at once, as with `removeOnComplete: true`, its result is still available for a minute.
    *
+   * A call that waits costs the cluster nothing, so a program can await the results of all its jobs at once.
+   *
    * @param options `timeoutMs` limits only the wait, and does not cancel the job. Default: no limit
    * @throws ConclaveError `JOB_FAILED`, `JOB_NOT_FOUND`, `RESULT_NOT_STORED`, `TIMEOUT`, `ABORTED`, `CLOSED`
    */
   result<R = unknown>(id: string | number, options?: CallOptions): Promise<R>;
   /**
-   * Calls a function whenever a worker of `work` completes a job or fails an attempt, and whenever a job reports
-   * progress. Events are not stored, so this client misses them while it is disconnected. `onGap` is called when events
-   * may have been missed.
+   * Calls a function for each step in the life of each job of the queue, from now on. Events come once each and in the
+   * order of the cluster's log, also when the leader changes.
+   *
+   * The cluster keeps only its most recent events. If this client is disconnected or blocked for so long that it may
+   * have missed some, `onGap` is called before the next event. Without `onGap`, the process gets a warning.
    */
   subscribe(onEvent: (event: QueueEvent) => void, options?: SubscribeOptions): Promise<Subscription>;
   /**
    * Adds a job at each time of a cron expression, or at intervals. Each scheduled time gets one job in the whole
-   * cluster. Let every process call this when it starts: the call creates the schedule, or changes the existing
-   * schedule with this id.
+   * cluster. A job is added only when the schedule's previous job has finished, unless `mayOverlap` is set. Let every
+   * process call this when it starts: the call creates the schedule, or changes the existing schedule with this id.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` if the data has more than 64 KiB, `BUSY` if the queue has
    * 1,000 schedules
@@ -132,7 +148,7 @@ export interface Queue<T> {
   schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
   /**
    * Adds a failed job again at the end of its group, with all its attempts. Returns false if the queue keeps no failed
-   * job with this id.
+   * job with this id. Also returns false if a newer job with its deduplication id is unfinished, or has replaced it.
    *
    * In a flow, retrying a parent retries the descendants that made it fail. After a child is retried, its failed
    * ancestors wait for their children again, unless another child is still failed.
@@ -141,6 +157,28 @@ export interface Queue<T> {
    * is no longer kept
    */
   retry(id: string | number, options?: CallOptions): Promise<boolean>;
+  /**
+   * Calls `retry` for all jobs that have failed so far, in the order in which they have failed. Returns the number of
+   * jobs that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would refuse.
+   *
+   * @throws ConclaveError `QUOTA_EXCEEDED`. The jobs that were retried before stay in the queue
+   */
+  retryAll(options?: RetryAllOptions): Promise<number>;
+  /**
+   * Stops a job and its unfinished descendants, in whichever process they run. They get no further attempt, and end as
+   * `failed`, with the `failureCause` "cancelled". Returns false if there was no unfinished job to stop.
+   *
+   * The signal of an active job is aborted, and the job stays active until its worker has stopped it. If its function
+   * returns before the worker has learned of the cancellation, the job is completed.
+   */
+  cancel(id: string | number, options?: CallOptions): Promise<boolean>;
+  /**
+   * Replaces the data of a job in any state, for example to correct a failed job before `retry`. An attempt that runs
+   * keeps the data with which it has started. Returns false if no job has this id.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `QUOTA_EXCEEDED`
+   */
+  updateData(id: string | number, data: T, options?: CallOptions): Promise<boolean>;
   /** Lets a waiting or delayed job wait for `delayMs` from now on. Returns false if no such job has this id. */
   changeDelay(id: string | number, delayMs: number, options?: CallOptions): Promise<boolean>;
   /** Ends the delay of a job, like `changeDelay(id, 0)`. */
@@ -150,15 +188,15 @@ export interface Queue<T> {
    * parent fail, unless the child is optional.
    *
    * Returns false if no job has this id, or if the job is active. Also returns false for the most recent job of a
-   * schedule, as long as no worker has taken that job.
+   * schedule, as long as no worker has taken that job. `cancel` stops such jobs too.
    */
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
    * Empties the queue: calls `remove` for each job that waits or is delayed. Returns the number of removed jobs,
    * including descendants. Active jobs, schedules, and jobs that are added during the call stay.
    *
-   * A large queue is drained in several steps, and workers can start jobs between the steps. Call `pause` first to
-   * prevent that.
+   * A large queue is drained in several steps, and no job starts between the steps. The cluster finishes a drain that
+   * has begun, even if this call fails or its process ends.
    */
   drain(options?: DrainOptions): Promise<number>;
   /**
@@ -178,8 +216,13 @@ export interface Queue<T> {
   setGroupLimits(group: string | number, limits: JobLimits, options?: CallOptions): Promise<void>;
   /** Returns the limits that `setLimits` has set. For the limits of single groups, use `getGroups`. */
   getLimits(options?: ReadOptions): Promise<QueueLimits>;
-  /** Stops giving jobs to clients, until `resume` is called. Active jobs are not affected. */
-  pause(options?: CallOptions): Promise<void>;
-  resume(options?: CallOptions): Promise<void>;
+  /**
+   * Stops giving the jobs of the queue, or of one `group`, to any client. The pause lasts for `durationMs`, or else until
+   * `resume`. A call never shortens a pause, so a worker's short pause does not end that of an operator. Active jobs
+   * continue.
+   */
+  pause(options?: PauseOptions): Promise<void>;
+  /** Ends the pause of the queue, or of one `group`. Resuming the queue does not resume a paused group. */
+  resume(options?: GroupOptions): Promise<void>;
   status(options?: ReadOptions): Promise<QueueStatus>;
 }

@@ -1,11 +1,21 @@
 /** The records of jobs in the replicated state. A job leaves out the fields that it does not need, to save memory. */
 
 import { textBytes } from "../../platform/codec/bytes.ts";
-import { joinNames } from "../shared/checks.ts";
 
 export const JOB_STATES = ["waiting", "delayed", "waiting-children", "active", "completed", "failed"] as const;
-/** The state of a job. A job is `failed` if it has no attempt left, or if one of its children has failed. */
+/** The state of a job. A job is `failed` if it has no attempt left, was cancelled, or has a failed child. */
 export type JobState = (typeof JOB_STATES)[number];
+
+/**
+ * The reason why an attempt or a job has failed.
+ *
+ * - `error`: its function has thrown, or has called `nack`.
+ * - `timeout`: it has run for longer than `maxRunMs`.
+ * - `stalled`: its worker has died, or was silent for `visibilityTimeoutMs`.
+ * - `child`: one of its children has failed.
+ * - `cancelled`: a client has called `cancel`.
+ */
+export type FailureCause = "error" | "timeout" | "stalled" | "child" | "cancelled";
 
 /** The delay before the next attempt of a job that has failed. */
 export interface Backoff {
@@ -16,9 +26,9 @@ export interface Backoff {
   readonly jitter?: number;
 }
 
-/** Limits the completed or the failed jobs that a queue keeps. If you leave a field out, that limit does not apply. */
+/** Says how long a job is kept after it has finished. If you leave a field out, that limit does not apply. */
 export interface KeepJobs {
-  /** The maximum number of jobs that are kept. */
+  /** The queue keeps this many of the newest jobs that have the same state and equal limits. */
   readonly count?: number;
   /** A job is kept for this time after it has finished. */
   readonly ageMs?: number;
@@ -32,6 +42,8 @@ export interface SentOptions {
   readonly priority?: number | undefined;
   readonly attempts?: number | undefined;
   readonly backoff?: Backoff | undefined;
+  readonly maxRunMs?: number | undefined;
+  readonly mayOverlap?: boolean | undefined;
   readonly removeOnComplete?: KeepJobs | undefined;
   readonly removeOnFail?: KeepJobs | undefined;
 }
@@ -71,8 +83,8 @@ export interface QueueLimits extends JobLimits {
  *
  * - `children`: its children have not finished.
  * - `delay`: its delay or back-off has not passed.
- * - `earlier-job`: an earlier ordered job of its group has not finished.
- * - `resume`: the queue is paused.
+ * - `earlier-job`: an earlier ordered job of its group, or an earlier job of its identity, has not finished.
+ * - `resume`: its queue or its group is paused.
  * - `group-…` and `queue-…`: its group or its queue has reached that limit.
  * - `worker`: it only waits for its turn and for a free worker.
  */
@@ -108,6 +120,8 @@ interface Attempt extends TakeOptions {
   readonly token: number;
   /** True until the taker confirms that it starts the job, see `needsConfirmation`. */
   readonly isUnconfirmed: boolean;
+  /** Set by `cancel`. However the attempt ends, the job then gets no further attempt. */
+  readonly isCancelled?: true;
 }
 
 /**
@@ -157,6 +171,8 @@ export interface Children {
   readonly delayMs: number;
   /** The memory of `jobs` and of the children's outcomes. It counts as memory of the parent. */
   readonly bytes: number;
+  /** The size of the children's results, which is part of `bytes`. */
+  readonly resultBytes: number;
 }
 
 /**
@@ -186,8 +202,15 @@ export interface JobRecord {
   readonly reason?: string | undefined;
   /** The stack of the most recent failed attempt's error, see `formatStack`. */
   readonly stack?: string | undefined;
-  /** The key of the job's row in the table `deduplications`. */
+  /** The cause of the most recent failure. Left out for "error". */
+  readonly cause?: FailureCause | undefined;
+  /** The `id` of the option `deduplication`. Like `options.schedule`, it is an *identity* that several jobs can share. */
   readonly deduplicationId?: string | undefined;
+  /**
+   * Set if `replace` of `deduplication` has added a newer job, because it could not replace this one. This job is then
+   * not retried, because it could overwrite newer work.
+   */
+  readonly hasSuccessor?: true | undefined;
   /** The W3C trace context of the `push` that added the job, if tracing is on. */
   readonly traceparent?: string | undefined;
   readonly parent?: ParentLink | undefined;
@@ -204,32 +227,25 @@ export interface OpenJob extends JobRecord {
    */
   readonly dueAfterMs?: number | undefined;
   readonly taken?: Attempt | undefined;
-  /** Set if the job is ordered, and has to wait for an earlier ordered job of its group. */
+  /** Set while the job has to wait for an earlier job, see `QueueState.hasEarlierJob`. */
   readonly isBehind?: true | undefined;
   /** Set if any attempt has stalled, which means that it was not acknowledged in time. */
   readonly hasStalled?: true | undefined;
   /** The taker of the most recent stalled attempt. That taker might still report that it never started the job. */
   readonly stalledTaker?: string | undefined;
-  /** Set if a client watches the job. Only then are its changes emitted on `jobTopic`. */
-  readonly isWatched?: true | undefined;
-  /**
-   * Set if `replace` of `deduplication` has added a newer job, because it could not replace this one. This job is then
-   * not retried, because it could overwrite newer work.
-   */
-  readonly hasSuccessor?: true | undefined;
 }
 
 /** How the final attempt of a job has ended. */
 export interface JobResult {
   readonly state: "completed" | "failed";
-  /** The fencing token of the final attempt. 0 if the job has failed because of a child. */
+  /** The fencing token of the final attempt. 0 if the job has failed while it was not active. */
   readonly token: number;
   readonly result?: Uint8Array | undefined;
   /** Why the result is missing. */
   readonly resultError?: string | undefined;
 }
 
-/** A job in the history. If a later job has reused its id, `id` has the job's serial appended. */
+/** A job in the history. If a later job has reused its id, `id` is the result of `earlierIdOf`. */
 export interface FinishedJob extends JobRecord, JobResult {
   /** Undefined if the job was removed, and only its result or error is still kept. */
   readonly data: JobData | undefined;
@@ -246,7 +262,17 @@ export function stateOf({ taken, dueMs, children }: OpenJob): OpenState {
   return children !== undefined && children.pending > 0 ? "waiting-children" : "waiting";
 }
 
-export const isFinished = (job: OpenJob | FinishedJob): job is FinishedJob => "finishedAt" in job;
+export type StoredJob = OpenJob | FinishedJob;
+
+export const isFinished = (job: StoredJob): job is FinishedJob => "finishedAt" in job;
+
+export const stateOfAny = (job: StoredJob): JobState => (isFinished(job) ? job.state : stateOf(job));
+
+export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ?? children) !== undefined;
+
+/** Returns the retention that the program has asked for if a job ends in this state; undefined for the default. */
+export const keepOf = ({ options }: JobRecord, state: JobResult["state"]): KeepJobs | undefined =>
+  state === "completed" ? options.removeOnComplete : options.removeOnFail;
 
 export const createdAtOf = ({ options, createdMs }: JobRecord): number => options.epochMs + createdMs;
 
@@ -298,8 +324,8 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
-  /** Set if the taker was silent for the visibility timeout. The job might not even have started. */
-  readonly isStalled?: true;
+  /** Default: "error". A stalled job might not even have started. */
+  readonly cause?: "timeout" | "stalled" | undefined;
 }
 
 /** A job as the cluster sends it to its taker. */
@@ -309,7 +335,12 @@ export interface AssignedJob extends StallRisk {
   readonly name: string | undefined;
   readonly group?: string;
   readonly data: JobData;
+  readonly createdAt: number;
   readonly hasChildren?: true;
+  readonly hasParent?: true;
+  /** The job's option `attempts`, if it has that option. */
+  readonly maxAttempts?: number;
+  readonly maxRunMs?: number;
   readonly backoff: Backoff | undefined;
   readonly traceparent?: string;
   /** 1 for the first attempt. */
@@ -320,10 +351,11 @@ export interface AssignedJob extends StallRisk {
   readonly schedule?: PendingSchedule;
 }
 
-/** The times of a schedule: those of a cron expression, or the multiples of an interval. */
-export type Repetition =
+/** The times of a schedule from `startAt` on: those of a cron expression, or those at an interval. */
+export type Repetition = { readonly startAt?: number | undefined } & (
   | { readonly cron: string; readonly timeZone: string; readonly everyMs?: undefined }
-  | { readonly everyMs: number; readonly cron?: undefined; readonly timeZone?: undefined };
+  | { readonly everyMs: number; readonly cron?: undefined; readonly timeZone?: undefined }
+);
 
 /** A schedule whose next time a client has to compute. */
 export type PendingSchedule = Repetition & {
@@ -333,9 +365,6 @@ export type PendingSchedule = Repetition & {
   /** The schedule's next time must be later than this. */
   readonly afterMs: number;
 };
-
-/** Returns the change topic on which clients follow one job. */
-export const jobTopic = (queue: string, id: string): string => joinNames(queue, `job ${id}`);
 
 /** Returns the number of levels of a flow. @param descendants each after its parent, see `Descendant` */
 export function depthOf(descendants: readonly { readonly parent: number }[]): number {
@@ -353,12 +382,20 @@ export const SCHEDULED = "schedule:";
 /** Returns the id of the job that a schedule adds for a time. */
 export const jobIdOf = (schedule: string, timeMs: number): string => `${SCHEDULED}${schedule}:${timeMs}`;
 
+/** The prefix of the ids that `earlierIdOf` returns. Other jobs must not use it. */
+export const EARLIER = "earlier:";
+
+/** Returns the id under which a finished job is kept after a new job has taken its id. */
+export const earlierIdOf = (id: string, serial: number): string => `${EARLIER}${serial}:${id}`;
+
 /** The default bounds of a queue. */
 export const DEFAULT_MAX_ITEMS = 100_000;
 export const DEFAULT_MAX_BYTES = 64 * 1024 * 1024;
 /** The largest size of a job's data, and of its result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
+/** An error message up to this length, without a stack, can be stored even if the memory quota is used up. */
+export const BRIEF_REASON_LENGTH = 80;
 /** JSON up to this length is stored as a string, and longer JSON as bytes. See `JobData`. */
 export const MAX_TEXT_LENGTH = 1_024;
 /** The maximum number of jobs in a flow, and in all flows of one command together. */

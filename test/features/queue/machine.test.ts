@@ -153,7 +153,7 @@ test("a job that no taker has can be removed, and its id used again", () => {
 
 test("takers get no jobs from a paused queue, and those that wait get them when it is resumed", () => {
   const machine = new TestQueues();
-  const setPaused = (isPaused: boolean): void => machine.command("setPaused", { queue: "q", isPaused });
+  const setPaused = (isPaused: boolean): void => machine.command(isPaused ? "pause" : "resume", { queue: "q" });
   machine.push("a");
   const taken = machine.takeReady("1");
   setPaused(true);

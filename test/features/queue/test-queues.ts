@@ -77,7 +77,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   extend(job: AssignedJob): boolean {
-    return this.command("extend", this.taken(job));
+    return this.command("extend", this.taken(job)) === "extended";
   }
 
   #remember(taker: string, job: AssignedJob | null): AssignedJob | null {

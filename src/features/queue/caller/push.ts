@@ -11,7 +11,8 @@ import { translateRejections } from "../../shared/rejections.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
 import { MAX_BULK_SIZE, QUEUE_ARGS } from "../machine/arguments.ts";
-import type { BulkEntry, Descendant, NewJob, Pushed, PushTarget } from "../machine/producers.ts";
+import type { Pushed } from "../machine/deduplication.ts";
+import type { BulkEntry, Descendant, NewJob, PushTarget } from "../machine/producers.ts";
 import {
   BULK_JOB,
   type BulkJob,
@@ -36,6 +37,7 @@ import {
   type JobData,
   MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
+  type SentOptions,
   type SimilarJob,
   TOO_DEEP,
 } from "../records.ts";
@@ -81,8 +83,11 @@ export class Pusher {
       await this.#addToOutbox(options.transaction, options, [options], [[job]]);
       return job.id;
     }
+    const { callOrder, machine } = this.#client;
     const request = { ...this.#target, ...job };
-    return idOf(await translateRejections(this.#client.machine().push(request, callOptionsOf(options))), options);
+    const pushing = callOrder.start(request.queue, options, () => machine().push(request, callOptionsOf(options)));
+    if (options.id !== undefined) callOrder.track(request.queue, pushing);
+    return idOf(await translateRejections(pushing), options);
   }
 
   async pushBulk(jobs: readonly BulkJob<unknown>[], options: PushBulkOptions): Promise<string[]> {
@@ -90,18 +95,37 @@ export class Pusher {
     if (!Array.isArray(jobs))
       throw invalidArgument("The jobs of queue.pushBulk must be an array of { data, ...options }.");
     const all = [...jobs]; // Copies the array, because the caller can change it while this call waits.
-    const batches = await this.#toBatches(all);
+    const encoding = this.#toBatches(all);
     if (options.transaction !== undefined) {
+      const batches = await encoding;
       await this.#addToOutbox(options.transaction, options, all, batches);
       return batches.flat().map(({ id }) => id);
     }
+    encoding.catch(() => {}); // The error is thrown when the call has its turn.
+    const { callOrder } = this.#client;
+    const { queue } = this.#target;
+    const send = async (release: () => void) => this.#sendBatches(await encoding, all, options, release);
+    const pushing = callOrder.startSeveral(queue, options, send);
+    callOrder.track(queue, pushing);
+    return pushing;
+  }
+
+  /**
+   * Sends one batch at a time, so that no batch is added after an earlier batch has failed.
+   *
+   * @param onSent is called as soon as the last batch is sent
+   */
+  async #sendBatches(
+    batches: readonly NewJob[][],
+    all: readonly NewJobOptions[],
+    options: CallOptions,
+    onSent: () => void,
+  ): Promise<string[]> {
     const ids: string[] = [];
-    // Sends one batch at a time. Other calls of this client can then run in between, and no batch is added after an
-    // earlier batch has failed.
     for (const batch of batches) {
-      const pushing = this.#client
-        .machine()
-        .pushBulk({ ...this.#target, jobs: toEntries(batch) }, callOptionsOf(options));
+      const request = { ...this.#target, jobs: toEntries(batch) };
+      const pushing = this.#client.machine().pushBulk(request, callOptionsOf(options));
+      if (batch === batches.at(-1)) onSent();
       const pushed = await translateRejections(pushing).catch((error: unknown) => {
         if (ids.length === 0 || !(error instanceof ConclaveError)) throw error;
         const message = `${error.message} The first ${ids.length} jobs were added before: see \`details.ids\`.`;
@@ -174,7 +198,7 @@ export class Pusher {
     const job = toNewJob(owner, this.#toJobId(options.id), encodeJobData(data), options, this.#defaults);
     if (children.length === 0) return job;
     const descendants: Descendant[] = [];
-    this.#addChildren(descendants, children, -1, job.group, "children");
+    this.#addChildren(descendants, children, -1, job, "children");
     if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
     checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
     return { ...job, descendants };
@@ -189,7 +213,7 @@ export class Pusher {
     all: Descendant[],
     children: readonly ChildJob[],
     parent: number,
-    group: string | undefined,
+    { group, priority }: SentOptions,
     path: string,
   ): void {
     for (const [i, child] of children.entries()) {
@@ -201,13 +225,15 @@ export class Pusher {
       const pusher = describeInvalid(`${path}[${i}] of the flow`, () => {
         checkOptions("a child", child, CHILD_JOB);
         const of = this.#pusherOf(child.queue);
-        const defaults = group === undefined ? of.#defaults : { ...of.#defaults, group };
+        // With another priority, a parent could wait for the children of all later flows in its queue.
+        const inherited = { group, priority: of.#target.queue === this.#target.queue ? (priority ?? 0) : undefined };
+        const defaults = { ...of.#defaults, ...withoutUndefined(inherited) } as JobOptions;
         const job = toNewJob("a child", this.#toJobId(child.id), encodeJobData(child.data), child, defaults);
         validateJob(of.#target, job);
         all.push({ ...job, ...of.#target, parent, isOptional: child.optional === true });
         return of;
       });
-      pusher.#addChildren(all, child.children ?? [], all.length - 1, all.at(-1)?.group, `${path}[${i}].children`);
+      pusher.#addChildren(all, child.children ?? [], all.length - 1, all.at(-1) ?? {}, `${path}[${i}].children`);
     }
   }
 

@@ -1,17 +1,18 @@
 /** Reads the jobs of a queue, and follows them until they have finished. */
 
 import type { ReadOptions } from "../../../client/options.ts";
-import { ConclaveError, hasCode, invalidArgument, shorten } from "../../../platform/errors.ts";
+import { ConclaveError, invalidArgument, shorten } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { translateRejections } from "../../shared/rejections.ts";
-import { nextChange } from "../../shared/watch-state.ts";
+import { rejectOnAbort } from "../../shared/waiting.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { decodeData, readData, resultNotStored } from "../data.ts";
 import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
-import { type JobData, type JobState, jobTopic, type WaitingFor } from "../records.ts";
+import type { FailureCause, JobState, WaitingFor } from "../records.ts";
+import type { Transition } from "../transitions.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface JobInfo<T> {
@@ -41,6 +42,10 @@ export interface JobInfo<T> {
   readonly resultError: string | null;
   /** The error message of the most recent failed attempt. Null if no attempt has failed. */
   readonly failedReason: string | null;
+  /** The cause of the most recent failure. Null if neither an attempt nor the job has failed. */
+  readonly failureCause: FailureCause | null;
+  /** True if `cancel` was called for this active job, and its worker has not stopped it yet. */
+  readonly isCancelling: boolean;
   /**
    * The stack of the most recent failed attempt's error, with its causes: one string of at most 2,000 characters. The
    * array is empty if the job's function has never thrown.
@@ -48,6 +53,8 @@ export interface JobInfo<T> {
   readonly stacktrace: readonly string[];
   /** The number of attempts that have ended. */
   readonly attemptsMade: number;
+  /** The job's option `attempts`. Without it, `maxAttempts` of the worker that has the job, or null if none has it. */
+  readonly maxAttempts: number | null;
   readonly createdAt: number;
   /** The time at which the delay ends. Null if the job is not delayed. */
   readonly dueAt: number | null;
@@ -86,7 +93,7 @@ export class JobReader<T> {
 
   async getJob(id: string, options: ReadOptions): Promise<JobInfo<T> | null> {
     if (!isJobId(id)) return null; // The id can come straight from a URL, so an invalid id is not an error.
-    const { job } = await this.#read("job", { queue: this.#queue, id }, options);
+    const { job } = await this.#read({ queue: this.#queue, id }, options);
     return job?.data === undefined ? null : toJobInfo(job);
   }
 
@@ -116,7 +123,7 @@ export class JobReader<T> {
 
   async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
     const read = async (queue: string, id: string): Promise<JobView | null> =>
-      (await this.#read("job", { queue, id, isBrief: true, isForFlow: true }, options)).job;
+      (await this.#read({ queue, id, isBrief: true, isForFlow: true }, options)).job;
     const toNode = async (queue: string, job: JobView, optional: boolean): Promise<FlowNode> => {
       const { id, name = "", state, waitingFor, reason = null, links = [] } = job;
       const children = links.map(async ({ queue, id, name = "", isOptional, state: known }): Promise<FlowNode> => {
@@ -155,61 +162,85 @@ export class JobReader<T> {
   }
 
   async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
-    let data: JobData | undefined;
-    for await (const job of this.#follow(id, false, signal)) {
-      data = job.data ?? data; // Remembers the data, because the cluster no longer has it once the job is removed.
-      yield toJobInfo({ ...job, data });
+    const watch = this.#client.jobWatches.open(this.#queue, id, () => true);
+    try {
+      let { job, revision } = await this.#readFirst(id, false, signal);
+      for (let data = job.data; ; ) {
+        data = job.data ?? data; // Remembers the data, because the cluster no longer has it once the job is removed.
+        yield toJobInfo({ ...job, data });
+        if (job.finishedAt !== undefined) return;
+        await watch.next(revision, signal);
+        ({ job, revision } = await this.#readExisting({ id, serial: job.serial, isBrief: false }, signal));
+      }
+    } finally {
+      watch.close();
     }
   }
 
   async result<R>(id: string, signal: AbortSignal | undefined): Promise<R> {
-    for await (const { state, result, resultError, reason } of this.#follow(id, true, signal)) {
-      if (resultError !== undefined) throw resultNotStored(id, resultError);
-      if (state === "completed") return decodeData(`result of job "${id}"`, result);
-      if (state !== "failed") continue;
-      throw new ConclaveError("JOB_FAILED", `Job "${id}" has failed${reason === undefined ? "." : `: ${reason}`}`);
+    const watch = this.#client.jobWatches.open(this.#queue, id, isEnd);
+    try {
+      let { job, revision } = await this.#readFirst(id, true, signal);
+      while (job.finishedAt === undefined) {
+        const [, , serial, , , state = null, , { isLarge, value, ...end } = {}] =
+          (await watch.next(revision, signal)) ?? [];
+        // A later job can have taken the id, and a large result has to be read.
+        if (serial === job.serial && state !== null && !isLarge) return toResult(id, { state, result: value, ...end });
+        ({ job, revision } = await this.#readExisting({ id, serial: job.serial, isBrief: true }, signal));
+      }
+      return toResult(id, job);
+    } finally {
+      watch.close();
     }
-    throw notFound(id);
   }
 
-  /** Yields a job now and after each change, until it has finished. Ignores later jobs that reuse its id. */
-  async *#follow(id: string, isBrief: boolean, signal: AbortSignal | undefined): AsyncGenerator<JobView> {
+  /** Reads the newest job with an id, also if this client is still adding that job. */
+  async #readFirst(id: string, isBrief: boolean, signal: AbortSignal | undefined): Promise<ExistingJob> {
     if (!isJobId(id)) throw notFound(id);
-    const options = signal === undefined ? {} : { signal };
-    // `result` starts with the command `watchJob`, because a query could overtake a `push` that this client has just
-    // sent. If the secret may not send commands, `read` below falls back to the query `job`.
-    let method: "job" | "watchJob" = isBrief ? "watchJob" : "job";
-    let { outbox } = this.#client;
-    for (let serial: number | undefined; ; ) {
-      const request = { queue: this.#queue, id, serial, isBrief };
-      const read = () =>
-        this.#read(method, request, options).catch((error: unknown) => {
-          if (request.serial !== undefined || method === "job" || !hasCode(error, "FORBIDDEN")) throw error;
-          return this.#read("job", request, options);
-        });
-      const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
+    const { callOrder, outbox, environment } = this.#client;
+    const pushes = callOrder.pushesOf(this.#queue);
+    if (pushes !== undefined) await rejectOnAbort(pushes, signal);
+    if (outbox !== undefined) {
+      const { job, revision } = await this.#readWhenAvailable({ id, isBrief }, signal);
+      if (job !== null && job.finishedAt === undefined) return { job, revision };
       // The wanted job might still be in the PostgreSQL table `Outbox`. A finished job might be an earlier job with the
       // same id.
-      if (outbox !== undefined && (job === null || job.finishedAt !== undefined)) {
-        await outbox.waitUntilMoved(this.#queue, id, this.#client.environment, signal);
-        outbox = undefined;
-        continue;
-      }
-      outbox = undefined;
-      if (job === null) throw notFound(id);
-      serial = job.serial;
-      const isFinished = job.finishedAt !== undefined;
-      method = isFinished || job.isWatched ? "job" : "watchJob";
-      if (method === "watchJob") continue;
-      yield job;
-      if (isFinished) return;
-      await nextChange(this.#client.machine(), jobTopic(this.#queue, id), revision, signal);
+      await outbox.waitUntilMoved(this.#queue, id, environment, signal);
     }
+    return this.#readExisting({ id, isBrief }, signal);
   }
 
-  #read(method: "job" | "watchJob", request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
-    return translateRejections(this.#client.machine()[method](request, options));
+  /** @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED` */
+  async #readExisting(request: Omit<JobRequest, "queue">, signal: AbortSignal | undefined): Promise<ExistingJob> {
+    const { job, revision } = await this.#readWhenAvailable(request, signal);
+    if (job === null) throw notFound(request.id);
+    return { job, revision };
   }
+
+  #readWhenAvailable(request: Omit<JobRequest, "queue">, signal: AbortSignal | undefined): Promise<JobAnswer> {
+    const read = () => this.#read({ queue: this.#queue, ...request }, signal === undefined ? {} : { signal });
+    return retryUntilAvailable(this.#client.environment, read, signal);
+  }
+
+  #read(request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
+    return translateRejections(this.#client.machine().job(request, options));
+  }
+}
+
+type ExistingJob = JobAnswer & { readonly job: JobView };
+
+const isEnd = ([type]: Transition): boolean => ["completed", "failed", "removed", "skipped"].includes(type);
+
+/** @throws ConclaveError `JOB_FAILED`, `RESULT_NOT_STORED`, `BAD_MESSAGE` */
+function toResult<R>(
+  id: string,
+  end: Partial<Pick<JobView, "state" | "result" | "resultError" | "reason" | "cause">>,
+): R {
+  const { state, result, resultError, reason, cause = "error" } = end;
+  if (resultError !== undefined) throw resultNotStored(id, resultError);
+  if (state === "completed") return decodeData(`result of job "${id}"`, result);
+  const message = `Job "${id}" has failed${reason === undefined ? "." : `: ${reason}`}`;
+  throw new ConclaveError("JOB_FAILED", message, { details: { failureCause: cause } });
 }
 
 const notFound = (id: string): ConclaveError =>
@@ -220,24 +251,43 @@ const notFound = (id: string): ConclaveError =>
   );
 
 function toJobInfo<T>(job: JobView): JobInfo<T> {
-  const { id, name = "", group = null, state, waitingFor, priority, attemptsMade, createdAt } = job;
+  const { id, name = "", group = null, state, waitingFor, isCancelling, priority, createdAt } = job;
+  const { attemptsMade, maxAttempts = null } = job;
   const { dueAt = null, processedAt = null, finishedAt = null } = job;
   const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
   const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
   const [progress] = readData(`progress of job "${id}"`, job.progress);
-  const errors = { resultError: job.resultError ?? resultProblem, failedReason: job.reason ?? dataProblem };
+  const hasFailed = state === "failed" || job.reason !== undefined;
+  const errors = {
+    resultError: job.resultError ?? resultProblem,
+    failedReason: job.reason ?? dataProblem,
+    failureCause: job.cause ?? (hasFailed ? "error" : null),
+  };
   const stacktrace = job.stack === undefined ? [] : [job.stack];
   const times = { createdAt, dueAt, processedAt, finishedAt };
   const parent = job.parent === undefined ? null : { queue: job.parent.queue, id: job.parent.id };
   const children = job.children === undefined ? null : { count: job.children.count, pending: job.children.pending };
-  const place = { state, waitingFor, parent, children, priority };
-  return { id, name, group, data, ...place, progress, result, ...errors, stacktrace, attemptsMade, ...times };
+  const place = { state, waitingFor, isCancelling, parent, children, priority };
+  return {
+    id,
+    name,
+    group,
+    data,
+    ...place,
+    progress,
+    result,
+    ...errors,
+    stacktrace,
+    attemptsMade,
+    maxAttempts,
+    ...times,
+  };
 }
 
 const formatCursor = ({ rank, position, group }: Cursor): string => `${rank}_${position}_${group}`;
 
 function parseCursor(text: string): Cursor {
-  const [, rank, position, group = ""] = /^(\d+)_(-?\d+)_(.*)$/s.exec(text) ?? [];
+  const [, rank, position, group = ""] = /^(\d+)_(\d+)_(.*)$/s.exec(text) ?? [];
   if (position === undefined)
     throw invalidArgument("`after` must be the `cursor` of a job that `getJobs` has returned.");
   return { group, rank: Number(rank), position: Number(position) };

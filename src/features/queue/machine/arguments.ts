@@ -22,6 +22,7 @@ import {
 import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../../shared/checks.ts";
 import { PAGE } from "../../shared/named-page.ts";
 import {
+  EARLIER,
   JOB_STATES,
   type JobData,
   jobIdOf,
@@ -49,12 +50,12 @@ export const MAX_RECEIPTS = 5_000;
 const MAX_RATE_DURATION_MS = 366 * 24 * 3_600_000;
 const MAX_ITEMS = 10_000_000;
 const MAX_BYTES = 4 * 1024 * 1024 * 1024;
-/** The id of a scheduled job is the schedule's id with a prefix and a time, so it can be longer than other names. */
+/** The results of `jobIdOf` and `earlierIdOf` contain a name, so they can be longer than other names. */
 const MAX_JOB_ID_LENGTH = MAX_NAME_LENGTH + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
 
 export const isJobId = (id: unknown): id is string => isName(id, MAX_JOB_ID_LENGTH);
 
-const isOwnId = (id: unknown): boolean => isName(id) && !id.startsWith(SCHEDULED);
+const isOwnId = (id: unknown): boolean => isName(id) && !id.startsWith(SCHEDULED) && !id.startsWith(EARLIER);
 const isData = (data: unknown): boolean =>
   data instanceof Uint8Array || (typeof data === "string" && data.length <= MAX_TEXT_LENGTH);
 
@@ -92,12 +93,14 @@ const JOB_OPTIONS = {
   backoff: v.optional(
     fields({ type: oneOf(["fixed", "exponential"]), delayMs: DURATION, jitter: v.exactOptional(number(0, 1)) }),
   ),
+  maxRunMs: v.optional(POSITIVE),
+  mayOverlap: v.optional(BOOLEAN),
   removeOnComplete: v.optional(KEEP),
   removeOnFail: v.optional(KEEP),
 };
 const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
 const SENT_JOB = {
-  id: matching<string>(isOwnId, `${NAME_RULE}, and not begin with "${SCHEDULED}"`),
+  id: matching<string>(isOwnId, `${NAME_RULE}, and not begin with "${SCHEDULED}" or "${EARLIER}"`),
   data: DATA,
   delayMs: DURATION,
   ...JOB_OPTIONS,
@@ -135,8 +138,8 @@ const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES) };
 const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
 const { queue: _, ...ACK_OF_QUEUE } = ACK;
 const SCHEDULE = { queue: NAME, id: NAME };
-const CURSOR = fields({ group: PREFIX, rank: COUNT, position: matching<number>(Number.isSafeInteger, "an integer") });
-const SELECTION = { queue: NAME, state: oneOf(JOB_STATES), cursor: v.nullable(CURSOR), group: v.optional(PREFIX) };
+const CURSOR = fields({ group: PREFIX, rank: COUNT, position: COUNT });
+const GROUP = { queue: NAME, group: v.optional(PREFIX) };
 
 export const QUEUE_ARGS = {
   push: args({ ...TARGET, ...NEW_JOB }),
@@ -167,14 +170,23 @@ export const QUEUE_ARGS = {
     reason: REASON,
     stack: v.optional(text(MAX_STACK_LENGTH)),
     isUnrecoverable: v.optional(BOOLEAN),
+    cause: v.optional(oneOf(["timeout"])),
   }),
   moveToDelayed: args({ ...REPORT, delayMs: DURATION }),
-  watchJob: JOB_REQUEST,
+  updateData: args({ ...JOB, data: DATA, token: v.optional(COUNT) }),
   retry: args(JOB),
+  retryAll: args({
+    ...GROUP,
+    name: v.optional(text(MAX_NAME_LENGTH)),
+    range: v.nullable(fields({ after: COUNT, last: COUNT })),
+  }),
+  cancel: args(JOB),
   changeDelay: args({ ...JOB, delayMs: DURATION }),
   remove: args(JOB),
-  drain: args({ ...SELECTION, lastSerial: v.nullable(COUNT) }),
-  setPaused: args({ queue: NAME, isPaused: BOOLEAN }),
+  drain: args({ ...GROUP, states: list(oneOf(JOB_STATES.filter((state) => state !== "active")), JOB_STATES.length) }),
+  continueDrain: args({ queue: NAME, id: NAME }),
+  pause: args({ ...GROUP, durationMs: v.optional(DURATION) }),
+  resume: args(GROUP),
   setLimits: args({ queue: NAME, limits: plain(fields({ ...LIMITS, group: v.optional(plain(fields(LIMITS))) })) }),
   setGroupLimits: args({ queue: NAME, group: NAME, limits: plain(fields(LIMITS)) }),
   schedule: args({
@@ -182,6 +194,9 @@ export const QUEUE_ARGS = {
     cron: v.optional(NAME),
     timeZone: v.optional(NAME),
     everyMs: v.optional(POSITIVE),
+    startAt: v.optional(COUNT),
+    endAt: v.optional(COUNT),
+    limit: v.optional(COUNT),
     missed: oneOf(MISSED_RUNS),
     data: DATA,
     timeMs: COUNT,
@@ -190,6 +205,7 @@ export const QUEUE_ARGS = {
   continueSchedule: args({ ...SCHEDULE, lastMs: COUNT, nextMs: COUNT }),
   unschedule: args(SCHEDULE),
   status: args({ queue: NAME }),
+  revision: args({ queue: NAME }),
   counts: args({ queue: NAME }),
   summary: args({ queue: NAME }),
   list: args({ queue: PREFIX, ...PAGE }),
@@ -199,7 +215,9 @@ export const QUEUE_ARGS = {
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
   jobs: args({
-    ...SELECTION,
+    ...GROUP,
+    state: oneOf(JOB_STATES),
+    cursor: v.nullable(CURSOR),
     limit: PAGE.limit,
     name: v.optional(text(MAX_JOB_ID_LENGTH)),
     isBrief: v.optional(BOOLEAN),

@@ -8,6 +8,8 @@ import { joinNames } from "../../shared/checks.ts";
 import {
   type Ack,
   type AssignedJob,
+  BRIEF_REASON_LENGTH,
+  createdAtOf,
   type Failure,
   type JobState,
   jobIdOf,
@@ -20,29 +22,37 @@ import {
   type PendingSchedule,
   type Report,
   type StallRisk,
+  stateOf,
   type TakeOptions,
 } from "../records.ts";
-import { countStart } from "./groups.ts";
+import { isKeptAsData } from "./history.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { checkBytes, emitChange, enqueue, finish, jobTimer, moveJob, storeJob } from "./steps.ts";
+import { checkBytes, enqueued, finish, finishCancelled } from "./steps.ts";
+import { jobTimer, transition } from "./transition.ts";
 
 type ActiveJob = OpenJob & { readonly taken: NonNullable<OpenJob["taken"]> };
 
-/**
- * A parent stores the result of its child. Up to this size, the result takes less memory than finishing the child
- * frees.
- */
+/** Up to this size, the result and the progress of a job take less memory than the end of its attempt frees. */
 const SMALL_RESULT_BYTES = 64;
-const STALLED = { delayMs: 0, reason: "not acknowledged in time", isStalled: true } as const;
+const STALLED = {
+  delayMs: 0,
+  reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
+  cause: "stalled",
+} as const;
 
 export const takerCommands = {
-  /** Restarts the visibility timeout of a job, and confirms its start. Returns false if the taker has lost the job. */
-  extend(state: State, request: OfTakenJob, context: Context): boolean {
+  /**
+   * Restarts the visibility timeout of a job, and confirms its start. A cancelled job is not extended, so that it ends
+   * even if its taker ignores the cancellation.
+   */
+  extend(state: State, request: OfTakenJob, context: Context): "extended" | "cancelled" | "lost" {
     const [queue, job] = findReported(state, request.queue, request, context);
-    if (job?.taken.isUnconfirmed) storeJob(queue, { ...job, taken: { ...job.taken, isUnconfirmed: false } });
-    if (job !== undefined) restartDeadline(queue, job, context);
-    return job !== undefined;
+    if (job === undefined) return "lost";
+    if (job.taken.isCancelled) return "cancelled";
+    if (job.taken.isUnconfirmed) state.jobs.put(queue.name, { ...job, taken: { ...job.taken, isUnconfirmed: false } });
+    restartDeadline(queue, job, context);
+    return "extended";
   },
 
   /**
@@ -56,9 +66,7 @@ export const takerCommands = {
 
   /** Stores the progress of a job. Returns false if the taker has lost the job. */
   progress(state: State, request: Report, context: Context): boolean {
-    const [queue, job] = findReported(state, request.queue, request, context);
-    if (job !== undefined) emitChange(queue, storeJob(queue, job), context);
-    return job !== undefined;
+    return findReported(state, request.queue, request, context)[1] !== undefined;
   },
 
   /** Completes a job. Returns false if the taker has lost the job. */
@@ -68,7 +76,7 @@ export const takerCommands = {
   ackBulk: ackAll,
 
   /** Reports a failed attempt. Returns the new state of the job, or null if the taker has lost the job. */
-  nack(state: State, request: Report & Omit<Failure, "isStalled">, context: Context): JobState | null {
+  nack(state: State, request: Report & Failure, context: Context): JobState | null {
     const [queue, job] = findReported(state, request.queue, request, context);
     return job === undefined ? null : failAttempt(queue, job, request, context);
   },
@@ -76,8 +84,11 @@ export const takerCommands = {
   /** Gives a job back with a delay. The attempt does not count. Returns false if the taker has lost the job. */
   moveToDelayed(state: State, request: Report & { readonly delayMs: number }, context: Context): boolean {
     const [queue, job] = findReported(state, request.queue, request, context);
-    if (job !== undefined) enqueue(queue, withoutAttempt(job), request.delayMs, context);
-    return job !== undefined;
+    if (job === undefined) return false;
+    const next = enqueued(withoutAttempt(job), request.delayMs, context);
+    // Without a delay, even a job of a flow goes to the end, or it could keep all other jobs from starting.
+    giveBack(queue, job, next.dueMs === undefined ? { ...next, position: context.fencingToken() } : next, context);
+    return true;
   },
 
   /** Runs when the visibility timeout of a job has passed. `restartDeadline` sets the timer for this command. */
@@ -106,20 +117,19 @@ function ackAll(
       const finished = state.history.find({ queue: name, id, serial });
       return finished?.state === "completed" && finished.token === token;
     }
-    isBounded &&= job.parent === undefined || (result?.byteLength ?? 0) <= SMALL_RESULT_BYTES;
+    const bytes = (result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
+    const isSmall = bytes <= SMALL_RESULT_BYTES && (resultError?.length ?? 0) <= BRIEF_REASON_LENGTH;
+    isBounded &&= isSmall || (job.parent === undefined && !isKeptAsData(job, "completed"));
     finish(queue, job, { state: "completed", token, result, resultError }, context);
     return true;
   });
   // Completing jobs must work when the quota is used up, because it frees memory. Skipping the quota is safe for the
-  // history, which trims itself. It is not safe for a large result that a parent has to store.
+  // default history, which trims itself. It is not safe for a large result that a parent or a kept job has to store.
   if (isBounded) context.skipQuota();
   return answers;
 }
 
-/**
- * Returns the queue, and the job if the taker still has it. The returned job is a copy with the reported progress,
- * which the calling function has to store.
- */
+/** Returns the queue, and the job if the taker still has it. Stores the progress that the taker reports. */
 function findReported(
   state: State,
   name: string,
@@ -131,7 +141,8 @@ function findReported(
   const queue = openQueue(state, name, context);
   const job = queue.job(id);
   if (job?.taken?.token !== token || job.taken.taker !== taker) return [queue, undefined];
-  return [queue, (progress === undefined ? job : { ...job, progress }) as ActiveJob];
+  if (progress !== undefined) transition(queue, "progress", { ...job, progress }, context);
+  return [queue, queue.job(id) as ActiveJob];
 }
 
 /** Returns true if a job fails for good when the attempt with this number fails. */
@@ -161,9 +172,8 @@ export function assign(
   const [attempts, token] = [(job.attempts ?? 0) + 1, context.fencingToken()];
   const isUnconfirmed = needsConfirmation(stallRiskOf(job, attempts, options));
   const taken = { taker, token, visibilityTimeoutMs, maxAttempts, isUnconfirmed };
-  const active = storeJob(queue, { ...job, taken, attempts, position: token, processedAt: context.loggedAt });
-  emitChange(queue, active, context);
-  countStart(queue, active, context);
+  const active = { ...job, taken, attempts, processedAt: context.loggedAt };
+  transition(queue, "started", active, context);
   return active;
 }
 
@@ -183,12 +193,16 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     serial,
     name: options.name,
     data,
+    createdAt: createdAtOf(job),
     backoff: options.backoff,
     attempt,
     token: taken.token,
     ...stallRiskOf(job, attempt, taken),
     ...(options.group !== undefined && { group: options.group }),
     ...(job.children !== undefined && { hasChildren: true }),
+    ...(job.parent !== undefined && { hasParent: true }),
+    ...(options.attempts !== undefined && { maxAttempts: options.attempts }),
+    ...(options.maxRunMs !== undefined && { maxRunMs: options.maxRunMs }),
     ...(traceparent !== undefined && { traceparent }),
     ...(schedule !== null && { schedule }),
   };
@@ -213,38 +227,59 @@ export function pendingSchedule({ state, name }: QueueState, job: OpenJob, conte
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;
 
-/** Removes a taker. Its job, if it has one, returns to the front of its group. Returns false for an unknown taker. */
+/** Removes a taker. Its job, if it has one, returns to its position in its group. Returns false for an unknown taker. */
 function removeTaker(queue: QueueState, taker: string, context: Context): boolean {
   cancelStalledAttempt(queue, taker);
   const job = queue.job(queue.takers.get(taker) ?? "");
   if (!queue.idle.remove(taker, context) && job === undefined) return false;
   context.detach(joinNames(queue.name, taker));
-  if (job === undefined) return true;
-  context.clearTimer(jobTimer(queue.name, job.id));
-  moveJob(queue, { ...withoutAttempt(job), taken: undefined, position: -context.fencingToken() }, context);
+  if (job !== undefined) giveBack(queue, job, { ...withoutAttempt(job), taken: undefined }, context);
   return true;
+}
+
+/** Ends an attempt that does not count. @param next the next version of the job, unless it was cancelled */
+function giveBack(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
+  if (active.taken?.isCancelled) endCancelledAttempt(queue, active, context);
+  else transition(queue, "returned", next, context);
+}
+
+function endCancelledAttempt(queue: QueueState, job: OpenJob, context: Context): void {
+  context.skipQuota(); // The reason is brief, see `failAttempt`.
+  finishCancelled(queue, job, context);
 }
 
 /** Refunds an attempt that was counted as stalled, when its taker reports late that it never started the job. */
 export function cancelStalledAttempt(queue: QueueState, taker: string): void {
   const job = queue.job(queue.stalled.get(taker) ?? "");
   if (job === undefined) return;
-  const reason = job.reason === STALLED.reason ? undefined : job.reason;
-  storeJob(queue, { ...withoutAttempt(job), stalledTaker: undefined, reason });
+  const failure = job.cause === "stalled" && { reason: undefined, cause: undefined };
+  queue.state.jobs.put(queue.name, { ...withoutAttempt(job), stalledTaker: undefined, ...failure });
 }
 
 /** Ends an attempt that has failed. Returns the new state of the job. */
-function failAttempt(queue: QueueState, active: ActiveJob, failure: Failure, context: Context): JobState {
-  const { delayMs, reason, stack, isUnrecoverable, isStalled } = failure;
-  const job = { ...active, reason, stack };
-  const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, isStalled === true);
-  const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
-  const isUnstarted = isScheduleWaiting(queue, job, context);
-  if (!hasAttempt && !isUnstarted) {
-    context.skipQuota(); // Finishing a job must work when the quota is used up, see `ackAll`.
-    finish(queue, job, { state: "failed", token: job.taken.token }, context);
+function failAttempt(
+  queue: QueueState,
+  active: ActiveJob,
+  failure: Failure & Partial<Report>,
+  context: Context,
+): JobState {
+  if (active.taken.isCancelled) {
+    endCancelledAttempt(queue, active, context);
     return "failed";
   }
-  enqueue(queue, isUnstarted ? withoutAttempt(job) : job, delayMs, context);
-  return delayMs > 0 ? "delayed" : "waiting";
+  const { delayMs, reason, stack, cause, isUnrecoverable, progress } = failure;
+  const job = { ...active, reason, stack, cause };
+  const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
+  const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
+  const isUnstarted = isScheduleWaiting(queue, job, context);
+  if (hasAttempt || isUnstarted) {
+    const next = enqueued(isUnstarted ? withoutAttempt(job) : job, delayMs, context);
+    transition(queue, isUnstarted ? "returned" : "attempt-failed", next, context);
+    return stateOf(next);
+  }
+  // Finishing a job must work when the quota is used up, see `ackAll`.
+  const isBrief = (stack ?? progress) === undefined && (reason?.length ?? 0) <= BRIEF_REASON_LENGTH;
+  if (isBrief || !isKeptAsData(job, "failed")) context.skipQuota();
+  finish(queue, job, { state: "failed", token: job.taken.token }, context);
+  return "failed";
 }

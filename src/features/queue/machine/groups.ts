@@ -4,15 +4,10 @@
  * groups that a limit holds back.
  */
 
-import { groupOf, type JobLimits, type OpenJob, stateOf, type WaitingFor } from "../records.ts";
+import { groupOf, isInFlow, type JobLimits, type OpenJob, stateOf, type WaitingFor } from "../records.ts";
+import { positionOf } from "./job-list.ts";
 import { addStart, lastExpiryMs, NO_STARTS, nextRoomMs, reachedLimit, recentStarts, roomOf } from "./limits.ts";
 import type { Context, GroupRow, QueueState } from "./state.ts";
-
-/**
- * A command interrupts long work after this many row writes, so that it does not block the node. A later command
- * continues the work.
- */
-export const MAX_WRITES = 2_000;
 
 const NO_LIMITS: JobLimits = {};
 
@@ -21,9 +16,11 @@ export const groupRow = ({ state, name }: QueueState, id: string): GroupRow =>
   state.groups.get(name, id) ?? {
     id,
     limits: null,
+    pause: null,
     starts: NO_STARTS,
     ready: 0,
     turn: null,
+    flowPosition: null,
     wakeMs: Number.POSITIVE_INFINITY,
   };
 
@@ -37,59 +34,68 @@ export function limitsOf({ row }: QueueState, { id, limits: own }: GroupRow): Jo
 
 /**
  * Recomputes how many jobs of a group may start, and stores its row. Call this after the group's jobs or limits have
- * changed, or when its rate limit might have room again. Deletes the row if the group has no jobs, recent starts or
- * limits of its own.
+ * changed, or when its rate limit might have room again. Deletes the row if the group has no jobs, pause, recent
+ * starts or limits of its own.
  */
 export function updateGroup(queue: QueueState, group: GroupRow, context: Context): void {
   const { id } = group;
   const limits = limitsOf(queue, group);
   const starts = recentStarts(group.starts, limits, context.elapsedMs);
-  const { all, waiting, behind, active } = queue.countsOf(id);
-  if (all === 0 && starts.length === 0 && group.limits === null) {
+  const pause = group.pause !== null && group.pause.untilMs > context.elapsedMs ? group.pause : null;
+  const { all, waiting, behind, inFlow, active } = queue.countsOf(id);
+  if (all === 0 && starts.length === 0 && group.limits === null && pause === null) {
     queue.state.groups.delete(queue.name, id);
     return;
   }
-  const ready = Math.min(waiting - behind, roomOf(limits, active, starts));
+  const ready = pause !== null ? 0 : Math.min(waiting - behind, roomOf(limits, active, starts));
   const turn = ready === 0 ? null : (group.turn ?? context.fencingToken());
-  const wakeMs = all === 0 ? lastExpiryMs(limits, starts) : nextRoomMs(limits, starts);
-  queue.state.groups.put(queue.name, { id, limits: group.limits, starts, ready, turn, wakeMs });
+  const next = ready > 0 && inFlow > 0 ? queue.lists.waiting.firstOf(id) : undefined;
+  const flowPosition = next !== undefined && isInFlow(next) ? positionOf(next) : null;
+  const expiryMs = all === 0 ? lastExpiryMs(limits, starts) : nextRoomMs(limits, starts);
+  const wakeMs = pause === null ? expiryMs : Math.min(expiryMs, pause.untilMs);
+  queue.state.groups.put(queue.name, { id, limits: group.limits, pause, starts, ready, turn, flowPosition, wakeMs });
 }
 
-/** Returns the number of waiting jobs that the limits allow to start now. It is 0 while the queue is paused. */
+/**
+ * Returns the number of waiting jobs that may start now.
+ *
+ * No job starts while the queue is in the middle of work that takes several commands: new group limits, the end of many
+ * delays, or a drain. For the order of jobs, such work is therefore like one command.
+ */
 export function availableJobs(queue: QueueState, context: Context): number {
-  const { isPaused, limits, starts } = queue.row;
-  if (isPaused || queue.ready === 0) return 0;
+  const { pause, staleAfter, waking, limits, starts } = queue.row;
+  if (queue.ready === 0 || queue.drains > 0 || (pause ?? staleAfter ?? waking) !== null) return 0;
   const room = roomOf(limits, queue.lists.active.size, recentStarts(starts, limits, context.elapsedMs));
   return Math.min(queue.ready, room);
 }
 
-/** Returns the job that starts next, or undefined if none can start now. */
+/**
+ * Returns the job that starts next, or undefined if none can start now.
+ *
+ * If the flows of many groups take turns, none finishes early, and the results of their children can fill the memory.
+ * While such results take more memory than a history may, a child therefore gives its turn to the oldest flow.
+ */
 export function nextJob(queue: QueueState, context: Context): OpenJob | undefined {
-  while (availableJobs(queue, context) > 0) {
-    const id = queue.turns.get(queue.turns.minKey() as number) as string;
-    if (queue.row.staleAfter !== null) {
-      if (queue.state.writes >= MAX_WRITES) return undefined;
-      updateGroup(queue, groupRow(queue, id), context);
-      if (groupRow(queue, id).ready === 0) continue;
-    }
-    return queue.lists.waiting.firstOf(id);
-  }
-  return undefined;
+  if (availableJobs(queue, context) === 0) return undefined;
+  const { turns, flows, lists, state } = queue;
+  const id = turns.get(turns.minKey() as number) as string;
+  const job = lists.waiting.firstOf(id);
+  if (job?.parent === undefined || state.childResultBytes <= context.historyBytes) return job;
+  updateGroup(queue, { ...groupRow(queue, id), turn: null }, context);
+  return lists.waiting.firstOf(flows.get(flows.minKey() as number) as string);
 }
 
-/** Records the start of a job for the rate limits, and moves the job's group to the end of the order. */
-export function countStart(queue: QueueState, job: OpenJob, context: Context): void {
+/** Records the start of a job for the rate limits. Returns the next row of its group, at the end of the order. */
+export function countStart(queue: QueueState, group: GroupRow, context: Context): GroupRow {
   const { limits, starts } = queue.row;
   if (limits.rateLimit) queue.update({ starts: addStart(starts, limits, context.elapsedMs) });
-  const group = groupRow(queue, groupOf(job));
-  const groupStarts = addStart(group.starts, limitsOf(queue, group), context.elapsedMs);
-  updateGroup(queue, { ...group, starts: groupStarts, turn: null }, context);
+  return { ...group, starts: addStart(group.starts, limitsOf(queue, group), context.elapsedMs), turn: null };
 }
 
-/** Applies changed default limits to the groups, until the command has written `MAX_WRITES` rows. */
+/** Applies changed default limits to the groups, as far as one command can. */
 export function updateStaleGroups(queue: QueueState, context: Context): void {
   let { staleAfter } = queue.row;
-  while (staleAfter !== null && queue.state.writes < MAX_WRITES) {
+  while (staleAfter !== null && !queue.state.isBatchFull) {
     staleAfter = queue.groupIds.nextHigherKey(staleAfter) ?? null;
     if (staleAfter !== null) updateGroup(queue, groupRow(queue, staleAfter), context);
   }
@@ -105,10 +111,11 @@ export function limitOfGroup(queue: QueueState, group: GroupRow): ReturnType<typ
 export function waitingFor(queue: QueueState, job: OpenJob): WaitingFor | null {
   const state = stateOf(job);
   if (state !== "waiting") return state === "active" ? null : state === "delayed" ? "delay" : "children";
-  const { isPaused, limits, starts } = queue.row;
-  if (isPaused) return "resume";
+  const { pause, limits, starts } = queue.row;
+  const group = groupRow(queue, groupOf(job));
+  if ((pause ?? group.pause) !== null) return "resume";
   if (job.isBehind) return "earlier-job";
-  const ofGroup = limitOfGroup(queue, groupRow(queue, groupOf(job)));
+  const ofGroup = limitOfGroup(queue, group);
   if (ofGroup !== null) return `group-${ofGroup}`;
   const ofQueue = reachedLimit(limits, queue.lists.active.size, starts);
   return ofQueue === null ? "worker" : `queue-${ofQueue}`;

@@ -1,13 +1,15 @@
 /**
- * Keeps the jobs that have finished. They are stored apart from their queues, so they count neither toward a queue's
- * limits, nor toward the memory share of a queue. Each queue has three lists here:
+ * Keeps the jobs that have finished. Each job is in one *list* of its queue, which has a limit for the number and for the
+ * age of its jobs. There are three kinds of lists:
  *
- * - `completed` and `failed` keep jobs as long as `removeOnComplete` and `removeOnFail` allow.
+ * - Jobs with equal `removeOnComplete` or `removeOnFail` share a list. They count as data, like unfinished jobs, and only
+ *   the limits of their own list remove them.
+ * - `completed` and `failed` have the jobs without such an option.
  * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
- * wait for such a result, or repeat its acknowledgement.
+ *   ask for such a result, or repeat its acknowledgement.
  *
- * All lists together take at most `historyBytes`. Beyond that, the largest list loses its oldest jobs, so that a busy
- * queue does not empty the history of a quiet queue.
+ * The lists of the last two kinds are *optional*, and together take at most `historyBytes`. Beyond that, the largest of
+ * them loses its oldest jobs, so that a busy queue does not empty the history of a quiet queue.
  */
 
 import { sizeOfText } from "../../../machine/size.ts";
@@ -15,61 +17,82 @@ import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
 import { emptyTree } from "../../../platform/runtime/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
-import type { ChildOutcome, FinishedJob, OfSerial } from "../records.ts";
+import {
+  type ChildOutcome,
+  earlierIdOf,
+  type FinishedJob,
+  type JobRecord,
+  type KeepJobs,
+  keepOf,
+  type OfSerial,
+} from "../records.ts";
 import { dropOutcomes } from "./children.ts";
-import { JobList, ORDERS } from "./job-list.ts";
+import { compareTexts, type Identity, JobList, ORDERS } from "./job-list.ts";
 import { newJobFormat, sizeOfFinished } from "./job-rows.ts";
 
 type Context = CommandContext<never>;
-export type ListKind = FinishedJob["state"] | "removed";
+type EndState = FinishedJob["state"];
 
-interface Retention {
-  readonly count: number;
-  readonly ageMs: number;
-}
-
-/**
- * The settings of a list, as a row of a table. The row exists while the list has jobs. `retentionAfter` decides its
- * count and age.
- */
-interface ListRow extends Retention {
-  readonly id: ListKind;
-  /** The cluster's `elapsedMs` at which the list's expiry timer fires. Infinity if no timer is set. */
+/** The timer of a list. The row exists while the list has jobs. */
+interface ListRow extends Row {
+  /** The cluster's `elapsedMs` at which the timer fires. Infinity if it is not set. */
   readonly dueMs: number;
 }
 
 /** The index of a list that has jobs. */
-interface ListIndex {
-  readonly key: string;
+interface List {
   readonly queue: string;
+  readonly id: string;
+  readonly keep: KeepJobs;
   readonly jobs: JobList<FinishedJob>;
+  /** Only counted for optional lists. */
   bytes: number;
+}
+
+/** The indexes of a queue that has finished jobs. */
+interface QueueHistory extends Readonly<Record<EndState, JobList<FinishedJob>>> {
+  readonly lists: Map<string, List>;
+  /** The failed jobs that have a deduplication id. */
+  readonly deduplicated: JobList<FinishedJob>;
 }
 
 const NO_LIMIT = Number.POSITIVE_INFINITY;
 const DAY_MS = 24 * 60 * 60 * 1_000;
-const DEFAULTS: Readonly<Record<ListKind, Retention>> = {
+const OPTIONAL_LISTS = {
   completed: { count: 10_000, ageMs: DAY_MS },
   failed: { count: 10_000, ageMs: 14 * DAY_MS },
   removed: { count: 10_000, ageMs: 60_000 },
-};
+} as const;
 /** The maximum number of rows that one call deletes, so that it does not block the node. A timer continues the work. */
 const MAX_STEPS = 200;
 /** The expiry timer of a list fires at most this often, so that many jobs expire with one log entry. */
 const EXPIRY_INTERVAL_MS = 1_000;
-/** Memory estimates: the smallest job, the row of a list with its index, and the timer and table entries of a list. */
+/** Memory estimates: the smallest job, the row of a list with its indexes, and the timer and table entries of a list. */
 const MIN_JOB_BYTES = 500;
-const LIST_BYTES = 600;
+const LIST_BYTES = 1_200;
 const LIST_EXTRA_BYTES = 1_100;
 
+/** Returns true if the program has asked to keep a job that ends in this state. Such a job counts toward the quota. */
+export function isKeptAsData(job: JobRecord, state: EndState): boolean {
+  const keep = keepOf(job, state);
+  return keep !== undefined && keep.count !== 0;
+}
+
 export class JobHistory {
-  readonly #jobs: Table<FinishedJob>;
+  /**
+   * The number of failed jobs by queue that the running command has deleted before their 14 days were over. This is no
+   * index: `settle.ts` reports and clears it.
+   */
+  readonly evictions = new Map<string, number>();
+  /** The jobs in optional lists, and the jobs that count as data. */
+  readonly #optional: Table<FinishedJob>;
+  readonly #kept: Table<FinishedJob>;
   readonly #rows: Table<ListRow>;
   readonly #childOutcomes: Table<ChildOutcome & Row>;
-  /** The indexes of the lists, by the joined names of queue and `ListKind`. */
-  readonly #lists = new Map<string, ListIndex>();
-  readonly #bySize = emptyTree<ListIndex, undefined>(
-    (a, b) => a.bytes - b.bytes || (a.key < b.key ? -1 : +(a.key > b.key)),
+  readonly #queues = new Map<string, QueueHistory>();
+  /** The optional lists. */
+  readonly #bySize = emptyTree<List, undefined>(
+    (a, b) => a.bytes - b.bytes || compareTexts(a.queue, b.queue) || compareTexts(a.id, b.id),
   );
   #bytes = 0;
 
@@ -78,120 +101,146 @@ export class JobHistory {
       if (before !== undefined) this.#index(queue, before, -1);
       if (after !== undefined) this.#index(queue, after, 1);
     };
-    this.#jobs = tables.addTable({ sizeOf: sizeOfFinished, newFormat: newJobFormat, isExempt: true, onChange });
+    const options = { sizeOf: sizeOfFinished, newFormat: newJobFormat<FinishedJob>, onChange };
+    this.#optional = tables.addTable({ ...options, isExempt: true });
+    this.#kept = tables.addTable(options);
     this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
     this.#childOutcomes = tables.childOutcomes;
   }
 
-  /** Returns the jobs of a list, the newest first; undefined if it has none. */
-  listOf(queue: string, kind: ListKind): JobList<FinishedJob> | undefined {
-    return this.#lists.get(joinNames(queue, kind))?.jobs;
+  /** The memory of all optional lists. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** Returns the jobs of a queue in one state, the newest first; undefined if the queue has no finished jobs. */
+  listOf(queue: string, state: EndState): JobList<FinishedJob> | undefined {
+    return this.#queues.get(queue)?.[state];
   }
 
   /** Yields the names of the queues that have completed or failed jobs. */
   *queues(): Generator<string> {
-    for (const queue of this.#rows.names()) {
-      if (this.#rows.get(queue, "completed") ?? this.#rows.get(queue, "failed")) yield queue;
-    }
+    for (const [queue, { completed, failed }] of this.#queues) if (completed.size + failed.size > 0) yield queue;
   }
 
   /** Returns a finished job. Also finds a job in the list `removed`, whose `data` is undefined. */
   find({ queue, id, serial }: OfSerial): FinishedJob | undefined {
-    const latest = this.#jobs.get(queue, id);
-    if (serial === undefined || latest?.serial === serial) return latest;
-    return this.#jobs.get(queue, joinNames(id, `${serial}`));
+    const latest = this.#get(queue, id);
+    return serial === undefined || latest?.serial === serial ? latest : this.#get(queue, earlierIdOf(id, serial));
   }
 
-  /** Adds a job that has just finished, and trims its list as its `removeOnComplete` or `removeOnFail` says. */
+  /** Returns the newest failed job with a deduplication id. */
+  newestFailed(queue: string, identity: Identity): FinishedJob | undefined {
+    return this.#queues.get(queue)?.deduplicated.ofIdentity(identity, "newest");
+  }
+
+  /** Adds a job that has just finished, and removes the jobs that then exceed the limits of its list. */
   add(queue: string, job: FinishedJob, context: Context): void {
-    const { removeOnComplete, removeOnFail } = job.options;
-    const own = job.state === "completed" ? removeOnComplete : removeOnFail;
-    if (own?.count === 0) this.#keepOutcome(queue, job, context);
-    else {
-      this.#jobs.put(queue, job);
-      this.#trim(queue, retentionAfter(this.#rowOf(queue, job.state), own), context);
-    }
-    this.makeRoomFor(job, context);
+    if (keepOf(job, job.state)?.count === 0) this.#keepOutcome(queue, job, context);
+    else this.#addToList(queue, job, context);
   }
 
-  /** Replaces a kept job, without changing its position. If the job has grown, the caller must call `makeRoomFor`. */
+  /** Replaces a job, without changing its position. */
   replace(queue: string, job: FinishedJob): void {
-    this.#jobs.put(queue, job);
+    this.#tableOf(job).put(queue, job);
   }
 
   /**
-   * Removes the finished job with an id, because a new job reuses the id.
+   * Makes room for an unfinished job with this id. A finished job that counts as data stays, under another id.
    *
-   * @param key the `Children.key` of the new job, if it has children
+   * @param isRetry true if the unfinished job is the finished job, which is added again
    */
-  freeId(queue: string, id: string, key: number | undefined, context: Context): void {
-    const found = this.#jobs.get(queue, id);
+  freeId(queue: string, id: string, isRetry: boolean, context: Context): void {
+    const found = this.#get(queue, id);
     if (found === undefined) return;
-    // If the new job is a retry of this parent, it still needs the outcomes of the children. They must not be deleted.
-    const job = found.children?.key === key ? { ...found, children: undefined } : found;
-    this.delete(queue, job, context);
-    if (isRecent(job, context)) this.#keepOutcome(queue, { ...job, id: joinNames(id, `${job.serial}`) }, context);
+    // A parent that is retried still needs the outcomes of its children. They must not be deleted.
+    const job = isRetry ? { ...found, children: undefined } : found;
+    const earlier = { ...job, id: earlierIdOf(id, job.serial) };
+    if (isOptional(job) || isRetry) {
+      this.delete(queue, job, context);
+      if (isRecent(job, context)) this.#keepOutcome(queue, earlier, context);
+    } else {
+      this.#kept.delete(queue, id);
+      this.#kept.put(queue, earlier);
+    }
   }
 
   /** Deletes a finished job entirely, without keeping its result in the list `removed`. */
   delete(queue: string, job: FinishedJob, context: Context): void {
-    const kind = kindOf(job);
-    this.#jobs.delete(queue, job.id);
+    const list = listIdOf(job);
+    this.#tableOf(job).delete(queue, job.id);
     if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
-    if (this.listOf(queue, kind) !== undefined) return;
-    this.#rows.delete(queue, kind);
-    context.clearTimer(timerOf(queue, kind));
+    if (this.#queues.get(queue)?.lists.has(list)) return;
+    this.#rows.delete(queue, list);
+    context.clearTimer(timerOf(queue, list));
   }
 
   /** Removes the expired jobs of a list. Called when the list's timer has fired. */
-  expire(queue: string, kind: ListKind, context: Context): void {
-    const row = this.#rows.get(queue, kind);
-    if (row !== undefined) this.#trim(queue, { ...row, dueMs: NO_LIMIT }, context);
-  }
-
-  /** Removes the oldest jobs of the largest lists, until the history fits into `historyBytes`. */
-  makeRoom(context: Context, maxSteps = MAX_STEPS): void {
-    if (this.#bytes === 0) return;
-    const { historyBytes } = context;
-    for (let steps = 0; this.#bytes > historyBytes; ) {
-      if (steps >= maxSteps) {
-        context.setTimer("history", 0, "historyFull");
-        return;
-      }
-      const { queue, jobs } = this.#bySize.maxKey() as ListIndex;
-      steps += this.#remove(queue, jobs.last as FinishedJob, context);
-    }
-  }
-
-  /** Calls `makeRoom` with enough steps to free as many bytes as this job has added, even if all old jobs are small. */
-  makeRoomFor(job: FinishedJob, context: Context): void {
-    this.makeRoom(context, MAX_STEPS + (2 * sizeOfFinished(job)) / MIN_JOB_BYTES);
+  expire(queue: string, list: string, context: Context): void {
+    if (this.#rows.get(queue, list) === undefined) return;
+    this.#rows.put(queue, { id: list, dueMs: NO_LIMIT });
+    this.#trim(queue, list, context);
   }
 
   /**
-   * Stores the row of a list, removes the jobs that exceed its count or age, and sets the timer for the next expiry.
+   * Removes the oldest jobs of the largest optional lists, until these lists fit into `historyBytes`.
+   *
+   * @param growth the bytes that the running command has added. At least that much is freed, even if all old jobs are
+   * small
    */
-  #trim(queue: string, row: ListRow, context: Context): void {
-    const { id: kind, count, ageMs } = row;
-    const jobs = this.listOf(queue, kind) as JobList<FinishedJob>;
+  makeRoom(growth: number, context: Context): void {
+    if (this.#bytes === 0) return;
+    const { historyBytes } = context;
+    for (let stepsLeft = MAX_STEPS + (2 * Math.max(0, growth)) / MIN_JOB_BYTES; this.#bytes > historyBytes; ) {
+      if (stepsLeft <= 0) {
+        context.setTimer("history", 0, "historyFull");
+        return;
+      }
+      stepsLeft -= this.#removeOldest(this.#bySize.maxKey() as List, context);
+    }
+  }
+
+  #get(queue: string, id: string): FinishedJob | undefined {
+    return this.#optional.get(queue, id) ?? this.#kept.get(queue, id);
+  }
+
+  #tableOf(job: FinishedJob): Table<FinishedJob> {
+    return isOptional(job) ? this.#optional : this.#kept;
+  }
+
+  #addToList(queue: string, job: FinishedJob, context: Context): void {
+    const id = listIdOf(job);
+    this.#tableOf(job).put(queue, job);
+    if (this.#rows.get(queue, id) === undefined) this.#rows.put(queue, { id, dueMs: NO_LIMIT });
+    this.#trim(queue, id, context);
+  }
+
+  /** Removes the jobs that exceed the count or the age of a list, and sets the timer for the next expiry. */
+  #trim(queue: string, id: string, context: Context): void {
+    const list = this.#queues.get(queue)?.lists.get(id) as List;
+    const { jobs, keep } = list;
+    const { count = NO_LIMIT, ageMs = NO_LIMIT } = keep;
     const nowMs = context.elapsedMs;
-    if (row !== this.#rows.get(queue, kind)) this.#rows.put(queue, row);
     for (let steps = 0, oldest = jobs.last; oldest !== undefined; oldest = jobs.last) {
       const leftMs = jobs.size > count ? 0 : ageMs - (nowMs - oldest.sinceMs);
       if (leftMs <= 0 && steps < MAX_STEPS) {
-        steps += this.#remove(queue, oldest, context);
+        steps += this.#removeOldest(list, context);
         continue;
       }
       const delayMs = leftMs <= 0 ? 0 : Math.max(leftMs, EXPIRY_INTERVAL_MS);
-      if (nowMs + delayMs >= row.dueMs) return;
-      this.#rows.put(queue, { ...row, dueMs: nowMs + delayMs });
-      context.setTimer(timerOf(queue, kind), delayMs, "historyExpired", { queue, kind });
+      if (nowMs + delayMs >= (this.#rows.get(queue, id) as ListRow).dueMs) return;
+      this.#rows.put(queue, { id, dueMs: nowMs + delayMs });
+      context.setTimer(timerOf(queue, id), delayMs, "historyExpired", { queue, list: id });
       return;
     }
   }
 
   /** Removes a job, but keeps its result if it is recent. Returns an upper bound of the number of deleted rows. */
-  #remove(queue: string, job: FinishedJob, context: Context): number {
+  #removeOldest({ queue, id, jobs }: List, context: Context): number {
+    const job = jobs.last as FinishedJob;
+    if (id === "failed" && context.elapsedMs - job.sinceMs < OPTIONAL_LISTS.failed.ageMs) {
+      this.evictions.set(queue, (this.evictions.get(queue) ?? 0) + 1);
+    }
     this.delete(queue, job, context);
     if (job.data !== undefined && isRecent(job, context)) this.#keepOutcome(queue, job, context);
     return 1 + (job.children?.jobs.length ?? 0);
@@ -200,45 +249,54 @@ export class JobHistory {
   #keepOutcome(queue: string, job: FinishedJob, context: Context): void {
     if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
     const [position, sinceMs] = [context.fencingToken(), context.elapsedMs];
-    this.#jobs.put(queue, { ...job, data: undefined, children: undefined, position, sinceMs });
-    this.#trim(queue, this.#rowOf(queue, "removed"), context);
-  }
-
-  #rowOf(queue: string, kind: ListKind): ListRow {
-    return this.#rows.get(queue, kind) ?? { id: kind, ...DEFAULTS[kind], dueMs: NO_LIMIT };
+    this.#addToList(queue, { ...job, data: undefined, children: undefined, position, sinceMs }, context);
   }
 
   #index(queue: string, job: FinishedJob, sign: 1 | -1): void {
-    const key = joinNames(queue, kindOf(job));
-    let list = this.#lists.get(key);
-    if (list === undefined) {
-      const bytes = LIST_BYTES + LIST_EXTRA_BYTES + 4 * sizeOfText(key);
-      list = { key, queue, jobs: new JobList(ORDERS.newestFirst), bytes };
-      this.#lists.set(key, list);
-    } else {
-      this.#bySize.delete(list);
-      this.#bytes -= list.bytes;
-    }
+    const history = this.#queues.get(queue) ?? newQueueHistory();
+    const list = history.lists.get(listIdOf(job)) ?? newList(queue, job);
     list.jobs.update(job, sign);
-    list.bytes += sign * sizeOfFinished(job);
-    if (list.jobs.size === 0) this.#lists.delete(key);
-    else {
-      this.#bySize.set(list, undefined);
-      this.#bytes += list.bytes;
+    if (job.data !== undefined) {
+      history[job.state].update(job, sign);
+      if (job.state === "failed" && job.deduplicationId !== undefined) history.deduplicated.update(job, sign);
     }
+    if (isOptional(job)) this.#resize(list, sign * sizeOfFinished(job));
+    if (list.jobs.size === 0) history.lists.delete(list.id);
+    else history.lists.set(list.id, list);
+    if (history.lists.size === 0) this.#queues.delete(queue);
+    else this.#queues.set(queue, history);
+  }
+
+  /** Updates the size of an optional list whose jobs have just changed. */
+  #resize(list: List, growth: number): void {
+    if (this.#bySize.delete(list)) this.#bytes -= list.bytes;
+    list.bytes += growth;
+    if (list.jobs.size === 0) return;
+    this.#bySize.set(list, undefined);
+    this.#bytes += list.bytes;
   }
 }
 
-/** Returns the row of a list, with the count and age that apply after a job with the retention `own` was added. */
-function retentionAfter(row: ListRow, own: Partial<Retention> | undefined): ListRow {
-  const defaults = DEFAULTS[row.id];
-  // A job without such an option gets the defaults, unless earlier jobs have asked for a longer history.
-  const wanted = own ?? { count: Math.max(row.count, defaults.count), ageMs: Math.max(row.ageMs, defaults.ageMs) };
-  const { count = NO_LIMIT, ageMs = NO_LIMIT } = wanted;
-  return count === row.count && ageMs === row.ageMs ? row : { ...row, count, ageMs };
+const newQueueHistory = (): QueueHistory => ({
+  lists: new Map(),
+  completed: new JobList(ORDERS.newestFirst),
+  failed: new JobList(ORDERS.newestFirst),
+  deduplicated: new JobList(ORDERS.identity),
+});
+
+function newList(queue: string, job: FinishedJob): List {
+  const keep = job.data === undefined ? OPTIONAL_LISTS.removed : (keepOf(job, job.state) ?? OPTIONAL_LISTS[job.state]);
+  const bytes = LIST_BYTES + LIST_EXTRA_BYTES + 4 * sizeOfText(queue);
+  return { queue, id: listIdOf(job), keep, jobs: new JobList(ORDERS.newestFirst), bytes };
 }
 
+function listIdOf(job: FinishedJob): string {
+  if (job.data === undefined) return "removed";
+  const keep = keepOf(job, job.state);
+  return keep === undefined ? job.state : `${job.state} ${keep.count} ${keep.ageMs}`;
+}
+
+const isOptional = (job: FinishedJob): boolean => job.data === undefined || keepOf(job, job.state) === undefined;
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
-  elapsedMs - sinceMs < DEFAULTS.removed.ageMs;
-const kindOf = ({ data, state }: FinishedJob): ListKind => (data === undefined ? "removed" : state);
-const timerOf = (queue: string, kind: ListKind): string => `history ${joinNames(queue, kind)}`;
+  elapsedMs - sinceMs < OPTIONAL_LISTS.removed.ageMs;
+const timerOf = (queue: string, list: string): string => `history ${joinNames(queue, list)}`;

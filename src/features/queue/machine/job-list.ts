@@ -3,12 +3,18 @@
  */
 
 import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
-import { groupOf, MAX_PRIORITY, type OpenJob, type SentOptions } from "../records.ts";
+import { groupOf, MAX_PRIORITY, type OpenJob, type StoredOptions } from "../records.ts";
 
 /** The fields by which lists sort jobs. */
-export interface SortKey extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind"> {
-  readonly options: Pick<SentOptions, "group" | "priority">;
+export interface SortKey extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind" | "deduplicationId"> {
+  readonly options: Pick<StoredOptions, "group" | "priority" | "schedule">;
 }
+
+/** Jobs have the same identity if they have the same deduplication id, or if the same schedule has added them. */
+export type Identity = Pick<SortKey, "deduplicationId" | "options">;
+
+export const hasIdentity = ({ deduplicationId, options }: Identity): boolean =>
+  (deduplicationId ?? options.schedule) !== undefined;
 
 /** A position in a list. A client gets it with each page, and sends it back to get the next page. */
 export interface Cursor {
@@ -18,12 +24,16 @@ export interface Cursor {
   readonly position: number;
 }
 
-const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
+export const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
 const compareGroups = (a: SortKey, b: SortKey): number =>
   a.options === b.options ? 0 : compareTexts(groupOf(a), groupOf(b));
-const positionOf = ({ position, serial }: SortKey): number => position ?? serial;
+const compareIdentities = (a: Identity, b: Identity): number =>
+  compareTexts(a.deduplicationId ?? "", b.deduplicationId ?? "") ||
+  compareTexts(a.options.schedule ?? "", b.options.schedule ?? "");
 
-/** Returns the priority by which a waiting job is sorted. An ordered job that waits for an earlier job sorts last. */
+export const positionOf = ({ position, serial }: SortKey): number => position ?? serial;
+
+/** Returns the priority by which a waiting job is sorted. A job that waits for an earlier job sorts last. */
 const rankOf = ({ isBehind, options }: SortKey): number => (isBehind ? MAX_PRIORITY + 1 : (options.priority ?? 0));
 
 export const cursorOf = (job: SortKey): Cursor => ({
@@ -39,8 +49,7 @@ export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
 });
 
 /** Returns a key that sorts just before the jobs of a group whose priority number is at least `rank`. */
-export const startOf = (group: string, rank = 0): SortKey =>
-  sortKeyOf({ group, rank, position: -Number.MAX_SAFE_INTEGER });
+export const startOf = (group: string, rank = 0): SortKey => sortKeyOf({ group, rank, position: 0 });
 
 export const ORDERS = {
   /** By group, then by priority, then oldest first. The first job of each group is the job that it starts next. */
@@ -50,6 +59,7 @@ export const ORDERS = {
   newestFirst: (a, b) => positionOf(b) - positionOf(a),
   /** By group, and then in the order in which the jobs were added. */
   added: (a, b) => compareGroups(a, b) || a.serial - b.serial,
+  identity: (a, b) => compareIdentities(a, b) || a.serial - b.serial,
 } satisfies Record<string, (a: SortKey, b: SortKey) => number>;
 
 export class JobList<Job extends SortKey> {
@@ -80,6 +90,21 @@ export class JobList<Job extends SortKey> {
   /** Returns the first job that sorts after a key. */
   after(place: SortKey): Job | undefined {
     return this.#tree.nextHigherKey(place) as Job | undefined;
+  }
+
+  /** Returns the last job that sorts before a key. */
+  before(place: SortKey): Job | undefined {
+    return this.#tree.nextLowerKey(place) as Job | undefined;
+  }
+
+  /** Returns the oldest or the newest job of an identity. Only for lists in the order `identity`. */
+  ofIdentity(identity: Identity, which: "oldest" | "newest"): Job | undefined {
+    const { deduplicationId, options } = identity;
+    const job =
+      which === "oldest"
+        ? this.after({ deduplicationId, options, serial: 0 })
+        : this.before({ deduplicationId, options, serial: Number.POSITIVE_INFINITY });
+    return job !== undefined && compareIdentities(job, identity) === 0 ? job : undefined;
   }
 
   /** Returns the first job of a group whose priority number is at least `priority`. Only for lists sorted by group. */

@@ -7,6 +7,7 @@ import { shallowSizeOf, sizeOf, sizeOfText } from "../../../machine/size.ts";
 import type { RowFormat } from "../../../machine/typed/tables.ts";
 import { readValue, writeValue } from "../../../platform/codec/value-codec.ts";
 import type { FinishedJob, JobData, OpenJob, StoredOptions } from "../records.ts";
+import { hasIdentity } from "./job-list.ts";
 
 /** The options of a job before they are stored. */
 export type JobSettings = Omit<StoredOptions, "epochMs" | "text">;
@@ -19,14 +20,15 @@ const EPOCH_MS = 2 ** 30;
 
 /** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal texts. */
 export function toOptionsText(settings: JobSettings, createdAt: number): string {
-  const { name, group, ordered, attempts, backoff, removeOnComplete, removeOnFail, schedule } = settings;
+  const { name, group, ordered, attempts, backoff, maxRunMs, removeOnComplete, removeOnFail } = settings;
+  const { schedule, mayOverlap } = settings;
   const priority = ordered === true ? undefined : settings.priority;
   const epochMs = createdAt - (createdAt % EPOCH_MS);
   // biome-ignore format: one line for each kind of option
   return JSON.stringify({
     name, group, ordered, priority,
-    attempts, backoff, removeOnComplete, removeOnFail,
-    schedule, epochMs,
+    attempts, backoff, maxRunMs, removeOnComplete, removeOnFail,
+    schedule, mayOverlap, epochMs,
   });
 }
 
@@ -67,6 +69,7 @@ export function sizeOfJob(job: OpenJob): number {
   let bytes = JOB_BYTES + sizeOfText(job.id) + shallowSizeOf(job.data) + sizeOfDetails(job);
   if (job.dueAfterMs !== undefined) bytes += DELAY_BYTES;
   if (job.options.ordered === true) bytes += ENTRY_BYTES;
+  if (hasIdentity(job)) bytes += ENTRY_BYTES;
   if (taken !== undefined) bytes += ATTEMPT_BYTES + sizeOfText(taken.taker);
   return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
 }
@@ -86,7 +89,7 @@ export const sizeOfFinished = (job: FinishedJob): number =>
 
 function sizeOfDetails(job: OpenJob | FinishedJob): number {
   const { attempts, progress, reason, stack, deduplicationId, traceparent, parent, children } = job;
-  if ((attempts ?? deduplicationId ?? traceparent ?? parent ?? children) === undefined) return 0;
+  if ((attempts ?? reason ?? deduplicationId ?? traceparent ?? parent ?? children) === undefined) return 0;
   const flowBytes = (parent === undefined ? 0 : sizeOf(parent)) + (children?.bytes ?? 0);
   const textBytes = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
   return DETAILS_BYTES + flowBytes + textBytes + shallowSizeOf(traceparent) + shallowSizeOf(progress);
@@ -98,8 +101,8 @@ type OptionalField = Exclude<keyof AnyJob, "id" | "data" | "options" | "serial" 
 /** The fields that `newJob` does not set. The compiler checks that none is missing. */
 // biome-ignore format: a table
 const OPTIONAL_FIELDS = Object.keys({
-  position: 0, attempts: 0, processedAt: 0, progress: 0, reason: 0, stack: 0, deduplicationId: 0, traceparent: 0,
-  parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledTaker: 0, isWatched: 0, hasSuccessor: 0,
+  position: 0, attempts: 0, processedAt: 0, progress: 0, reason: 0, stack: 0, cause: 0, deduplicationId: 0, traceparent: 0,
+  parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledTaker: 0, hasSuccessor: 0,
   state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
 const TRUSTED = { isTrusted: true };

@@ -1,104 +1,83 @@
-/** The commands of operators: they retry, delay and remove jobs, and pause and limit queues. */
+/** The commands of operators: they delay, cancel and remove jobs, and pause and limit queues. */
 
-import { Rejection } from "../../../machine/typed/definition.ts";
 import {
-  type ChildLink,
-  type Children,
-  type FinishedJob,
   isFinished,
-  type JobData,
   type JobLimits,
   type OfJob,
   type OpenJob,
-  type ParentLink,
+  type PendingSchedule,
   type QueueLimits,
+  type StoredJob,
   stateOf,
 } from "../records.ts";
+import { CANCEL_TOPIC } from "../transitions.ts";
 import { pendingSchedule } from "./attempts.ts";
-import { dropOutcomes, outcomeOf, setOutcome } from "./children.ts";
-import { groupRow, MAX_WRITES, updateGroup, updateStaleGroups } from "./groups.ts";
-import { type Cursor, cursorOf } from "./job-list.ts";
+import { dropOutcomes, openDescendants } from "./children.ts";
+import { endDeduplication } from "./deduplication.ts";
+import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
+import { isKeptAsData } from "./history.ts";
 import { recentStarts } from "./limits.ts";
-import { endDeduplication } from "./producers.ts";
-import { type JobSelection, jobsAfter } from "./queries.ts";
 import { openQueue } from "./settle.ts";
-import type { Context, State } from "./state.ts";
-import {
-  addJob,
-  deleteJob,
-  enqueue,
-  findJob,
-  findParent,
-  type Parent,
-  reportToParent,
-  toParentReason,
-} from "./steps.ts";
+import type { Context, Pause, QueueState, State } from "./state.ts";
+import { enqueued, finishCancelled, reportToParent } from "./steps.ts";
+import { transition } from "./transition.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
-export interface DrainRequest extends JobSelection {
-  /** Jobs with a larger serial were added after the drain began, and stay. Null in the first command of a drain. */
-  readonly lastSerial: number | null;
+interface OfGroup extends OfQueue {
+  /** Default: the whole queue. "" selects the jobs without a group. */
+  readonly group?: string | undefined;
 }
-
-export interface Drained {
-  readonly removed: number;
-  readonly lastSerial: number;
-  /** The cursor for the next command; null at the end of the list. */
-  readonly next: Cursor | null;
-}
-
-/** The maximum number of jobs that one `drain` command visits. The client sends further commands for the rest. */
-const MAX_VISITS = 5_000;
 
 export const manageCommands = {
-  /**
-   * Adds a failed job again. For a parent that has failed because of descendants, adds those descendants instead.
-   * Returns false if the history has no failed job with this id.
-   */
-  retry(state: State, of: OfJob, context: Context): boolean {
-    const job = state.history.find(of);
-    if (job?.data === undefined || job.state !== "failed") return false;
-    checkAncestors(state, of, job.parent);
-    for (const leaf of causesOf(state, of)) addAgain(state, leaf, context);
-    return true;
-  },
-
   /** Sets the delay of a waiting or delayed job. Returns false if no such job has this id. */
   changeDelay(state: State, { queue: name, id, delayMs }: OfJob & { readonly delayMs: number }, context: Context) {
     const queue = openQueue(state, name, context);
     const job = queue.job(id);
     if (job === undefined || stateOf(job) === "active" || stateOf(job) === "waiting-children") return false;
-    if (job.dueMs !== undefined || delayMs > 0) enqueue(queue, job, delayMs, context);
+    if (job.dueMs !== undefined || delayMs > 0)
+      transition(queue, "rescheduled", enqueued(job, delayMs, context), context);
     return true;
+  },
+
+  /**
+   * Cancels a job and its descendants. Returns false if none of them is unfinished.
+   *
+   * If the job's schedule still waits for its next time, changes nothing, and returns that schedule. The client has to
+   * send `continueSchedule` first, because the schedule would otherwise stop.
+   */
+  cancel(state: State, of: OfJob, context: Context): boolean | PendingSchedule {
+    const job = state.findJob(of);
+    if (job === undefined) return false;
+    const schedule = isFinished(job) ? null : pendingSchedule(openQueue(state, of.queue, context), job, context);
+    if (schedule !== null) return schedule;
+    const all = [...(isFinished(job) ? [] : [[of.queue, job] as const]), ...openDescendants(state, job)];
+    // Cancelling must work when the quota is used up. Only a job that is kept afterwards takes more memory than before.
+    if (all.some(([, one]) => one.taken === undefined && isKeptAsData(one, "failed"))) context.useReserve();
+    else context.skipQuota();
+    for (const [name, { id }] of all) cancelJob(openQueue(state, name, context), id, context);
+    return all.length > 0;
   },
 
   /**
    * Deletes a job. Returns false if the job is unknown or active, or if its schedule still waits for it to be taken.
    */
   remove(state: State, of: OfJob, context: Context): boolean {
-    const job = findJob(state, of);
-    return job !== undefined && removeJob(state, of.queue, job, context) > 0 && job.data !== undefined;
+    const job = state.findJob(of);
+    if (job === undefined) return false;
+    if (job.data !== undefined || !isFinished(job)) return removeWithDescendants(state, of.queue, job, context) > 0;
+    state.history.delete(of.queue, job, context); // The job was already removed, and only its result was left.
+    return false;
   },
 
-  /** Deletes the jobs in one state, up to the limits of one command. Returns a cursor from which to continue. */
-  drain(state: State, request: DrainRequest, context: Context): Drained {
-    const lastSerial = request.lastSerial ?? context.fencingToken();
-    let [removed, visits] = [0, 0];
-    for (const [job, isSelected] of jobsAfter(state, request)) {
-      if (isSelected && job.serial <= lastSerial) removed += removeJob(state, request.queue, job, context);
-      if (++visits === MAX_VISITS || state.writes >= MAX_WRITES) {
-        return { removed, lastSerial, next: cursorOf(job) };
-      }
-    }
-    return { removed, lastSerial, next: null };
+  /** Stops giving jobs to workers, for a time or until `resume`. Never shortens a pause. */
+  pause(state: State, request: OfGroup & { readonly durationMs?: number | undefined }, context: Context): void {
+    const { durationMs = Number.POSITIVE_INFINITY } = request;
+    const pause = { untilMs: context.elapsedMs + durationMs, untilAt: context.loggedAt + durationMs };
+    changePause(state, request, (old) => (old !== null && old.untilMs >= pause.untilMs ? old : pause), context);
   },
 
-  /** Stops giving jobs to workers, or starts again. */
-  setPaused(state: State, { queue, isPaused }: OfQueue & { readonly isPaused: boolean }, context: Context): void {
-    context.useReserve();
-    openQueue(state, queue, context).update({ isPaused });
-  },
+  resume: (state: State, request: OfGroup, context: Context): void => changePause(state, request, () => null, context),
 
   /** Replaces the limits of a queue, and the default limits of its groups. */
   setLimits(state: State, request: OfQueue & { readonly limits: QueueLimits }, context: Context): void {
@@ -130,97 +109,46 @@ function toStoredLimits({ concurrency, rateLimit }: JobLimits): JobLimits | unde
   return Object.keys(limits).length > 0 ? limits : undefined;
 }
 
-/**
- * Yields the failed children that are not optional, each with its outcome.
- *
- * @param first the index at which the search starts. It wraps around at the end
- */
-function* failedChildren(state: State, queue: string, children: Children, first = 0) {
-  const { jobs, failed } = children;
-  for (let i = 0; i < jobs.length && failed > 0; i++) {
-    const index = (first + i) % jobs.length;
-    const link = jobs[index] as ChildLink;
-    const outcome = outcomeOf(state.childOutcomes, queue, children, index);
-    if (outcome?.state === "failed" && !link.isOptional) yield { link, outcome };
-  }
-}
-
-/** Returns a child, unless the history has dropped it or another job has taken its id. */
-function findChild(state: State, children: Children, link: OfJob): OpenJob | FinishedJob | undefined {
-  const job = findJob(state, link);
-  return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;
-}
-
-/**
- * Checks that the ancestors that have failed together with a job still exist. Otherwise a retry could not resume the
- * flow.
- *
- * @throws Rejection `JOB_NOT_FOUND`
- */
-function checkAncestors(state: State, { id }: OfJob, parentLink: ParentLink | undefined): void {
-  for (let link = parentLink; link !== undefined && !link.isOptional; ) {
-    const parent = findParent(state, link);
-    if (parent === undefined) throw notResumable(id, "ancestor", link);
-    link = parent.parent;
-  }
-}
-
-function notResumable(id: string, relation: string, gone: OfJob): Rejection {
-  const why = `its ${relation} "${gone.id}" in the queue "${gone.queue}" was removed or is no longer kept (see \`removeOnFail\`)`;
-  const remedy = "Remove what is left of the flow, and add it again.";
-  return new Rejection("JOB_NOT_FOUND", undefined, `Job "${id}" can't be retried, because ${why}. ${remedy}`);
-}
-
-/** Returns the jobs whose own attempts have failed, and so made this job fail: the job itself, or descendants of it. */
-function causesOf(state: State, of: OfJob): OfJob[] {
-  const children = state.history.find(of)?.children;
-  if (children === undefined || children.failed === 0) return [of];
-  return [...failedChildren(state, of.queue, children)].flatMap(({ link }) => {
-    if (findChild(state, children, link) !== undefined) return causesOf(state, link);
-    throw notResumable(of.id, "child", link);
-  });
-}
-
-/** Adds a failed job again. If its parent has no other failed child, adds the parent again too. */
-function addAgain(state: State, of: OfJob, context: Context): void {
-  const { id, data, options, traceparent, parent: link, children } = state.history.find(of) as FinishedJob;
+function changePause(state: State, of: OfGroup, change: (old: Pause | null) => Pause | null, context: Context): void {
+  context.useReserve();
   const queue = openQueue(state, of.queue, context);
-  const added = { id, data: data as JobData, delayMs: 0, traceparent, parent: link, children };
-  addJob(queue, { ...added, options: queue.optionsOf(options, context.loggedAt) }, context);
-  if (link === undefined || link.isOptional) return;
-  const parent = findParent(state, link) as Parent & FinishedJob;
-  const ofParent = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);
-  const [other] = failedChildren(state, link.queue, ofParent, link.index);
-  const reason = other && toParentReason(other.link, other.outcome.reason);
-  state.history.replace(link.queue, { ...parent, children: ofParent, reason });
-  if (other === undefined) addAgain(state, link, context);
+  const group = of.group === undefined ? null : groupRow(queue, of.group);
+  if (group === null) queue.update({ pause: change(queue.row.pause) });
+  else updateGroup(queue, { ...group, pause: change(group.pause) }, context);
+}
+
+/**
+ * Lets a job fail. An active job stays active until its taker has stopped it, or its visibility timeout has passed, so
+ * that no later job of its group or identity runs beside it.
+ */
+function cancelJob(queue: QueueState, id: string, context: Context): void {
+  const job = queue.job(id) as OpenJob;
+  const { taken } = job;
+  endDeduplication(queue, job, context);
+  if (taken === undefined) finishCancelled(queue, job, context);
+  else if (!taken.isCancelled) {
+    transition(queue, "cancelling", { ...job, taken: { ...taken, isCancelled: true } }, context);
+    context.emit({ type: "cancel", token: taken.token }, CANCEL_TOPIC);
+  }
 }
 
 /** Deletes a job, and its descendants that neither run nor have finished. Returns the number of these jobs. */
-function removeJob(state: State, name: string, job: OpenJob | FinishedJob, context: Context): number {
-  context.skipQuota(); // Removing must work when the quota is used up. Only the history grows, and trims itself.
-  if (isFinished(job)) state.history.delete(name, job, context);
-  else {
-    const queue = openQueue(state, name, context);
-    if (job.taken !== undefined || pendingSchedule(queue, job, context) !== null) return 0;
-    const key = job.deduplicationId;
-    // Ends the deduplication, because a job that will never run must not keep similar jobs from being added.
-    if (key !== undefined && state.deduplications.get(name, key)?.job === job.id) endDeduplication(queue, key, context);
-    deleteJob(queue, job, context);
-    if (job.children !== undefined) dropOutcomes(state.childOutcomes, name, job.children);
-    reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);
-  }
-  return 1 + removeDescendants(state, job, context);
-}
-
-function removeDescendants(state: State, { children }: OpenJob | FinishedJob, context: Context): number {
-  let removed = 0;
-  for (const link of children?.jobs ?? []) {
-    const child = findChild(state, children as Children, link);
-    if (child === undefined) continue;
-    removed += isFinished(child)
-      ? removeDescendants(state, child, context)
-      : removeJob(state, link.queue, child, context);
+export function removeWithDescendants(state: State, name: string, job: StoredJob, context: Context): number {
+  context.skipQuota(); // Removing must work when the quota is used up.
+  if (!removeJob(openQueue(state, name, context), job, context)) return 0;
+  let removed = 1;
+  for (const [of, descendant] of openDescendants(state, job)) {
+    if (removeJob(openQueue(state, of, context), descendant, context)) removed++;
   }
   return removed;
+}
+
+function removeJob(queue: QueueState, job: StoredJob, context: Context): boolean {
+  if (!isFinished(job) && (job.taken !== undefined || pendingSchedule(queue, job, context) !== null)) return false;
+  transition(queue, "removed", job, context);
+  if (isFinished(job)) return true;
+  endDeduplication(queue, job, context);
+  if (job.children !== undefined) dropOutcomes(queue.state.childOutcomes, queue.name, job.children);
+  reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);
+  return true;
 }

@@ -1,9 +1,8 @@
 /** The commands that add jobs and flows. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { full, invalid, joinNames } from "../../shared/checks.ts";
+import { full, invalid } from "../../shared/checks.ts";
 import {
-  createdAtOf,
   depthOf,
   type JobData,
   MAX_FLOW_DEPTH,
@@ -17,24 +16,11 @@ import {
   TOO_DEEP,
 } from "../records.ts";
 import { newChildren } from "./children.ts";
+import { type DeduplicationOptions, deduplicate, type Pushed } from "./deduplication.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { type AddedJob, addJob, checkBytes, enqueue, moveJob } from "./steps.ts";
-
-/** Keeps a job from being added while a similar job exists. Jobs are similar if they have the same `id` here. */
-export interface DeduplicationOptions {
-  /** The job is not added while an unfinished job has the same deduplication id. */
-  readonly id: string;
-  /** Rejects duplicates for this time after the first job was added, whether or not that job has finished. */
-  readonly ttlMs?: number;
-  /** If true, each duplicate `push` restarts `ttlMs`. */
-  readonly extend?: boolean;
-  /**
-   * If true, the data and the options of the new job replace those of the existing job, whose delay starts again. If a
-   * worker has already started the existing job, the new job is added, and the existing job gets no further attempt.
-   */
-  readonly replace?: boolean;
-}
+import { type AddedJob, addJob, checkBytes } from "./steps.ts";
+import { transition } from "./transition.ts";
 
 interface SentJob extends SentOptions {
   readonly id: string;
@@ -74,10 +60,9 @@ export interface PushTarget extends Bounds {
   readonly queue: string;
 }
 
-export interface Pushed {
-  /** The id of the job that was added or replaced. For a duplicate, the id of the existing job. */
-  readonly id: string;
-  readonly isDuplicate: boolean;
+export interface DataUpdate extends OfJob {
+  readonly data: JobData;
+  readonly token?: number | undefined;
 }
 
 export const producerCommands = {
@@ -87,9 +72,17 @@ export const producerCommands = {
   pushBulk: (state: State, request: PushTarget & { readonly jobs: readonly BulkEntry[] }, context: Context) =>
     pushAll(state, request.queue, request, request.jobs, context),
 
-  /** Runs when the `ttlMs` of a deduplication has passed. */
-  deduplicationExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
-    endDeduplication(openQueue(state, name, context), id, context);
+  /**
+   * Replaces the data of a job in any state. Returns false if there is no such job, or if `token` is given and is not
+   * that of the job's current attempt.
+   */
+  updateData(state: State, request: DataUpdate, context: Context): boolean {
+    const { queue: name, id, data, token } = request;
+    checkBytes("data", data);
+    const job = token === undefined ? state.findJob(request) : state.jobs.get(name, id);
+    if (job?.data === undefined || (token !== undefined && token !== (job as OpenJob).taken?.token)) return false;
+    transition(openQueue(state, name, context), "updated", { ...job, data }, context);
+    return true;
   },
 };
 
@@ -109,9 +102,7 @@ export function pushAll(
     throw new Rejection("TOO_LARGE", undefined, `A command can add ${MAX_FLOW_SIZE} jobs, and this one has ${count}.`);
   }
   const queue = openQueue(state, name, context);
-  const pushed = withinBounds(queue, bounds, () => jobs.flatMap((job) => pushEntry(queue, job, context)));
-  state.history.makeRoom(context);
-  return pushed;
+  return withinBounds(queue, bounds, () => jobs.flatMap((job) => pushEntry(queue, job, context)));
 }
 
 /** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown, and now exceeds its bounds */
@@ -188,63 +179,3 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
   };
   add(rootQueue, root, -1);
 }
-
-/**
- * Applies the deduplication options of a new job. Returns undefined if the caller should add the job. Otherwise returns
- * the answer for the client, with the id of the existing job.
- */
-function deduplicate(
-  queue: QueueState,
-  job: AddedJob,
-  { id: key, ttlMs = 0, extend = false, replace = false }: DeduplicationOptions,
-  context: Context,
-): Pushed | undefined {
-  const { state, name } = queue;
-  const present = state.deduplications.get(name, key);
-  const restartsTtl = present === undefined || (extend && ttlMs > 0);
-  const hasTtl = restartsTtl ? ttlMs > 0 : present.hasTtl;
-  if (restartsTtl && hasTtl)
-    context.setTimer(timerOf(queue, key), ttlMs, "deduplicationExpired", { queue: name, id: key });
-  const other = present === undefined ? undefined : queue.job(present.job);
-  const isOutdated = replace && other?.deduplicationId === key;
-  // An active job can't be replaced, because its worker would not see the new data. Nor can a parent, because its
-  // children were added for the old data.
-  const isReplaced = isOutdated && other.taken === undefined && other.children === undefined;
-  if (isReplaced) replaceJob(queue, other, job, context);
-  else if (isOutdated) state.jobs.put(name, { ...other, hasSuccessor: true });
-  const isAdded = present === undefined || (replace && !isReplaced);
-  state.deduplications.put(name, { id: key, job: isAdded ? job.id : present.job, hasTtl });
-  return isAdded ? undefined : { id: present.job, isDuplicate: !isReplaced };
-}
-
-const NOT_STARTED = {
-  attempts: 0,
-  processedAt: undefined,
-  progress: undefined,
-  reason: undefined,
-  stack: undefined,
-  stalledTaker: undefined,
-};
-
-/**
- * Replaces the data and options of a job, for debouncing. The job keeps its `group` and `ordered` options, because it
- * could otherwise start while an earlier ordered job still runs.
- */
-function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
-  const { data, delayMs, traceparent } = added;
-  const { group, ordered } = old.options;
-  const options = queue.optionsOf({ ...added.options, group, ordered }, createdAtOf(old));
-  const started = old.attempts !== undefined && NOT_STARTED;
-  const job = { ...old, ...started, data, options, traceparent };
-  // A job whose delay is over keeps its position. If each change sent it to the end of a long queue, it might never
-  // run.
-  if (old.dueMs === undefined && old.options.priority === options.priority) moveJob(queue, job, context);
-  else enqueue(queue, job, delayMs, context);
-}
-
-export function endDeduplication(queue: QueueState, key: string, context: Context): void {
-  queue.state.deduplications.delete(queue.name, key);
-  context.clearTimer(timerOf(queue, key));
-}
-
-const timerOf = ({ name }: QueueState, key: string): string => `deduplication ${joinNames(name, key)}`;

@@ -20,23 +20,30 @@ import {
   type OpenJob,
   type OpenState,
   type QueueLimits,
-  stateOf,
+  stateOfAny,
 } from "../records.ts";
 import { outcomeOf } from "./children.ts";
 import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
 import { type Cursor, cursorOf, type JobList, sortKeyOf, startOf } from "./job-list.ts";
-import type { QueueState, State } from "./state.ts";
+import { hasEnded } from "./schedules.ts";
+import type { Pause, QueueState, State } from "./state.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
+/** Says whether a queue or a group is paused. */
+export interface PauseStatus {
+  /** True from `pause` until `resume`, or until the `durationMs` of the pause has passed. */
+  readonly isPaused: boolean;
+  /** The time at which a pause with `durationMs` ends, in milliseconds since 1970. Otherwise null. */
+  readonly resumesAt: number | null;
+}
+
 /** The status of a queue. */
-export interface QueueStatus {
+export interface QueueStatus extends PauseStatus {
   /** The number of clients that wait for jobs. Each client counts once, whatever its `concurrency`. */
   readonly idleWorkers: number;
   /** The size of the ids and the data of all unfinished jobs. */
   readonly bytes: number;
-  /** True from `pause` to `resume`. */
-  readonly isPaused: boolean;
 }
 
 /** The number of jobs in each state. `completed` and `failed` count only the jobs that are still kept. */
@@ -69,8 +76,8 @@ export interface JobAnswer {
   readonly revision: number;
 }
 
-/** A group that has jobs, limits of its own, or recent starts that count for its rate limit. */
-export interface GroupInfo {
+/** A group that has jobs, a pause, limits of its own, or recent starts that count for its rate limit. */
+export interface GroupInfo extends PauseStatus {
   readonly id: string;
   /** The number of the group's unfinished jobs in each state. */
   readonly counts: Readonly<Record<OpenState, number>>;
@@ -113,6 +120,9 @@ const MAX_METRIC_VISITS = 1_000;
 export const queueQueries = {
   status: (state: State, { queue }: OfQueue): QueueStatus => statusOf(state, queue),
 
+  /** The revision of the latest change. A subscriber follows the changes after it. */
+  revision: (_state: State, _: OfQueue, { revision }: QueryContext): number => revision,
+
   counts: (state: State, { queue }: OfQueue): JobCounts => countsOf(state, queue),
 
   limits: ({ queues }: State, { queue }: OfQueue): QueueLimits => limitsOfQueue(queues.get(queue)),
@@ -132,7 +142,7 @@ export const queueQueries = {
     const groups: GroupInfo[] = [];
     let id = after < prefix ? queue.groupIds.getPairOrNextHigher(prefix)?.[0] : queue.groupIds.nextHigherKey(after);
     for (; id?.startsWith(prefix) && groups.length < limit; id = queue.groupIds.nextHigherKey(id)) {
-      const { all, behind, ...counts } = queue.countsOf(id);
+      const { all, behind, inFlow, ...counts } = queue.countsOf(id);
       const row = groupRow(queue, id);
       const { concurrency = null, rateLimit = null } = limitsOf(queue, row);
       groups.push({
@@ -141,6 +151,7 @@ export const queueQueries = {
         limits: { concurrency, rateLimit },
         ownLimits: row.limits ?? {},
         limitedBy: limitOfGroup(queue, row),
+        ...toPauseStatus(row.pause),
       });
     }
     return groups;
@@ -148,11 +159,12 @@ export const queueQueries = {
 
   /** All schedules of a queue, without their data. */
   schedules: (state: State, { queue }: OfQueue) =>
-    Array.from(state.schedules.valuesOf(queue), ({ id, repetition, timeMs, isAdded }) => ({
-      id,
-      ...repetition,
-      nextAt: isAdded ? null : timeMs,
-    })),
+    Array.from(state.schedules.valuesOf(queue), (schedule) => {
+      const { id, repetition, endAt, limit, count, timeMs, isAdded } = schedule;
+      const end = { ...(Number.isFinite(endAt) && { endAt }), ...(Number.isFinite(limit) && { limit }) };
+      const isEnded = hasEnded(schedule);
+      return { id, ...repetition, ...end, count, hasEnded: isEnded, nextAt: isAdded || isEnded ? null : timeMs };
+    }),
 
   /**
    * Returns a page of a job's children with their outcomes, starting at the index `first`. Returns null if the job has
@@ -192,7 +204,7 @@ export const queueQueries = {
   },
 };
 
-export function findJob(state: State, request: JobRequest, { revision }: Pick<QueryContext, "revision">): JobAnswer {
+function findJob(state: State, request: JobRequest, { revision }: QueryContext): JobAnswer {
   const { queue, id, serial, isBrief } = request;
   const open = state.jobs.get(queue, id);
   const isOpen = open !== undefined && (serial === undefined || serial === open.serial);
@@ -205,7 +217,7 @@ export function findJob(state: State, request: JobRequest, { revision }: Pick<Qu
 }
 
 /**
- * Converts a stored job for clients. @param id the public id. `job.id` of a finished job can have its serial appended
+ * Converts a stored job for clients. @param id the public id. `job.id` of a finished job can be the result of `earlierIdOf`
  */
 function viewOf(state: State, queue: string, id: string, job: OpenJob | FinishedJob) {
   const { serial, data, options, progress, reason, stack, attempts = 0, processedAt, parent, children } = job;
@@ -215,9 +227,11 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
   const createdAt = createdAtOf(job);
   return {
     ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
-    state: (isFinished(job) ? job.state : stateOf(job)) as JobState,
+    state: stateOfAny(job),
     waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
-    isWatched: open?.isWatched === true,
+    cause: job.cause,
+    isCancelling: open?.taken?.isCancelled === true,
+    maxAttempts: options.attempts ?? open?.taken?.maxAttempts,
     attemptsMade: open?.taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : createdAt + (open.dueAfterMs ?? 0),
     ...{ createdAt, processedAt, finishedAt, parent },
@@ -275,9 +289,14 @@ function statusOf({ queues, idleClients }: State, name: string): QueueStatus {
   return {
     idleWorkers: idleClients.countOf(name),
     bytes: queue?.dataBytes ?? 0,
-    isPaused: queue?.row.isPaused ?? false,
+    ...toPauseStatus(queue?.row.pause ?? null),
   };
 }
+
+const toPauseStatus = (pause: Pause | null): PauseStatus => ({
+  isPaused: pause !== null,
+  resumesAt: pause !== null && Number.isFinite(pause.untilAt) ? pause.untilAt : null,
+});
 
 const summaryOf = (state: State, name: string): QueueSummary => ({
   name,

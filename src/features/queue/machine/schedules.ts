@@ -3,14 +3,17 @@
  *
  * The machine does not evaluate cron expressions, because nodes with different time zone data would get different
  * results. Clients compute the times instead. The client that creates a schedule sends the first time. The client that
- * takes a scheduled job sends the next time. As a side effect, jobs do not pile up while no worker runs.
+ * takes a scheduled job sends the next time.
+ *
+ * A schedule adds its next job only when its previous job has finished, so its jobs neither overlap nor pile up.
  */
 
 import { checkInteger, full, invalid, joinNames } from "../../shared/checks.ts";
 import { jobIdOf, type OfJob, type Repetition, type SentOptions } from "../records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
-import { addJob, checkBytes, deleteJob } from "./steps.ts";
+import { addJob, checkBytes } from "./steps.ts";
+import { scheduleTimer, transition } from "./transition.ts";
 
 /** The maximum number of schedules of one queue. */
 const MAX_SCHEDULES = 1_000;
@@ -22,6 +25,9 @@ export interface ScheduleRequest extends OfJob, SentOptions, Pick<ScheduleRow, "
   readonly cron?: string | undefined;
   readonly timeZone?: string | undefined;
   readonly everyMs?: number | undefined;
+  readonly startAt?: number | undefined;
+  readonly endAt?: number | undefined;
+  readonly limit?: number | undefined;
 }
 
 export const scheduleCommands = {
@@ -32,26 +38,24 @@ export const scheduleCommands = {
    * nothing, and returns the time of the schedule's most recent job. The client has to try again with a later `timeMs`.
    */
   schedule(state: State, { queue: name, id, ...request }: ScheduleRequest, context: Context): number | null {
-    const { cron, timeZone, everyMs, missed, data, timeMs, ...options } = request;
+    const { cron, timeZone, everyMs, startAt, missed, data, timeMs, ...others } = request;
+    const { endAt = Number.POSITIVE_INFINITY, limit = Number.POSITIVE_INFINITY, ...options } = others;
     checkBytes("data", data, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
     const queue = openQueue(state, name, context);
     const present = state.schedules.get(name, id);
     // Accepts an earlier next time, because the stored time might come from a client whose clock was ahead.
     const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
-    const isKept =
-      present !== undefined &&
-      present.repetition.cron === cron &&
-      present.repetition.timeZone === timeZone &&
-      present.repetition.everyMs === everyMs &&
-      (present.isAdded ? queue.job(jobIdOf(id, present.timeMs)) !== undefined : !isEarlier);
+    const isSame = present !== undefined && JSON.stringify(present.repetition) === JSON.stringify(repetition);
+    const isKept = isSame && (present.isAdded ? queue.job(jobIdOf(id, present.timeMs)) !== undefined : !isEarlier);
     const doneMs = state.lastRuns.doneUntil(joinNames(name, id));
     if (!isKept && timeMs <= doneMs) return doneMs;
     if (present === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
       throw full("schedules", { schedules: MAX_SCHEDULES }, "Delete some with `unschedule`, or use another queue.");
     }
     const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
-    state.schedules.put(name, { id, repetition, missed, data, options, ...time });
+    const count = isSame ? present.count : 0;
+    state.schedules.put(name, { id, repetition, missed, data, options, endAt, limit, count, ...time });
     addJobWhenDue(queue, id, context);
     return null;
   },
@@ -74,7 +78,7 @@ export const scheduleCommands = {
       state.schedules.put(name, { ...schedule, timeMs: nextMs, isAdded: false });
       const isSkipped = schedule.missed === "skip" && context.loggedAt - lastMs > MISSED_AFTER_MS;
       const skipped = isSkipped ? queue.job(job) : undefined;
-      if (skipped !== undefined) deleteJob(queue, skipped, context);
+      if (skipped !== undefined) transition(queue, "skipped", skipped, context);
       addJobWhenDue(queue, id, context);
     }
     return queue.job(job) !== undefined;
@@ -83,7 +87,7 @@ export const scheduleCommands = {
   /** Deletes a schedule. Jobs that it has added remain. Returns false if no schedule has this id. */
   unschedule(state: State, { queue: name, id }: OfJob, context: Context): boolean {
     openQueue(state, name, context);
-    context.clearTimer(timerOf(name, id));
+    context.clearTimer(scheduleTimer(name, id));
     return state.schedules.delete(name, id);
   },
 
@@ -93,26 +97,33 @@ export const scheduleCommands = {
   },
 };
 
-function toRepetition({ cron, timeZone, everyMs }: Pick<ScheduleRequest, keyof Repetition>): Repetition {
-  if (cron !== undefined && timeZone !== undefined && everyMs === undefined) return { cron, timeZone };
-  if (cron === undefined && timeZone === undefined && everyMs !== undefined) return { everyMs };
+function toRepetition({ cron, timeZone, everyMs, startAt }: Pick<ScheduleRequest, keyof Repetition>): Repetition {
+  const start = startAt !== undefined && { startAt };
+  if (cron !== undefined && timeZone !== undefined && everyMs === undefined) return { cron, timeZone, ...start };
+  if (cron === undefined && timeZone === undefined && everyMs !== undefined) return { everyMs, ...start };
   throw invalid("A schedule needs either `cron` with `timeZone`, or `everyMs`.");
 }
 
-const timerOf = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
+/** Returns true if a schedule adds no further job. It stays, so that calling `schedule` again does not restart it. */
+export const hasEnded = ({ count, limit, timeMs, endAt }: ScheduleRow): boolean => count >= limit || timeMs > endAt;
 
-/** Adds the next job of a schedule if its time has come by the leader's clock. Otherwise sets a timer for that time. */
+/**
+ * Adds the next job of a schedule if its time has come by the leader's clock. Otherwise sets a timer for that time. The
+ * end of each of the schedule's jobs sets that timer again, see `transition.ts`.
+ */
 function addJobWhenDue(queue: QueueState, id: string, context: Context): void {
   const { state, name } = queue;
   const schedule = state.schedules.get(name, id);
-  if (schedule === undefined || schedule.isAdded) return;
-  const { data, options, timeMs } = schedule;
+  if (schedule === undefined || schedule.isAdded || hasEnded(schedule)) return;
+  const { data, options, timeMs, count } = schedule;
   const leftMs = timeMs - context.loggedAt;
   if (leftMs > 0) {
-    context.setTimer(timerOf(name, id), leftMs, "scheduleDue", { queue: name, id });
+    context.setTimer(scheduleTimer(name, id), leftMs, "scheduleDue", { queue: name, id });
     return;
   }
-  state.schedules.put(name, { ...schedule, isAdded: true });
+  const previous = queue.identified.ofIdentity({ options: { schedule: id } }, "newest");
+  if (previous !== undefined && options.mayOverlap !== true) return;
+  state.schedules.put(name, { ...schedule, isAdded: true, count: count + 1 });
   state.lastRuns.record(joinNames(name, id), { doneMs: timeMs, owner: null }, context);
   const job = jobIdOf(id, timeMs);
   const stored = queue.optionsOf({ ...options, schedule: id }, context.loggedAt);

@@ -1,7 +1,7 @@
 /**
  * The work that ends every command. A command calls `openQueue` for each queue that it changes. Afterwards, `settle`
- * notifies the takers, which are the requests that wait for that queue's jobs, updates its timer, and deletes the queue
- * if it is empty. The code of the commands therefore does none of this.
+ * emits the transitions of the queue's jobs, notifies the takers, which are the requests that wait for jobs, updates the
+ * queue's timer, and deletes the queue if it is empty. The code of the commands therefore does none of this.
  */
 
 import { availableJobs } from "./groups.ts";
@@ -9,13 +9,16 @@ import { NO_STARTS, nextRoomMs } from "./limits.ts";
 import type { Context, QueueRow, QueueState, State } from "./state.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
+/** The maximum number of transitions in one change. With the longest ids and errors, it still fits into a message. */
+const MAX_TRANSITIONS = 64;
 const NEW_QUEUE: QueueRow = {
   id: "",
-  isPaused: false,
+  pause: null,
   limits: {},
   starts: NO_STARTS,
   timerMs: NEVER,
   staleAfter: null,
+  waking: null,
 };
 
 /** Returns a queue that the running command may change. Creates it if it does not exist. */
@@ -34,22 +37,30 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(com
     (run: Command): Command =>
     (state, args, context) => {
       try {
+        const historyBytes = state.history.bytes;
         const result = run(state, args, context);
+        state.history.makeRoom(state.history.bytes - historyBytes, context);
         for (const [queue, availableBefore] of state.opened) settle(queue, availableBefore, context);
         return result;
       } finally {
+        for (const queue of state.opened.keys()) queue.transitions.length = 0;
         state.opened.clear();
+        state.history.evictions.clear();
       }
     };
   return Object.fromEntries(Object.entries(commands).map(([name, run]) => [name, wrap(run)])) as Commands;
 }
 
 function settle(queue: QueueState, availableBefore: number, context: Context): void {
+  const { state, name } = queue;
+  for (let i = 0; i < queue.transitions.length; i += MAX_TRANSITIONS) {
+    const transitions = queue.transitions.slice(i, i + MAX_TRANSITIONS);
+    context.emit({ type: "transitions", queue: name, at: context.loggedAt, transitions }, name);
+  }
   const available = availableJobs(queue, context);
   // Notifies only if there are new jobs, or more jobs than the notified takers want. Otherwise a taker that has just
   // got its share of a burst would be notified again, and take jobs from the shares of other takers.
   if (available > Math.min(availableBefore, queue.idle.notifiedJobs)) queue.idle.notify(available, context);
-  const { state, name } = queue;
   const timerMs = nextWakeMs(queue);
   if (timerMs !== queue.row.timerMs) {
     queue.update({ timerMs });
@@ -60,18 +71,23 @@ function settle(queue: QueueState, availableBefore: number, context: Context): v
 }
 
 /**
- * Returns the time for the queue's only timer: when a delay ends, a rate limit has room again, or groups still need new
- * limits.
+ * Returns the time for the queue's timer: when a delay or a pause ends, a rate limit has room again, or groups still need
+ * new limits.
  */
 function nextWakeMs({ row, lists, sleeping }: QueueState): number {
-  if (row.staleAfter !== null) return 0;
+  if ((row.staleAfter ?? row.waking) !== null) return 0;
   const roomMs = nextRoomMs(row.limits, row.starts);
-  return Math.min(lists.delayed.first?.dueMs ?? NEVER, sleeping.minKey()?.wakeMs ?? NEVER, roomMs);
+  return Math.min(
+    lists.delayed.first?.dueMs ?? NEVER,
+    sleeping.minKey()?.wakeMs ?? NEVER,
+    roomMs,
+    row.pause?.untilMs ?? NEVER,
+  );
 }
 
 function isEmpty({ state, name, row }: QueueState): boolean {
   // The table `jobs` needs no check, because each job keeps a row in `groups`. Jobs without a group keep the row "".
-  const tables = [state.groups, state.idleTakers, state.deduplications, state.schedules];
-  if (row.isPaused || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
+  const tables = [state.groups, state.idleTakers, state.deduplications, state.schedules, state.drains];
+  if (row.pause !== null || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
   return Object.values(row.limits).every((limit) => limit === undefined);
 }

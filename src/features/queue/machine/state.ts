@@ -3,42 +3,47 @@
 import { sizeOf, sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, type Table, Tables } from "../../../machine/typed/tables.ts";
-import { emptyTree } from "../../../platform/runtime/tree.ts";
+import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
 import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,
   type ChildOutcome,
   groupOf,
+  isInFlow,
   type JobData,
   type JobLimits,
+  type JobState,
+  type OfJob,
   type OpenJob,
   type OpenState,
   type QueueLimits,
   type Repetition,
   type SentOptions,
+  type StoredJob,
   type StoredOptions,
   stateOf,
 } from "../records.ts";
+import type { QueueChange, Transition } from "../transitions.ts";
 import { JobHistory } from "./history.ts";
 import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
-import { JobList, ORDERS } from "./job-list.ts";
+import { type Cursor, compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
 import { type JobSettings, newJobFormat, parseOptions, sizeOfJob, sizeOfOptions, toOptionsText } from "./job-rows.ts";
 import type { Starts } from "./limits.ts";
 
-/**
- * A notification for clients. `available` tells one waiting taker (see `OfTaker`) that a job can be taken. `changed`
- * tells the clients that watch a job that the job has changed. Each taker and each job has its own change topic.
- */
-export interface QueueChange {
-  readonly type: "available" | "changed";
-}
-
 export type Context = CommandContext<QueueChange>;
+
+/** Keeps the jobs of a queue or of a group from starting. */
+export interface Pause {
+  /** The cluster's `elapsedMs` at which the pause ends. Infinity if it lasts until `resume`. */
+  readonly untilMs: number;
+  /** The same time in milliseconds since 1970, for display. */
+  readonly untilAt: number;
+}
 
 /** The settings of a queue. The row is deleted when the queue is empty, see `isEmpty` in `settle.ts`. */
 export interface QueueRow {
   readonly id: "";
-  readonly isPaused: boolean;
+  readonly pause: Pause | null;
   readonly limits: QueueLimits;
   readonly starts: Starts;
   /** The cluster's `elapsedMs` for which the timer of the queue is set; infinite if it is not set. */
@@ -48,18 +53,26 @@ export interface QueueRow {
    * This is the id of the most recently updated group, or null if all groups are up to date.
    */
   readonly staleAfter: string | null;
+  /**
+   * Set while several commands end the delays that were over at `untilMs`. The next such job gets `position`, which was
+   * reserved by the first command, so that no job that is added in between can overtake it.
+   */
+  readonly waking: { readonly untilMs: number; readonly position: number } | null;
 }
 
-/** Exists while a group has jobs, limits of its own, or starts that count for its rate limit. See `groups.ts`. */
+/** Exists while a group has jobs, a pause, limits of its own, or starts that count for its rate limit. See `groups.ts`. */
 export interface GroupRow extends Row {
   readonly limits: JobLimits | null;
+  readonly pause: Pause | null;
   readonly starts: Starts;
   /** The number of the group's waiting jobs that its limits allow to start now. */
   readonly ready: number;
   /** The group with the lowest turn starts the next job. Null while `ready` is 0. */
   readonly turn: number | null;
+  /** The position of the job that the group starts next, if that job may start now and is part of a flow. */
+  readonly flowPosition: number | null;
   /**
-   * The cluster's `elapsedMs` at which entries of `starts` expire, so that the row must be updated. Infinity if
+   * The cluster's `elapsedMs` at which the pause or entries of `starts` expire, so that the row must be updated. Infinity if
    * no update is needed.
    */
   readonly wakeMs: number;
@@ -71,30 +84,57 @@ export interface ScheduleRow extends Row {
   readonly missed: MissedRuns;
   readonly data: JobData;
   readonly options: SentOptions;
+  /** The schedule adds no job for a time after `endAt`, and at most `limit` jobs. Both can be Infinity. */
+  readonly endAt: number;
+  readonly limit: number;
+  /** The number of jobs that the schedule has added since its repetition was set. */
+  readonly count: number;
   /** The time of the next job, in milliseconds since 1970. */
   readonly timeMs: number;
   /** True if the job for `timeMs` was added, and no client has sent the following time yet. */
   readonly isAdded: boolean;
 }
 
-/** Maps a deduplication id to the most recent job that was added with it. */
+/** Exists while the `ttlMs` of a deduplication id runs. */
 interface DeduplicationRow extends Row {
+  /** The most recent job that was added with the id. */
   readonly job: string;
-  /** If true, a timer deletes the row. Otherwise the row is deleted when the job ends. */
-  readonly hasTtl: boolean;
 }
 
-/** The numbers of a group's jobs in each state. `behind` counts the waiting jobs with `isBehind`. */
-export type GroupCounts = Record<OpenState | "behind" | "all", number>;
+/** A call of `drain` that takes several commands, see `drain.ts`. */
+export interface DrainRow extends Row {
+  /** Jobs with a larger serial were added after the drain began, and stay. */
+  readonly lastSerial: number;
+  readonly group: string | undefined;
+  readonly states: readonly JobState[];
+  /** The drain continues in `states[index]`, after `cursor`. */
+  readonly index: number;
+  readonly cursor: Cursor | null;
+  readonly removed: number;
+  /** The value of `removed` when the drain most recently began with the first state. */
+  readonly removedBefore: number;
+  readonly isDone: boolean;
+}
 
-const newCounts = (): GroupCounts => ({ all: 0, waiting: 0, behind: 0, delayed: 0, "waiting-children": 0, active: 0 });
+/** The numbers of a group's jobs in each state. `behind` and `inFlow` count some of the waiting jobs. */
+export type GroupCounts = Record<OpenState | "behind" | "inFlow" | "all", number>;
+
+const newCounts = (): GroupCounts => ({
+  all: 0,
+  waiting: 0,
+  behind: 0,
+  inFlow: 0,
+  delayed: 0,
+  "waiting-children": 0,
+  active: 0,
+});
 const NO_JOBS: Readonly<GroupCounts> = newCounts();
 
 /**
  * Fixed memory estimates of rows and their indexes, without strings. These rows change too often to measure each time.
  */
 const QUEUE_BYTES = 3_000;
-const GROUP_BYTES = 400;
+const GROUP_BYTES = 440;
 const LIMITS_BYTES = 180;
 const START_BYTES = 96;
 const IDLE_BYTES = 200;
@@ -102,8 +142,19 @@ const IDLE_BYTES = 200;
 const sizeOfGroup = ({ id, limits, starts }: GroupRow): number =>
   GROUP_BYTES + sizeOfText(id) + (limits === null ? 0 : LIMITS_BYTES) + START_BYTES * starts.length;
 
+/** Returns true if a drain is still removing jobs that could start. */
+const holdsJobs = (drain: DrainRow | undefined): boolean =>
+  drain?.isDone === false && drain.states.some((state) => state !== "completed" && state !== "failed");
+
 /** The tables of all queues. A table addresses a row by a name and an id, and here the name is the row's queue. */
 export class State extends Tables {
+  /**
+   * A command interrupts long work after it has visited or written this many rows, so that it does not block the node. A
+   * later command continues the work.
+   */
+  readonly batchSize: number;
+  /** The size of the results that all unfinished parents store of their children. */
+  childResultBytes = 0;
   /** The queues that have a `QueueRow`. */
   readonly queues = new Map<string, QueueState>();
   /**
@@ -140,6 +191,12 @@ export class State extends Tables {
   });
   readonly deduplications: Table<DeduplicationRow> = this.addTable();
   readonly schedules: Table<ScheduleRow> = this.addTable();
+  readonly drains: Table<DrainRow> = this.addTable({
+    isExempt: true,
+    onChange: (name, before, after) => {
+      this.#queue(name).drains += Number(holdsJobs(after)) - Number(holdsJobs(before));
+    },
+  });
   /**
    * Stored under the parent's queue, see `children.ts`. Their size here is 0, because it counts as the parent's size.
    */
@@ -156,6 +213,21 @@ export class State extends Tables {
    */
   readonly receipts: Table<Row> = this.addTable({ isExempt: true });
   readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isExempt: true });
+
+  constructor(batchSize: number) {
+    super();
+    this.batchSize = batchSize;
+  }
+
+  /** True if the running command has to leave the rest of its work to a later command. */
+  get isBatchFull(): boolean {
+    return this.writes >= this.batchSize;
+  }
+
+  /** Returns a job in any state. A recently removed job is returned without its data. */
+  findJob({ queue, id }: OfJob): StoredJob | undefined {
+    return this.jobs.get(queue, id) ?? this.history.find({ queue, id });
+  }
 
   #queue(name: string): QueueState {
     return this.queues.get(name) as QueueState;
@@ -179,15 +251,22 @@ export class QueueState {
   };
   /** The ordered jobs, in any state. */
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
+  /** The jobs that have an identity, in any state. */
+  readonly identified = new JobList<OpenJob>(ORDERS.identity);
+  /** The transitions of the running command. This is no index: `settle.ts` emits and clears it. */
+  readonly transitions: Transition[] = [];
+  /** The number of drains during which no job may start. */
+  drains = 0;
   /** Job ids by taker. `takers` has the active jobs, and `stalled` has the jobs with a `stalledTaker`. */
   readonly takers = new Map<string, string>();
   readonly stalled = new Map<string, string>();
   /** The size of the ids and data of all jobs. */
   dataBytes = 0;
-  /** Three indexes of the groups: by id, by `turn`, and by `wakeMs`. */
+  /** Four indexes of the groups: by id, by `turn`, by `flowPosition`, and by `wakeMs`. */
   readonly groupIds = emptyTree<string, undefined>();
   readonly turns = emptyTree<number, string>();
-  readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareIds(a, b));
+  readonly flows = emptyTree<number, string>();
+  readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareTexts(a.id, b.id));
   /** The sum of `GroupRow.ready`. */
   ready = 0;
   readonly idle: IdleTakers;
@@ -214,6 +293,24 @@ export class QueueState {
 
   countsOf(group: string): Readonly<GroupCounts> {
     return this.counts.get(group) ?? NO_JOBS;
+  }
+
+  /** Returns the oldest unfinished job of a job's ordered group, and of its identity, as far as it has them. */
+  firstJobsOf(job: OpenJob): readonly OpenJob[] {
+    const ofGroup = job.options.ordered === true ? this.ordered.firstOf(groupOf(job)) : undefined;
+    const ofIdentity = hasIdentity(job) ? this.identified.ofIdentity(job, "oldest") : undefined;
+    return [ofGroup, ofIdentity].filter((first) => first !== undefined);
+  }
+
+  /**
+   * Returns true if a job has to wait for an earlier job of its ordered group, or of its identity. Both orders follow
+   * the serials, so no two jobs can wait for each other.
+   */
+  hasEarlierJob(job: OpenJob): boolean {
+    const { ordered, mayOverlap } = job.options;
+    const isEarlier = (first: OpenJob | undefined): boolean => first !== undefined && first.serial < job.serial;
+    if (ordered === true && isEarlier(this.ordered.firstOf(groupOf(job)))) return true;
+    return mayOverlap !== true && hasIdentity(job) && isEarlier(this.identified.ofIdentity(job, "oldest"));
   }
 
   /**
@@ -246,10 +343,9 @@ export class QueueState {
     this.ready += (after?.ready ?? 0) - (before?.ready ?? 0);
     if (before === undefined && after !== undefined) this.groupIds.set(after.id, undefined);
     if (before !== undefined && after === undefined) this.groupIds.delete(before.id);
-    if (before?.turn !== after?.turn) {
-      if (typeof before?.turn === "number") this.turns.delete(before.turn);
-      if (typeof after?.turn === "number") this.turns.set(after.turn, after.id);
-    }
+    const { id } = (after ?? before) as GroupRow;
+    moveInTree(this.turns, id, before?.turn ?? null, after?.turn ?? null);
+    moveInTree(this.flows, id, before?.flowPosition ?? null, after?.flowPosition ?? null);
     if (before !== undefined && Number.isFinite(before.wakeMs)) this.sleeping.delete(before);
     if (after !== undefined && Number.isFinite(after.wakeMs)) this.sleeping.set(after, undefined);
   }
@@ -258,12 +354,15 @@ export class QueueState {
     const [state, group] = [stateOf(job), groupOf(job)];
     this.lists[state].update(job, sign);
     if (job.options.ordered === true) this.ordered.update(job, sign);
+    if (hasIdentity(job)) this.identified.update(job, sign);
+    if (job.children !== undefined) this.state.childResultBytes += sign * job.children.resultBytes;
     if (job.taken !== undefined) updateMap(this.takers, job.taken.taker, job.id, sign);
     if (job.stalledTaker !== undefined) updateMap(this.stalled, job.stalledTaker, job.id, sign);
     const counts = this.counts.get(group) ?? newCounts();
     counts.all += sign;
     counts[state] += sign;
     if (state === "waiting" && job.isBehind) counts.behind += sign;
+    if (state === "waiting" && isInFlow(job)) counts.inFlow += sign;
     if (counts.all === Number(sign === 1)) updateMap(this.counts, group, counts, sign);
   }
 
@@ -277,7 +376,11 @@ export class QueueState {
   }
 }
 
-const compareIds = ({ id: a }: Row, { id: b }: Row): number => (a < b ? -1 : Number(a > b));
+function moveInTree(tree: Tree<number, string>, id: string, from: number | null, to: number | null): void {
+  if (from === to) return;
+  if (from !== null) tree.delete(from);
+  if (to !== null) tree.set(to, id);
+}
 
 function updateMap<Value>(map: Map<string, Value>, key: string, value: Value, sign: 1 | -1): void {
   if (sign === 1) map.set(key, value);

@@ -1,11 +1,12 @@
 /** The command with which clients take jobs, or begin to wait for them. */
 
 import { full, joinNames } from "../../shared/checks.ts";
-import { type AssignedJob, byteLengthOf, type OfTaker, type TakeOptions, takerOf } from "../records.ts";
+import { type AssignedJob, byteLengthOf, type OfTaker, type OpenJob, type TakeOptions, takerOf } from "../records.ts";
 import { assign, cancelStalledAttempt, restartDeadline } from "./attempts.ts";
 import { availableJobs, nextJob } from "./groups.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
+import { finishCancelled } from "./steps.ts";
 
 /** The maximum number of takers, which are requests for jobs, that wait in one queue. */
 const MAX_IDLE = 10_000;
@@ -76,8 +77,8 @@ function takeJobs(
   const jobs: AssignedJob[] = [];
   for (let bytes = 0; jobs.length < count; ) {
     const taker = takerOf(requester, first + jobs.length);
-    const held = queue.takers.get(taker);
-    const job = held !== undefined ? queue.job(held) : jobs.length < share ? nextJob(queue, context) : undefined;
+    const held = heldJob(queue, taker, context);
+    const job = held ?? (jobs.length < share ? nextJob(queue, context) : undefined);
     if (job === undefined) return { jobs, isFull: false };
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : byteLengthOf(job.data);
@@ -88,4 +89,13 @@ function takeJobs(
     if (bytes > MAX_ANSWER_BYTES) break;
   }
   return { jobs, isFull: true };
+}
+
+/** Returns the job that a taker has got with an answer that was lost. If that job was cancelled since, ends it. */
+function heldJob(queue: QueueState, taker: string, context: Context): OpenJob | undefined {
+  const id = queue.takers.get(taker);
+  const job = id === undefined ? undefined : queue.job(id);
+  if (job?.taken?.isCancelled !== true) return job;
+  finishCancelled(queue, job, context);
+  return undefined;
 }

@@ -1,12 +1,9 @@
 /**
- * Batches the completions of a worker. Jobs that end in the same tick share one command for their acknowledgements, and
- * one message for their events.
+ * Batches the completions of a worker. Jobs that end in the same tick share one command for their acknowledgements.
  */
 
-import { hasCode } from "../../../platform/errors.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import type { QueueClientOptions } from "../context.ts";
-import { type EventMessage, eventTopic } from "../events.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { Ack } from "../records.ts";
 import type { Job } from "./job.ts";
@@ -36,7 +33,6 @@ export class Completions {
   readonly #client: QueueClientOptions;
   readonly #queue: string;
   readonly #addAck = collect<OpenAck>((acks) => (acks.length === 1 ? this.#ackEach(acks) : this.#ackAll(acks)));
-  readonly #addEvent = collect<EventMessage>((events) => this.#publishAll(events));
 
   constructor(client: QueueClientOptions, queue: string) {
     this.#client = client;
@@ -47,18 +43,6 @@ export class Completions {
   ack(ack: Ack, job: Job<unknown>): Promise<boolean> {
     const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     return new Promise((resolve) => this.#addAck({ ack, job, resolve }, bytes));
-  }
-
-  /** Publishes the event of a completed job, in a batch if possible. Does not wait for the cluster. */
-  publish(event: EventMessage & { readonly type: "completed" }): void {
-    this.#addEvent(event, event.result?.byteLength ?? 0);
-  }
-
-  #publishAll(events: readonly EventMessage[]): void {
-    this.#client.publish(eventTopic(this.#queue), events, {}).catch((error: unknown) => {
-      // The batch can exceed a `maxValueBytes` that was set low, although each event fits.
-      if (events.length > 1 && hasCode(error, "TOO_LARGE")) for (const event of events) this.#publishAll([event]);
-    });
   }
 
   #ackEach(all: readonly OpenAck[]): void {

@@ -14,13 +14,13 @@ import { translateRejections } from "../../shared/rejections.ts";
 import { traceUntilAborted } from "../../shared/trace.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { encodeData, readData } from "../data.ts";
-import { type EventMessage, eventTopic } from "../events.ts";
 import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toDuration } from "../options.ts";
 import {
   type Ack,
   type AssignedJob,
   type Backoff,
+  BRIEF_REASON_LENGTH,
   type Failure,
   type JobResult,
   type JobState,
@@ -117,11 +117,6 @@ export interface Job<T> {
 }
 
 const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
-/**
- * The length to which an error message is cut if the cluster's memory quota is used up. The job then takes less memory
- * than it did while it was active, so the failure can always be stored.
- */
-const BRIEF_REASON_LENGTH = 80;
 /** `keep` extends a job when this fraction of its `visibilityTimeoutMs` is left. */
 const EXTENSION_AT_REMAINING = 2 / 3;
 
@@ -234,12 +229,11 @@ export class TakenJob<T> implements Job<T> {
 
   async progress(value: unknown): Promise<void> {
     const bytes = encodeData("progress", value, MAX_PROGRESS_BYTES);
-    const { id, attempt, signal } = this;
+    const { signal } = this;
     this.#progress ??= new ProgressSender({
       clock: this.#client.environment.clock,
       signal,
       store: (progress) => this.#client.machine().progress({ ...this.#takenJob, progress }),
-      publish: (progress) => this.publish({ type: "progress", id, attempt, progress }),
     });
     await this.#progress.set(bytes);
   }
@@ -259,11 +253,6 @@ export class TakenJob<T> implements Job<T> {
     const children = await fetchChildren(this.#client.environment, this.#client.machine(), parent, this.signal);
     if (children === null) throw this.#lostError();
     return children;
-  }
-
-  /** Publishes an event without waiting for it. It is lost if the cluster does not answer. */
-  publish(event: EventMessage): void {
-    this.#client.publish(eventTopic(this.#taker.queue), event, {}).catch(() => {});
   }
 
   async nack(given: NackOptions = {}): Promise<void> {
@@ -312,8 +301,8 @@ export class TakenJob<T> implements Job<T> {
     const { environment } = this.#client;
     if (this.hasEnded) throw this.#lostError();
     const requestedMs = environment.clock.nowMs();
-    const isTaken = await this.#client.machine().extend(this.#takenJob, options);
-    if (isTaken) this.#expiringSignal.extend(requestedMs + safeTtlMs(this.#visibilityTimeoutMs));
+    const answer = await this.#client.machine().extend(this.#takenJob, options);
+    if (answer === "extended") this.#expiringSignal.extend(requestedMs + safeTtlMs(this.#visibilityTimeoutMs));
     else this.#expiringSignal.abort(this.#lostError);
     if (this.hasEnded) throw this.#lostError();
   }
@@ -360,7 +349,7 @@ export class TakenJob<T> implements Job<T> {
    * sends the command again without the progress, and with `isBrief` set.
    */
   async #end<R>(send: (report: Report, isBrief: boolean) => Promise<R>): Promise<R> {
-    const progress = this.#progress?.flush();
+    const progress = this.#progress?.unstored;
     try {
       return await translateRejections(send(progress ? { ...this.#takenJob, progress } : this.#takenJob, false));
     } catch (error) {

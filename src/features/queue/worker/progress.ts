@@ -13,14 +13,12 @@ export interface ProgressOptions {
   /** Aborted when the job has ended. */
   readonly signal: AbortSignal;
   store(progress: Uint8Array): Promise<unknown>;
-  publish(progress: Uint8Array): void;
 }
 
 export class ProgressSender {
   readonly #options: ProgressOptions;
   /** The latest value, until the cluster has stored it. */
   #unstored: Uint8Array | undefined;
-  #unpublished: Uint8Array | undefined;
   #isSending = false;
   /** Aborted when the cluster has answered the current `store` call. Null while no such call is in progress. */
   #answered: AbortController | null = null;
@@ -37,35 +35,31 @@ export class ProgressSender {
   async set(progress: Uint8Array): Promise<void> {
     const { clock, signal } = this.#options;
     this.#unstored = progress;
-    this.#unpublished = progress;
     if (!this.#isSending && !signal.aborted) void this.#send();
     else if (clock.nowMs() - this.#waitedMs < INTERVAL_MS) return;
     this.#waitedMs = clock.nowMs();
     await sleep(clock, this.#answered === null ? 0 : MAX_WAIT_MS, this.#answered?.signal);
   }
 
-  /**
-   * Publishes the latest value to subscribers. Returns the value if the cluster might not have stored it yet, so that
-   * the command that ends the attempt can carry it.
-   */
-  flush(): Uint8Array | undefined {
-    if (this.#unpublished !== undefined) this.#options.publish(this.#unpublished);
-    this.#unpublished = undefined;
+  /** The latest value if the cluster might not have stored it yet. The command that ends the attempt carries it. */
+  get unstored(): Uint8Array | undefined {
     return this.#unstored;
   }
 
   async #send(): Promise<void> {
     const { clock, signal, store } = this.#options;
     this.#isSending = true;
-    for (let canRetry = false; !signal.aborted && (canRetry || this.#unpublished !== undefined); ) {
-      const progress = this.flush() as Uint8Array;
+    for (
+      let rejected: Uint8Array | undefined;
+      !signal.aborted && this.#unstored !== undefined && this.#unstored !== rejected;
+    ) {
+      const progress = this.#unstored;
       this.#answered = new AbortController();
       try {
         await store(progress);
         if (this.#unstored === progress) this.#unstored = undefined;
-        canRetry = false;
       } catch (error) {
-        canRetry = isRetryable(error);
+        if (!isRetryable(error)) rejected = progress;
       }
       this.#answered.abort();
       this.#answered = null;

@@ -159,7 +159,10 @@ class Taker {
       if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", queue, `Job "${id}" ${LAST_ATTEMPT}`);
       return machine()
         .extend({ ...this.#takerOf(this.#received + i), id, token }, options)
-        .catch(() => false);
+        .then(
+          (answer) => answer === "extended",
+          () => false,
+        );
     });
     const isConfirmed = (await Promise.all(extensions)).every(Boolean);
     this.#ended.signal.throwIfAborted();

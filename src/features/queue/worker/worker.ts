@@ -14,7 +14,6 @@ import { warnOfLateError } from "../../shared/late-error.ts";
 import { Turns } from "../../shared/turns.ts";
 import { warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
-import { MAX_EVENT_RESULT_BYTES } from "../events.ts";
 import type { Completions } from "./completions.ts";
 import { type Job, type TakenJob, toReason } from "./job.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
@@ -204,7 +203,7 @@ export class FunctionWorker<T> implements QueueWorker {
 
   /** Completes a job. If its result can't be stored, completes it without the result, so that it does not run again. */
   async #complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
-    const { id, attempt } = job;
+    const { id } = job;
     const { environment, completions } = this.#source;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     // Does not use `retryUntilAvailable`, which needs `job.signal`. That signal is costly, and created only on first
@@ -223,8 +222,6 @@ export class FunctionWorker<T> implements QueueWorker {
         job.signal.throwIfAborted(); // Stops retrying once another worker might have the job.
       }
     }
-    const hasResult = outcome.resultError === undefined && (outcome.result?.byteLength ?? 0) <= MAX_EVENT_RESULT_BYTES;
-    completions.publish({ type: "completed", id, attempt, result: hasResult ? outcome.result : undefined, hasResult });
     if (outcome.resultError === undefined) return;
     if (this.#options.onError === undefined)
       this.#warn(
@@ -241,8 +238,6 @@ export class FunctionWorker<T> implements QueueWorker {
     const failure = { delayMs, reason, stack, isUnrecoverable: isUnrecoverable(error) };
     // If the cluster does not answer, another worker gets the job after its visibility timeout.
     const state = await job.fail(failure, { timeoutMs: this.#source.visibilityTimeoutMs }).catch(() => null);
-    if (state !== null)
-      job.publish({ type: "failed", id, attempt, failedReason: reason, willRetry: state !== "failed" });
     // Also warns if the cluster has not answered: the error might not be stored, and the attempt might have been the
     // final one.
     if (this.#options.onError === undefined && (state === "failed" || state === null))

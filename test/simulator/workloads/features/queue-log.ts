@@ -1,6 +1,6 @@
 /** The jobs of a queue, and the clients that have taken them, according to the log. */
 
-import type { Pushed } from "../../../../src/features/queue/machine/producers.ts";
+import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
 import type { JobAnswer, JobCounts } from "../../../../src/features/queue/machine/queries.ts";
 import type { TakeAnswer } from "../../../../src/features/queue/machine/take.ts";
 import type { AssignedJob } from "../../../../src/features/queue/records.ts";

@@ -4,7 +4,7 @@
  */
 
 import { decodeData } from "../../../../src/features/queue/data.ts";
-import type { Drained, DrainRequest } from "../../../../src/features/queue/machine/manage.ts";
+import type { Drained, DrainRequest } from "../../../../src/features/queue/machine/drain.ts";
 import type { BulkEntry, NewJob } from "../../../../src/features/queue/machine/producers.ts";
 import type { JobAnswer, JobCounts } from "../../../../src/features/queue/machine/queries.ts";
 import type { TakeAnswer, TakeRequest } from "../../../../src/features/queue/machine/take.ts";

@@ -1,0 +1,141 @@
+/**
+ * Tells the calls of `result` and `watchJob` when their jobs change. All such calls of a client for one queue share one
+ * watch of the queue's transitions, so a waiting call costs the cluster nothing.
+ */
+
+import { abortedError } from "../../../client/errors.ts";
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { hasCode } from "../../../platform/errors.ts";
+import { onAbort } from "../../../platform/runtime/abort.ts";
+import { withoutContext } from "../../../platform/runtime/async-context.ts";
+import { joinNames } from "../../shared/checks.ts";
+import type { queues } from "../machine/machine.ts";
+import type { Transition } from "../transitions.ts";
+
+type Machine = () => ClientOf<typeof queues>;
+
+/** The maximum number of queues with a watch of their own. All further queues share one watch of all queues. */
+const MAX_WATCHES = 16;
+
+/** The most recent transition that a call is interested in. */
+interface Seen {
+  readonly revision: number;
+  readonly transition: Transition;
+}
+
+export interface JobWatch {
+  /**
+   * Waits for a change of the job after the revision at which the caller has read the job. Returns the most recent
+   * transition, or null if changes might have been missed.
+   *
+   * @throws ConclaveError `ABORTED`, `CLOSED`, `FORBIDDEN`
+   */
+  next(revision: number, signal: AbortSignal | undefined): Promise<Transition | null>;
+  close(): void;
+}
+
+interface Listener {
+  readonly isWanted: (transition: Transition) => boolean;
+  seen: Seen | null;
+  /** Set while `next` waits. */
+  wake: (() => void) | null;
+}
+
+/** One run of a watch, from a revision until it misses changes, fails, or has no listeners left. */
+interface Run {
+  readonly afterRevision: number;
+  readonly ended: AbortController;
+  error?: unknown;
+}
+
+export class JobWatches {
+  readonly #machine: Machine;
+  /** By the name of the queue. Null stands for all queues. */
+  readonly #watches = new Map<string | null, QueueWatch>();
+
+  constructor(machine: Machine) {
+    this.#machine = machine;
+  }
+
+  /** Starts to note the transitions of a job. Call this before reading the job, so that no change falls in between. */
+  open(queue: string, id: string, isWanted: Listener["isWanted"]): JobWatch {
+    const topic = this.#watches.has(queue) || this.#watches.size < MAX_WATCHES ? queue : null;
+    const watch = this.#watches.get(topic) ?? new QueueWatch(this.#machine, topic);
+    this.#watches.set(topic, watch);
+    const [key, listener] = [joinNames(queue, id), { isWanted, seen: null, wake: null }];
+    watch.add(key, listener);
+    return {
+      next: (revision, signal) => watch.next(listener, revision, signal),
+      close: () => void (watch.remove(key, listener) && this.#watches.delete(topic)),
+    };
+  }
+}
+
+class QueueWatch {
+  readonly #machine: Machine;
+  readonly #topic: string | null;
+  /** By the joined names of queue and job. */
+  readonly #listeners = new Map<string, Set<Listener>>();
+  #run: Run | null = null;
+
+  constructor(machine: Machine, topic: string | null) {
+    this.#machine = machine;
+    this.#topic = topic;
+  }
+
+  add(key: string, listener: Listener): void {
+    this.#listeners.set(key, (this.#listeners.get(key) ?? new Set()).add(listener));
+  }
+
+  /** Returns true if that was the last listener, and the watch has ended. */
+  remove(key: string, listener: Listener): boolean {
+    const listeners = this.#listeners.get(key);
+    if (listeners?.delete(listener) && listeners.size === 0) this.#listeners.delete(key);
+    if (this.#listeners.size > 0) return false;
+    this.#run?.ended.abort();
+    return true;
+  }
+
+  async next(listener: Listener, revision: number, signal: AbortSignal | undefined): Promise<Transition | null> {
+    const run = this.#run ?? this.#start(revision);
+    for (;;) {
+      if (signal?.aborted) throw abortedError(signal);
+      if (listener.seen !== null && listener.seen.revision > revision) return listener.seen.transition;
+      if (run.error !== undefined) throw run.error;
+      if (run !== this.#run || run.afterRevision > revision) return null;
+      const { promise, resolve } = Promise.withResolvers<void>();
+      const removeListener = signal && onAbort(signal, resolve);
+      listener.wake = resolve;
+      await promise;
+      listener.wake = null;
+      removeListener?.();
+    }
+  }
+
+  #start(afterRevision: number): Run {
+    const run: Run = { afterRevision, ended: new AbortController() };
+    this.#run = run;
+    // The watch outlasts the call that has started it, so it must not keep that call's async context alive.
+    withoutContext(() => this.#follow(run)).catch((error: unknown) => {
+      if (!hasCode(error, "COMPACTED")) run.error = error;
+      this.#run = null;
+      for (const listeners of this.#listeners.values()) for (const { wake } of listeners) wake?.();
+    });
+    return run;
+  }
+
+  async #follow({ afterRevision, ended }: Run): Promise<void> {
+    const topic = this.#topic !== null && { topic: this.#topic };
+    const changes = this.#machine().changes({ ...topic, fromRevision: afterRevision + 1, signal: ended.signal });
+    for await (const { revision, change } of changes) {
+      if (change.type !== "transitions") continue;
+      for (const transition of change.transitions) {
+        for (const listener of this.#listeners.get(joinNames(change.queue, transition[1])) ?? []) {
+          if (!listener.isWanted(transition)) continue;
+          listener.seen = { revision, transition };
+          listener.wake?.();
+        }
+      }
+    }
+  }
+}

@@ -1,0 +1,123 @@
+/**
+ * Decides whether a job with the option `deduplication` is added. An identity has at most two unfinished jobs: one that
+ * has started, and one that waits behind it. See `QueueState.hasEarlierJob`.
+ */
+
+import { joinNames } from "../../shared/checks.ts";
+import { createdAtOf, type OfJob, type OpenJob } from "../records.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, QueueState, State } from "./state.ts";
+import { type AddedJob, enqueued } from "./steps.ts";
+import { transition } from "./transition.ts";
+
+/**
+ * Keeps a job from being added while a similar job exists. Jobs are similar if they have the same `id` here. Similar
+ * jobs never run at the same time, unless they have the option `mayOverlap`.
+ */
+export interface DeduplicationOptions {
+  /** The job is not added while an unfinished job has the same deduplication id. */
+  readonly id: string;
+  /**
+   * Rejects duplicates for this time after the first job was added, whether or not that job has finished. After that
+   * time, a job is added unless a similar job still waits.
+   */
+  readonly ttlMs?: number;
+  /** If true, each duplicate `push` restarts `ttlMs`. */
+  readonly extend?: boolean;
+  /**
+   * If true, the data and the options of the new job replace those of the existing job, whose delay starts again. If a
+   * worker has already started the existing job, the new job is added behind it, and the existing job gets no further
+   * attempt.
+   */
+  readonly replace?: boolean;
+}
+
+export interface Pushed {
+  /** The id of the job that was added or replaced. For a duplicate, the id of the existing job. */
+  readonly id: string;
+  readonly isDuplicate: boolean;
+}
+
+/**
+ * Applies the deduplication options of a new job. Returns undefined if the caller should add the job. Otherwise returns
+ * the answer for the client, with the id of the existing job.
+ */
+export function deduplicate(
+  queue: QueueState,
+  job: AddedJob,
+  { id: key, ttlMs = 0, extend = false, replace = false }: DeduplicationOptions,
+  context: Context,
+): Pushed | undefined {
+  const { state, name } = queue;
+  const recent = state.deduplications.get(name, key);
+  const hasExpired = ttlMs > 0 && recent === undefined;
+  const latest = hasExpired && job.options.mayOverlap ? undefined : queue.identified.ofIdentity(job, "newest");
+  const duplicate = recent?.job ?? (hasExpired && latest?.taken !== undefined ? undefined : latest?.id);
+  const id = replace ? replaceLatest(queue, latest, job, context) : duplicate;
+  if (ttlMs > 0 && (hasExpired || extend)) {
+    context.setTimer(timerOf(name, key), ttlMs, "deduplicationExpired", { queue: name, id: key });
+  }
+  if (ttlMs > 0 || recent !== undefined) state.deduplications.put(name, { id: key, job: id ?? job.id });
+  return id === undefined ? undefined : { id, isDuplicate: !replace };
+}
+
+/** Replaces the newest job of an identity, and returns its id. If that is not possible, marks the job as outdated. */
+function replaceLatest(queue: QueueState, latest: OpenJob | undefined, added: AddedJob, context: Context) {
+  const { state, name } = queue;
+  const failed = state.history.newestFailed(name, added);
+  if (failed !== undefined && !failed.hasSuccessor) state.history.replace(name, { ...failed, hasSuccessor: true });
+  if (latest === undefined) return undefined;
+  // An active job can't be replaced, because its worker would not see the new data. Nor can a parent, because its
+  // children were added for the old data.
+  if (latest.taken !== undefined || latest.children !== undefined) {
+    state.jobs.put(name, { ...latest, hasSuccessor: true });
+    return undefined;
+  }
+  replaceJob(queue, latest, added, context);
+  return latest.id;
+}
+
+const NOT_STARTED = {
+  attempts: 0,
+  processedAt: undefined,
+  progress: undefined,
+  reason: undefined,
+  stack: undefined,
+  cause: undefined,
+  stalledTaker: undefined,
+  hasSuccessor: undefined,
+};
+
+/**
+ * Replaces the data and options of a job, for debouncing. The job keeps the options that decide for which jobs it waits,
+ * because it could otherwise start while an earlier job still runs.
+ */
+function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
+  const { data, delayMs, traceparent } = added;
+  const { group, ordered, mayOverlap } = old.options;
+  const options = queue.optionsOf({ ...added.options, group, ordered, mayOverlap }, createdAtOf(old));
+  const job = { ...old, ...(old.attempts !== undefined && NOT_STARTED), data, options, traceparent };
+  // A job whose delay is over keeps its position. If each change sent it to the end of a long queue, it might never
+  // run.
+  const keepsPosition = old.dueMs === undefined && old.options.priority === options.priority;
+  transition(queue, "replaced", keepsPosition ? job : enqueued(job, delayMs, context), context);
+}
+
+/** Ends the `ttlMs` of a job that will never run, so that it does not keep similar jobs from being added. */
+export function endDeduplication(
+  { state, name }: QueueState,
+  { id, deduplicationId: key }: OpenJob,
+  context: Context,
+): void {
+  if (key === undefined || state.deduplications.get(name, key)?.job !== id) return;
+  state.deduplications.delete(name, key);
+  context.clearTimer(timerOf(name, key));
+}
+
+/** Runs when the `ttlMs` of a deduplication has passed. */
+export function deduplicationExpired(state: State, { queue, id }: OfJob, context: Context): void {
+  openQueue(state, queue, context);
+  state.deduplications.delete(queue, id);
+}
+
+const timerOf = (queue: string, key: string): string => `deduplication ${joinNames(queue, key)}`;

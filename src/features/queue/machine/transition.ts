@@ -1,0 +1,74 @@
+/** The only function that changes the state of a job. `../transitions.ts` has the table that it follows. */
+
+import { joinNames } from "../../shared/checks.ts";
+import { groupOf, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
+import { isAllowed, MAX_EVENT_VALUE_BYTES, type TransitionDetails, type TransitionType } from "../transitions.ts";
+import { countStart, groupRow, updateGroup } from "./groups.ts";
+import type { Context, QueueState } from "./state.ts";
+
+export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
+export const scheduleTimer = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
+
+/**
+ * Stores the next version of a job, and records the event, which `settle.ts` emits at the end of the command. Also
+ * updates the job's group, and the jobs that wait behind it. Does not update its parent: see `reportToParent`.
+ *
+ * @param job the next version. For a transition that deletes the job, its present version
+ */
+export function transition(queue: QueueState, type: TransitionType, job: StoredJob, context: Context): void {
+  const { state, name } = queue;
+  const before = (type === "added" ? queue.job(job.id) : state.findJob({ queue: name, id: job.id })) ?? null;
+  const after = type === "removed" || type === "skipped" ? null : job;
+  const [from, to] = [before && stateOfAny(before), after && stateOfAny(after)];
+  if (!isAllowed(type, from, to)) throw new RangeError(`"${type}" can't move a job from ${from} to ${to}`);
+  const attempt = (type === "returned" ? before : job)?.attempts ?? 0;
+  const event = [type, job.id, job.serial, job.options.name ?? "", from, to, attempt] as const;
+  const details = detailsOf(type, job);
+  queue.transitions.push(details === null ? event : [...event, details]);
+
+  if (from === "active" && to !== "active") context.clearTimer(jobTimer(name, job.id));
+  store(queue, before, after, context);
+  const group = groupRow(queue, groupOf(job));
+  updateGroup(queue, type === "started" ? countStart(queue, group, context) : group, context);
+}
+
+function detailsOf(type: TransitionType, job: StoredJob): TransitionDetails | null {
+  if (type === "failed" || type === "attempt-failed") return { reason: job.reason, cause: job.cause };
+  if (type === "progress") return toValue(job.progress);
+  if (type !== "completed" || !isFinished(job)) return null;
+  return job.resultError === undefined ? toValue(job.result) : { resultError: job.resultError };
+}
+
+function toValue(value: Uint8Array | undefined): TransitionDetails | null {
+  if (value === undefined) return null;
+  return value.byteLength > MAX_EVENT_VALUE_BYTES ? { isLarge: true } : { value };
+}
+
+/** Writes a job to the table of unfinished jobs or to the history, and deletes it from the other. */
+function store(queue: QueueState, before: StoredJob | null, after: StoredJob | null, context: Context): void {
+  const { name, state } = queue;
+  const wasOpen = before !== null && !isFinished(before);
+  if (after !== null && !isFinished(after)) {
+    if (!wasOpen) state.history.freeId(name, after.id, before !== null, context);
+    state.jobs.put(name, after);
+  } else if (wasOpen) {
+    state.jobs.delete(name, before.id);
+    releaseLaterJobs(queue, before, context);
+    if (after !== null) state.history.add(name, after, context);
+  } else if (after !== null) state.history.replace(name, after);
+  else if (before !== null) state.history.delete(name, before, context);
+}
+
+/** Lets the jobs start that have waited for the end of a job: the next of its ordered group, and of its identity. */
+function releaseLaterJobs(queue: QueueState, ended: OpenJob, context: Context): void {
+  const { name, state } = queue;
+  for (const next of queue.firstJobsOf(ended)) {
+    if (next.isBehind === undefined || queue.hasEarlierJob(next)) continue;
+    state.jobs.put(name, { ...next, isBehind: undefined });
+    updateGroup(queue, groupRow(queue, groupOf(next)), context);
+  }
+  const schedule = ended.options.schedule === undefined ? undefined : state.schedules.get(name, ended.options.schedule);
+  if (schedule === undefined || schedule.isAdded) return;
+  const { id, timeMs } = schedule;
+  context.setTimer(scheduleTimer(name, id), Math.max(0, timeMs - context.loggedAt), "scheduleDue", { queue: name, id });
+}

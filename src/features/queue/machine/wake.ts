@@ -1,0 +1,53 @@
+/** The command of a queue's timer. If one command can't do all the work, `settle.ts` sets the timer again at once. */
+
+import { isInFlow, type OfJob } from "../records.ts";
+import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
+import { recentStarts } from "./limits.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, QueueState, State } from "./state.ts";
+import { enqueued } from "./steps.ts";
+import { transition } from "./transition.ts";
+
+/** Ends the delays and pauses that are over, and updates the groups whose rate limits have room again. */
+export function wake(state: State, { queue: name }: Pick<OfJob, "queue">, context: Context): void {
+  const queue = openQueue(state, name, context);
+  const { limits, starts, pause, timerMs, waking } = queue.row;
+  const { elapsedMs } = context;
+  // Subtracts 1 ms because the current millisecond is not over yet, and a delay must never end early.
+  endDelays(queue, waking?.untilMs ?? Math.max(timerMs, elapsedMs - 1), context);
+  for (let group = queue.sleeping.minKey(); !state.isBatchFull; group = queue.sleeping.minKey()) {
+    if (group === undefined || group.wakeMs > elapsedMs) break;
+    updateGroup(queue, groupRow(queue, group.id), context);
+  }
+  updateStaleGroups(queue, context);
+  queue.update({
+    starts: recentStarts(starts, limits, elapsedMs),
+    pause: pause !== null && pause.untilMs > elapsedMs ? pause : null,
+    timerMs: Number.POSITIVE_INFINITY,
+  });
+}
+
+/** Ends the delays that were over at `untilMs`, the earliest first. */
+function endDelays(queue: QueueState, untilMs: number, context: Context): void {
+  const { delayed } = queue.lists;
+  let reserved = queue.row.waking?.position;
+  for (let job = delayed.first; job?.dueMs !== undefined && job.dueMs <= untilMs; job = delayed.first) {
+    if (queue.state.isBatchFull) {
+      // A job that is delayed from now on is due after `elapsedMs`, so it can't take one of the reserved positions.
+      const position = reserved ?? reservePositions(delayed.size, context);
+      queue.update({ waking: { untilMs: Math.min(untilMs, context.elapsedMs), position } });
+      return;
+    }
+    const waiting = enqueued(job, 0, context);
+    const position = reserved === undefined || isInFlow(job) ? waiting.position : reserved++;
+    transition(queue, "due", { ...waiting, position }, context);
+  }
+  if (reserved !== undefined) queue.update({ waking: null });
+}
+
+/** Returns the first of `count` consecutive positions that no other job gets. */
+function reservePositions(count: number, context: Context): number {
+  const first = context.fencingToken();
+  for (let i = 1; i < count; i++) context.fencingToken();
+  return first;
+}

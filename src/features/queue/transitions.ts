@@ -1,0 +1,83 @@
+/**
+ * The life of a job, as a table of transitions. `machine/transition.ts` makes each transition, and the machine emits it
+ * with the same commit. The guide `reference/queues.md` draws this table.
+ */
+
+import type { FailureCause, JobState } from "./records.ts";
+
+/** The states between which a transition can move a job. Null means that the job does not exist. */
+interface Rule {
+  readonly from: readonly (JobState | null)[];
+  readonly to: readonly (JobState | null)[] | "unchanged";
+}
+
+export const TRANSITIONS = {
+  added: { from: [null], to: ["waiting", "delayed", "waiting-children"] },
+  due: { from: ["delayed"], to: ["waiting"] },
+  "child-finished": { from: ["waiting-children"], to: ["waiting-children", "waiting", "delayed"] },
+  started: { from: ["waiting"], to: ["active"] },
+  progress: { from: ["active"], to: "unchanged" },
+  completed: { from: ["active"], to: ["completed"] },
+  "attempt-failed": { from: ["active"], to: ["waiting", "delayed"] },
+  returned: { from: ["active"], to: ["waiting", "delayed"] },
+  cancelling: { from: ["active"], to: "unchanged" },
+  failed: { from: ["active", "waiting", "delayed", "waiting-children"], to: ["failed"] },
+  retried: { from: ["failed"], to: ["waiting", "waiting-children"] },
+  rescheduled: { from: ["waiting", "delayed"], to: ["waiting", "delayed"] },
+  replaced: { from: ["waiting", "delayed"], to: ["waiting", "delayed"] },
+  updated: { from: ["waiting", "delayed", "waiting-children", "active", "completed", "failed"], to: "unchanged" },
+  skipped: { from: ["active", "waiting", "delayed"], to: [null] },
+  removed: { from: ["waiting", "delayed", "waiting-children", "completed", "failed"], to: [null] },
+} as const satisfies Record<string, Rule>;
+
+export type TransitionType = keyof typeof TRANSITIONS;
+
+export function isAllowed(type: TransitionType, from: JobState | null, to: JobState | null): boolean {
+  const rule: Rule = TRANSITIONS[type];
+  return rule.from.includes(from) && (rule.to === "unchanged" ? to === from : rule.to.includes(to));
+}
+
+/** A transition as the machine emits it. It is a tuple, because each job has several, and the cluster stores them. */
+export type Transition = readonly [
+  type: TransitionType,
+  id: string,
+  serial: number,
+  name: string,
+  from: JobState | null,
+  to: JobState | null,
+  attempt: number,
+  details?: TransitionDetails,
+];
+
+export interface TransitionDetails {
+  /** The result of `completed`, or the value of `progress`. */
+  readonly value?: Uint8Array | undefined;
+  /** Set in place of a value that exceeds `MAX_EVENT_VALUE_BYTES`. A client that needs the value reads the job. */
+  readonly isLarge?: true;
+  readonly resultError?: string | undefined;
+  readonly reason?: string | undefined;
+  readonly cause?: FailureCause | undefined;
+}
+
+/**
+ * The largest value that a transition carries. All queues share one bounded history of changes, so large results of one
+ * queue would otherwise cause gaps for the subscribers of the other queues.
+ */
+export const MAX_EVENT_VALUE_BYTES = 1_024;
+
+/** The changes that the machine of queues emits. */
+export type QueueChange =
+  /** On the topic with the queue's name. `at` is the leader's time of day. */
+  | {
+      readonly type: "transitions";
+      readonly queue: string;
+      readonly at: number;
+      readonly transitions: readonly Transition[];
+    }
+  /** On the topic of a taker that waits (see `OfTaker`): a job can be taken. */
+  | { readonly type: "available" }
+  /** On `CANCEL_TOPIC`: the attempt with this fencing token has to stop. */
+  | { readonly type: "cancel"; readonly token: number };
+
+/** The topic that clients follow while they have jobs. No queue can have this name. */
+export const CANCEL_TOPIC = "";
