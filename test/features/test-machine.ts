@@ -78,10 +78,10 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     return page.type === "changes" ? page.changes.map(({ bytes }) => decodeValue(bytes)) : [page.type];
   }
 
-  /** Advances the clock, and fires the timers that expire, in order. */
-  advance(ms: number): void {
+  /** Advances the clock, and fires the timers that expire, in order. `maxTimers` leaves the others for a later call. */
+  advance(ms: number, maxTimers = Number.POSITIVE_INFINITY): void {
     const endMs = this.nowMs + ms;
-    for (;;) {
+    for (let fired = 0; fired < maxTimers; fired++) {
       const [next] = [...this.#timers.values()].sort((a, b) => a.atMs - b.atMs);
       if (next === undefined || next.atMs > endMs) break;
       this.nowMs = Math.max(this.nowMs, next.atMs);

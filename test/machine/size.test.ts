@@ -74,6 +74,7 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   jobs: (i) => push(i),
   "delayed jobs": (i) => push(i, { delayMs: 1e9 }),
   "ordered jobs": (i) => push(i, { ordered: true }),
+  "deduplicated jobs": (i) => push(i, { deduplication: { id: `user ${i}` } }),
   "groups of jobs": (i) => push(i, { group: `tenant ${i}` }),
   "flows of jobs": (i) => push(i, { descendants: [childOf(`${i} a`), childOf(`${i} b`)] }),
   queues: (i) => push(i, {}, `queue ${i}`),

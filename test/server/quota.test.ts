@@ -167,7 +167,7 @@ test.virtual(
     await quiet.push("kept", { id: "a" });
     await (await quiet.take()).ack({ result: 7 });
     for (let i = 0; i < 30; i++) {
-      await busy.push(new Uint8Array(QUOTA_BYTES / 200), { attempts: 1, removeOnComplete: false, removeOnFail: false });
+      await busy.push(new Uint8Array(QUOTA_BYTES / 200), { attempts: 1 });
       const job = await busy.take();
       await (i % 2 === 0 ? job.nack() : job.ack());
     }
@@ -175,6 +175,24 @@ test.virtual(
     assert.ok(completed > 0 && failed > 0, `${completed} completed, ${failed} failed`);
     assert.ok((completed + failed) / 200 < 0.1);
     assert.equal([(await quiet.getJob("a"))?.data, await quiet.result("a")], ["kept", 7]);
+  }),
+);
+
+test.virtual(
+  "jobs that the program asks to keep count as data: they stay at a full quota, and keep new jobs out",
+  withHosts(async (hosts) => {
+    const client = await startOne(hosts);
+    const queue = client.queue("kept", { defaultJobOptions: { attempts: 1, removeOnFail: false } });
+    const fail = async (): Promise<void> => {
+      await queue.push(new Uint8Array(QUOTA_BYTES / 20));
+      await (await queue.take()).nack();
+    };
+    const { count } = await flood(fail);
+    await flood(() => client.queue("other").push(new Uint8Array(QUOTA_BYTES / 50)));
+    assert.ok(count >= 15, `${count}`);
+    assert.is((await queue.getJobCounts()).failed, count);
+    assert.is(await queue.drain({ states: ["failed"] }), count);
+    await fail();
   }),
 );
 

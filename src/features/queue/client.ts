@@ -267,7 +267,8 @@ export class WorkQueue<T> implements Queue<T> {
 
   async pause(options: PauseOptions = {}): Promise<void> {
     checkOptions("queue.pause", options, PAUSE_OPTIONS);
-    const durationMs = options.durationMs === undefined ? undefined : Math.ceil(toDuration(options.durationMs));
+    const { durationMs: givenMs = Number.POSITIVE_INFINITY } = options;
+    const durationMs = givenMs === Number.POSITIVE_INFINITY ? undefined : Math.ceil(toDuration(givenMs));
     const request = { queue: this.name, group: toAffectedGroup("queue.pause", options), durationMs };
     return translateRejections(this.#machine.pause(request, callOptionsOf(options)));
   }

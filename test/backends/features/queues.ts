@@ -228,7 +228,7 @@ export const queues: Feature = {
       await active.ack();
     });
 
-    test("subscribers of a queue get the progress of its jobs, and how each attempt has ended", async ([a, b]) => {
+    test("a subscriber gets each step in the life of a job", async ([a, b]) => {
       const events: QueueEvent[] = [];
       let onLast = (): void => {};
       const last = new Promise<void>((resolve) => {
@@ -247,12 +247,70 @@ export const queues: Feature = {
       );
       await pushAll(a.queue<string>("work"), "data");
       await last;
-      assert.equal(events, [
-        { type: "progress", id: "data", attempt: 1, progress: 50 },
-        { type: "failed", id: "data", attempt: 1, failedReason: "busy", willRetry: true },
-        { type: "progress", id: "data", attempt: 2, progress: 50 },
-        { type: "completed", id: "data", attempt: 2, result: undefined, hasResult: true },
-      ]);
+      assert.equal(
+        events.map(({ id, name, at, previousState, ...event }) => Object.values(event).join(" ")),
+        [
+          "added waiting 0",
+          "started active 1",
+          "progress active 1 50",
+          "attempt-failed delayed 1 busy error",
+          "due waiting 1",
+          "started active 2",
+          "progress active 2 50",
+          "completed completed 2  true",
+        ],
+      );
+    });
+
+    test("a subscriber gets every end of a job once and in order, also across a change of leader", async ([a, b], {
+      killLeader,
+    }) => {
+      const ends: string[] = [];
+      const onEvent = (event: QueueEvent): void => {
+        if (event.type === "failed") ends.push(`${event.id} ${event.failureCause}`);
+        if (event.type === "removed") ends.push(`${event.id} removed`);
+      };
+      await using _subscription = await a.queue("work").subscribe(onEvent, { onGap: () => ends.push("gap") });
+      const queue = b.queue<string>("work", { maxAttempts: 1 });
+      await queue.push("", { id: "parent", children: [{ id: "child", data: "" }] });
+      await (await queue.take()).nack();
+      await pushAll(queue, "cancelled", "removed", "silent");
+      await killLeader();
+      await Promise.all([queue.cancel("cancelled"), queue.remove("removed")]);
+      await b.queue("work", { maxAttempts: 1, visibilityTimeoutMs: 1_500 }).take();
+      while (ends.length < 5) await sleep(10);
+      assert.equal(ends, ["child error", "parent child", "cancelled cancelled", "removed removed", "silent stalled"]);
+    });
+
+    test("retryAll retries more jobs than a page of getJobs has, with their corrected data, but no cancelled job", async ([
+      a,
+      b,
+    ]) => {
+      const queue = a.queue<number>("work", { defaultJobOptions: { attempts: 1, removeOnFail: false } });
+      const ids = await queue.pushBulk(Array.from({ length: 120 }, (_, data) => ({ data, name: `${data % 2}` })));
+      const [cancelled = "", corrected = ""] = ids;
+      await queue.cancel(cancelled);
+      const worker = queue.work(() => Promise.reject(new Error("down")), { concurrency: 60, onError() {} });
+      await Promise.allSettled(ids.map((id) => queue.result(id)));
+      await worker.close();
+      const { createdAt } = (await queue.getJob(corrected)) ?? {};
+      assert.equal([await queue.updateData(corrected, -1), await queue.updateData("unknown", 0)], [true, false]);
+      assert.equal([await b.queue("work").retryAll({ name: "1" }), await queue.retryAll()], [60, 59]);
+      assert.equal(await queue.getJobCounts(), { ...NO_JOBS, waiting: 119, failed: 1 });
+      const job = await queue.getJob(corrected);
+      assert.equal([job?.data, job?.createdAt, job?.maxAttempts], [-1, createdAt, 1]);
+    });
+
+    test("a debounced job starts only when the job for the older data has ended", async ([a, b]) => {
+      const queue = a.queue<string>("work");
+      const push = (data: string) => queue.push(data, { deduplication: { id: "document", replace: true } });
+      await push("old");
+      const old = await b.queue<string>("work").take();
+      const [id] = [await push("newer"), await push("newest")];
+      assert.is(await waitingFor(queue, id), "earlier-job");
+      const next = queue.take();
+      await old.ack();
+      assert.is((await next).data, "newest");
     });
   },
 };
@@ -310,6 +368,21 @@ export const queueGroups: Feature = {
       assert.is(await waitingFor(queue, "a3"), "group-rate-limit");
       await queue.setGroupLimits("a", {});
       assert.equal([(await next).id, (await next).attempt], ["a3", 1]);
+    });
+
+    test("a group that is paused for a time holds up no other, and resumes by itself under a new leader", async ([
+      a,
+      b,
+    ], { killLeader }) => {
+      const queue = a.queue<string>("work");
+      await queue.pause({ group: "a", durationMs: 1_000 });
+      await queue.pause({ group: "c" });
+      await queue.pushBulk(["a1", "b1", "c1"].map(inGroup));
+      await killLeader();
+      assert.equal((await completeJobs(b.queue("work"), 2)).sort(), ["a1", "b1"]);
+      assert.is(await waitingFor(queue, "c1"), "resume");
+      await queue.resume({ group: "c" });
+      assert.equal(await completeJobs(queue, 1), ["c1"]);
     });
 
     test("a worker that waits gets a job when the rate limit of the queue has room again", async ([a, b]) => {
@@ -403,6 +476,20 @@ export const queueSchedules: Feature = {
   title: "[schedules of a queue](add-jobs-on-a-schedule.md)",
   ifMissing: notSupported((client) => client.queue("work").schedule("tick", "data", { cron: "@daily" })),
   addTests(test) {
+    test("a schedule begins at startAt, goes on after a cancelled job, and ends at its limit", async ([a]) => {
+      const queue = a.queue<string>("work");
+      const startAt = new Date(Date.now() + 300);
+      await queue.schedule("twice", "", { everyMs: 70, startAt, limit: 2, missed: "all" });
+      while ((await queue.getJobCounts()).waiting === 0) await sleep(10);
+      assert.ok(await queue.cancel(`schedule:twice:${startAt.getTime()}`));
+      const job = await queue.take();
+      await job.ack();
+      assert.equal(
+        [job.id, (await queue.schedules())[0]?.hasEnded],
+        [`schedule:twice:${startAt.getTime() + 70}`, true],
+      );
+    });
+
     test("a schedule adds one job for each time, although all processes create it, and the leader is killed", async (clients, {
       killLeader,
     }) => {

@@ -43,7 +43,11 @@ test("a parent runs after its children and its delay, with their results in orde
     const children = [
       child("a", { queue: parts, priority: 2, removeOnComplete: { ageMs: 1 } }),
       child("b", { queue: "parts", removeOnComplete: true }),
-      child("c", { queue: parts, children: [child("d")] }),
+      child("c", {
+        queue: parts,
+        children: [child("d", { removeOnComplete: { ageMs: 1 } })],
+        removeOnComplete: { ageMs: 1 },
+      }),
     ];
     await top.push(0, { id: "p", children, delayMs: 120_000 });
     assert.is(await treeOf(top, "p"), "p waiting-children (a waiting, b waiting, c waiting-children (d waiting))");

@@ -140,13 +140,12 @@ test("limits that change apply at once to more groups than one command updates",
 test("an empty group takes no memory once its starts have expired, and all delayed jobs have one timer", () => {
   const machine = new Groups();
   machine.setLimits({ group: { rateLimit: { max: 5, durationMs: 500 } } });
-  const { quotaBytes } = machine;
   for (const [i, id] of ["a1", "b1", "c1"].entries()) machine.add(id, { delayMs: 300 - 100 * i });
   assert.equal([machine.timers, machine.ids("delayed", 1)], [1, ["c1", "b1", "a1"]]);
   machine.advance(300);
   assert.equal(machine.runAll(), ["c1", "b1", "a1"]);
   machine.advance(25 * 3_600_000);
-  assert.equal([machine.quotaBytes, machine.timers], [quotaBytes, 0]);
+  assert.equal([machine.query("groups", { queue: "q", after: "", limit: 9 }), machine.timers], [[], 0]);
 });
 
 test("an ordered job holds up its group through a back-off, a stall and a return, and no other group", () => {
@@ -201,7 +200,15 @@ test.virtual("groups and their jobs are listed in pages, and drain removes only 
   const [first, second] = await queue.getGroups({ limit: 2 });
   const counts = { waiting: 999, delayed: 0, "waiting-children": 0, active: 1 };
   const limits = { concurrency: 1, rateLimit: null };
-  assert.equal(first, { id: "0", counts, limits, ownLimits: {}, limitedBy: "concurrency" });
+  assert.equal(first, {
+    id: "0",
+    counts,
+    limits,
+    ownLimits: {},
+    limitedBy: "concurrency",
+    isPaused: false,
+    resumesAt: null,
+  });
   assert.equal(
     (await queue.getGroups({ after: `${second?.id}` })).map(({ id }) => id),
     ["1", "2"],

@@ -4,8 +4,9 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import { MAX_PRIORITY } from "../../../src/features/queue/records.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { EMPTY, TestQueues } from "./test-queues.ts";
+import { TestQueues } from "./test-queues.ts";
 
 const test = suite("queue: history and lists");
 
@@ -18,9 +19,8 @@ function complete(machine: TestQueues, id: string, options: Partial<NewJob> = {}
   return job;
 }
 
-test("finished jobs expire in an idle queue, and then nothing of it is left", () => {
+test("finished jobs expire in an idle queue, and then the queue is gone", () => {
   const machine = new TestQueues();
-  const { bytes } = machine;
   complete(machine, "a");
   machine.advance(DAY_MS / 2);
   complete(machine, "b");
@@ -35,29 +35,53 @@ test("finished jobs expire in an idle queue, and then nothing of it is left", ()
   assert.is(machine.query("list", { queue: "", after: "", limit: 10 }).items[0]?.counts.failed, 1);
   machine.advance(DAY_MS);
   assert.is(machine.timers, 0);
-  assert.ok(machine.bytes < bytes + 10);
+  assert.equal(machine.query("list", { queue: "", after: "", limit: 10 }).items, []);
 });
 
-test("the limits of a job apply to its queue, and a job without limits does not lower them", () => {
+test("a job is kept as its own option says, whatever the options of other jobs say", () => {
   const machine = new TestQueues();
+  complete(machine, "forever", { removeOnComplete: {} });
+  complete(machine, "default");
   for (const id of ["a", "b", "c"]) complete(machine, id, { removeOnComplete: { count: 2 } });
+  for (const id of ["d", "e"]) complete(machine, id, { removeOnComplete: { count: 1 } });
   complete(machine, "gone", { removeOnComplete: { count: 0 } });
-  complete(machine, "d");
-  machine.advance(2 * DAY_MS);
-  assert.equal(machine.ids("completed"), ["d", "c", "b"]);
-  complete(machine, "e", { removeOnComplete: { ageMs: 5_000 } });
-  assert.equal(machine.ids("completed"), ["e"]);
+  complete(machine, "brief", { removeOnComplete: { ageMs: 5_000 } });
+  assert.equal(machine.ids("completed", 2), ["brief", "e", "c", "b", "default", "forever"]);
   machine.advance(5_000);
-  assert.equal(machine.ids("completed"), []);
+  assert.equal(machine.ids("completed"), ["e", "c", "b", "default", "forever"]);
+  machine.advance(100 * DAY_MS);
+  assert.equal([machine.ids("completed"), machine.timers], [["e", "c", "b", "forever"], 0]);
 });
 
-test("one command removes a bounded number of jobs, and a timer removes the others", () => {
+test("when memory is short, only the jobs with the default retention are deleted", () => {
+  const machine = new TestQueues();
+  complete(machine, "asked", { removeOnComplete: { count: 5 } });
+  complete(machine, "default");
+  machine.quota = { ...UNLIMITED, room: { historyBytes: 0, cacheBytes: 0 } };
+  machine.push("other", 0, "another queue");
+  assert.equal(machine.ids("completed"), ["asked"]);
+});
+
+test("a kept job stays under another id when a new job takes its id, and can be retried there", () => {
+  const machine = new TestQueues();
+  machine.pushWith("a", { attempts: 1, removeOnFail: {}, data: "1" });
+  const first = machine.takeReady("t");
+  machine.nack(first);
+  machine.pushWith("a", { data: "2" });
+  const earlier = `earlier:${first.serial}:a`;
+  assert.equal([machine.ids("failed"), machine.job("a", first.serial)?.data], [[earlier], "1"]);
+  assert.throws(() => machine.push(earlier), /INVALID_ARGUMENT/);
+  assert.ok(machine.retry(earlier));
+  assert.equal([machine.ids("failed"), machine.runAll()], [[], ["a", earlier]]);
+});
+
+test("one command removes a bounded number of expired jobs, and a timer removes the others", () => {
   const machine = new TestQueues();
   for (let i = 0; i < 250; i++) complete(machine, `${i}`);
-  complete(machine, "last", { removeOnComplete: { count: 1 } });
-  assert.is(machine.ids("completed").length, 51);
+  machine.advance(DAY_MS, 1);
+  assert.is(machine.ids("completed").length, 50);
   machine.advance(0);
-  assert.equal(machine.ids("completed"), ["last"]);
+  assert.equal(machine.ids("completed"), []);
 });
 
 test("a late command of an earlier job does not touch a later one with its id, and a repeated ack succeeds", () => {
@@ -79,60 +103,6 @@ test("a late command of an earlier job does not touch a later one with its id, a
   }
 });
 
-test("a job is deduplicated until the other one has finished, or for a time that each push may extend", () => {
-  const machine = new TestQueues();
-  const push = (id: string, more: object = {}) => machine.pushWith(id, { deduplication: { id: "d", ...more } }).id;
-  assert.equal([push("a"), push("b")], ["a", "a"]);
-  const job = machine.takeReady("t");
-  assert.is(push("c"), "a");
-  machine.ack(job);
-  assert.is(push("d", { ttlMs: 100 }), "d");
-  machine.ack(machine.takeReady("t"));
-  machine.advance(99);
-  assert.equal([push("e", { ttlMs: 100 }), push("f", { ttlMs: 100, extend: true })], ["d", "d"]);
-  machine.advance(99);
-  assert.is(push("g", { ttlMs: 100 }), "d");
-  machine.advance(1);
-  assert.is(push("h", { ttlMs: 100 }), "h");
-  machine.command("remove", { queue: "q", id: "h" });
-  assert.is(push("i"), "i", "a job that is removed prevents no other");
-});
-
-test("debouncing replaces the data and restarts the delay, and adds a job if the earlier one is active", () => {
-  const machine = new TestQueues();
-  const deduplication = { id: "d", ttlMs: 100, extend: true, replace: true };
-  const push = (n: number) => machine.pushWith(`${n}`, { data: Uint8Array.of(n), delayMs: 100, deduplication }).id;
-  push(1);
-  machine.advance(99);
-  assert.is(push(2), "1");
-  machine.advance(99);
-  assert.equal(machine.counts(), { ...EMPTY, delayed: 1 });
-  machine.command("changeDelay", { queue: "q", id: "1", delayMs: 0 });
-  machine.push("other");
-  push(3);
-  const job = machine.takeReady("t");
-  assert.equal([job.id, ...job.data], ["1", 3], "a job that is due keeps its position");
-  assert.equal([push(4), push(5)], ["4", "4"]);
-  machine.ack(job);
-  assert.equal([machine.job("4")?.data, machine.query("status", { queue: "q" }).bytes], [Uint8Array.of(5), 10]);
-});
-
-test("debouncing starts a job again that waits for a retry, and does not retry one that has a successor", () => {
-  const machine = new TestQueues();
-  const push = (n: number) =>
-    machine.pushWith(`${n}`, { data: Uint8Array.of(n), deduplication: { id: "d", replace: true } });
-  push(1);
-  const failure = { delayMs: 500, reason: "old", progress: Uint8Array.of(50) };
-  machine.command("nack", { ...machine.taken(machine.takeReady("1")), ...failure });
-  push(2);
-  const { attemptsMade, reason, progress } = machine.job("1") ?? {};
-  assert.equal([attemptsMade, reason, progress], [0, undefined, undefined]);
-  const job = machine.takeReady("2");
-  push(3);
-  machine.nack(job);
-  assert.equal([machine.ids("waiting"), machine.ids("failed")], [["3"], ["1"]]);
-});
-
 test("after any additions and removals, waiting jobs are listed and taken by priority, and then in order", () => {
   const priority = fc.oneof(fc.constantFrom(0, 1, 31, 32, 1_024, MAX_PRIORITY), fc.nat(MAX_PRIORITY));
   const steps = fc.array(fc.record({ priority, removed: fc.nat(30) }), { minLength: 25, maxLength: 25 });
@@ -147,7 +117,7 @@ test("after any additions and removals, waiting jobs are listed and taken by pri
       const expected = sorted.filter((id) => !removed.includes(id));
       assert.equal(machine.ids("waiting", 3), expected);
       for (const id of expected) assert.is(machine.takeReady(id).id, id);
-      assert.equal([machine.take("last", false), machine.ids("active", 2)], [null, expected]);
+      assert.equal([machine.take("last", false), machine.ids("active", 2).sort()], [null, expected.sort()]);
     }),
     { numRuns: runs(20) },
   );

@@ -34,7 +34,10 @@ const descendants = fc.array(fc.tuple(id, options, fc.boolean(), fc.nat(3)), { m
     return { ...own, ...LIMITS, id, data: id, delayMs: 0, queue: "q", parent, isOptional };
   }),
 );
-const deduplication = fc.option(fc.record({ id: group, replace: fc.boolean() }), { nil: undefined, freq: 2 });
+const deduplication = fc.option(fc.record({ id: group, replace: fc.boolean(), ttlMs: fc.constantFrom(0, 300) }), {
+  nil: undefined,
+  freq: 2,
+});
 
 type Step = (machine: TestQueues, taken: Map<string, AssignedJob>) => unknown;
 
@@ -65,7 +68,7 @@ const steps = fc.oneof(
   endAttempt((machine, job) => machine.ack(job, Uint8Array.of(job.token % 256))),
   { arbitrary: endAttempt((machine, job) => machine.nack(job, 100 * (job.token % 2))), weight: 2 },
   step([taker], (machine, _, taker) => machine.giveBack(taker)),
-  step([fc.constantFrom("retry", "retry", "remove"), id], (machine, _, name, id) =>
+  step([fc.constantFrom("retry", "retry", "remove", "cancel"), id], (machine, _, name, id) =>
     machine.command(name, { queue: "q", id }),
   ),
   step([limits, limits], (machine, _, own, group) =>
@@ -74,7 +77,16 @@ const steps = fc.oneof(
   step([group, limits], (machine, _, group, limits) =>
     machine.command("setGroupLimits", { queue: "q", group, limits }),
   ),
-  step([fc.nat(700)], (machine, _, ms) => machine.advance(ms)),
+  step([id], (machine, _, id) => machine.command("updateData", { queue: "q", id, data: "longer data" })),
+  step([], (machine) => machine.command("retryAll", { queue: "q", range: null })),
+  step(
+    [group, fc.subarray(["waiting", "delayed", "waiting-children", "failed"] as const)],
+    (machine, _, group, states) => machine.command("drain", { queue: "q", group, states }),
+  ),
+  step([fc.option(group, { nil: undefined })], (machine, _, group) =>
+    machine.command("pause", { queue: "q", group, durationMs: 300 }),
+  ),
+  { arbitrary: step([fc.nat(700), fc.nat(4)], (machine, _, ms, timers) => machine.advance(ms, timers)), weight: 2 },
 );
 
 /** Returns the result of a step, or the code of its rejection. */
@@ -100,7 +112,7 @@ const viewOf = (machine: TestQueues) => [
 test("a machine that restarts after each command equals one that does not, and both finish all jobs", async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(steps, { minLength: 30, maxLength: 60 }), async (script) => {
-      const [machine, restarted] = [new TestQueues(), new TestQueues()];
+      const [machine, restarted] = [new TestQueues(4), new TestQueues(4)];
       const [taken, takenThere] = [new Map(), new Map()];
       for (const step of script) {
         assert.equal(outcomeOf(step, restarted, takenThere), outcomeOf(step, machine, taken));

@@ -174,7 +174,9 @@ test("a schedule with an interval adds jobs with its options, and a repeated cal
   }
   const [firstMs = 0] = timesMs;
   assert.equal(timesMs, [firstMs, firstMs + 1_500, firstMs + 3_000]);
-  assert.equal(await queue.schedules(), [{ id: "tick", everyMs: 1_500, nextAt: firstMs + 4_500 }]);
+  assert.equal(await queue.schedules(), [
+    { id: "tick", everyMs: 1_500, count: 3, hasEnded: false, nextAt: firstMs + 4_500 },
+  ]);
   assert.is((await queue.getJobCounts()).completed, 1);
   assert.is(await codeOf(queue.schedule("tick", null, { everyMs: 5, cron: "@daily" })), "INVALID_ARGUMENT");
 });

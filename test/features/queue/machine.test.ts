@@ -367,7 +367,7 @@ test("a failed job has the reason of its last failure", () => {
     machine.takeReady(taker);
     machine.advance(VISIBILITY_TIMEOUT_MS);
   }
-  assert.equal(reasons(), ["second", undefined, "not acknowledged in time"]);
+  assert.equal(reasons(), ["second", undefined, "its worker has died, or was silent for `visibilityTimeoutMs`"]);
   assert.throws(
     () => machine.command("nack", { queue: "q", id: "a", taker: "1", token: 1, delayMs: 0, reason: "x".repeat(1_001) }),
     /INVALID/,

@@ -44,6 +44,68 @@ test("a schedule adds one job for each time, which the client that takes the las
   );
 });
 
+/** Takes the next job of the schedule, and computes the schedule's next time, one minute later. */
+function start(machine: TestQueues, taker = "t"): AssignedJob {
+  const job = machine.takeReady(taker);
+  machine.continueSchedule(job.schedule?.lastMs ?? 0, (job.schedule?.afterMs ?? 0) + MINUTE_MS);
+  return job;
+}
+
+test("a schedule adds its next job only when its previous job has finished, also if its times change", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + MINUTE_MS);
+  machine.pass(MINUTE_MS);
+  machine.nack(start(machine), 10 * MINUTE_MS);
+  for (const minute of [2, 3, 4]) {
+    machine.schedule(START_MS + minute * MINUTE_MS, { cron: `${minute} * * * *` });
+    machine.pass(MINUTE_MS, MINUTE_MS);
+  }
+  machine.pass(7 * MINUTE_MS, MINUTE_MS);
+  const second = machine.takeReady("t");
+  assert.equal(machine.counts(), { ...EMPTY, active: 1 });
+  machine.ack(second);
+  machine.advance(0);
+  assert.equal(machine.ids("waiting"), [`schedule:s:${START_MS + 4 * MINUTE_MS}`]);
+});
+
+test("with mayOverlap, a schedule adds its next job while the previous one has not finished", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + MINUTE_MS, { mayOverlap: true });
+  machine.pass(MINUTE_MS);
+  machine.nack(start(machine), 10 * MINUTE_MS);
+  machine.pass(MINUTE_MS);
+  assert.equal(machine.takeAll().length, 1);
+});
+
+test("a retried job of a schedule waits for the schedule's job that runs", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + MINUTE_MS, { attempts: 1 });
+  machine.pass(MINUTE_MS);
+  const failed = start(machine);
+  machine.nack(failed);
+  machine.pass(MINUTE_MS);
+  const running = start(machine);
+  assert.equal([machine.retry(failed.id), machine.takeAll()], [true, []]);
+  machine.ack(running);
+  assert.equal(machine.runAll(), [failed.id]);
+});
+
+test("a schedule ends at its limit or its endAt, and only other times start it again", () => {
+  for (const end of [{ limit: 2 }, { endAt: START_MS + 2 * MINUTE_MS }]) {
+    const machine = new TestQueues();
+    for (let minute = 1; minute <= 4; minute++) {
+      machine.schedule(START_MS + minute * MINUTE_MS, end);
+      machine.pass(MINUTE_MS, MINUTE_MS);
+      if (machine.counts().waiting > 0) machine.ack(start(machine));
+    }
+    const [{ count, hasEnded, nextAt } = {}] = machine.query("schedules", { queue: "q" });
+    assert.equal([machine.ids("completed").length, count, hasEnded, nextAt], [2, 2, true, null]);
+    machine.schedule(START_MS + 5 * MINUTE_MS, { limit: 2, cron: "5 * * * *" });
+    machine.pass(MINUTE_MS, MINUTE_MS);
+    assert.is(machine.counts().waiting, 1);
+  }
+});
+
 test("a host whose clock is ahead does not make a schedule skip a time", () => {
   const machine = new TestQueues();
   machine.schedule(START_MS + 500 * MINUTE_MS);
@@ -61,13 +123,14 @@ test("a schedule can catch up on the times that have passed", () => {
     ids.push(job.id);
     machine.continueSchedule(job.schedule?.lastMs ?? 0, (job.schedule?.afterMs ?? 0) + MINUTE_MS);
     machine.ack(job);
+    machine.advance(0);
   }
   assert.equal(
     ids,
     [1, 2, 3].map((minutes) => `schedule:s:${START_MS + minutes * MINUTE_MS}`),
   );
   assert.equal(machine.query("schedules", { queue: "q" }), [
-    { id: "s", cron: "* * * * *", timeZone: "UTC", nextAt: START_MS + 4 * MINUTE_MS },
+    { id: "s", cron: "* * * * *", timeZone: "UTC", count: 3, hasEnded: false, nextAt: START_MS + 4 * MINUTE_MS },
   ]);
 });
 

@@ -13,7 +13,9 @@ test("a producer can't take the id of a scheduled job", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client: server } = await start("n1");
     await server.queue("mail").schedule("report", "real", { cron: "* * * * * *" });
-    const { id } = await server.queue("mail").take();
+    const job = await server.queue("mail").take();
+    await job.ack();
+    const { id } = job;
     const next = id.replace(/\d+$/, (timeMs) => `${Number(timeMs) + 1_000}`);
     const mail = (await connect({ secret: PRODUCER })).queue("mail");
     assert.is(await outcomeOf(mail.push("forged", { id: next })), "INVALID_ARGUMENT");
@@ -21,13 +23,15 @@ test("a producer can't take the id of a scheduled job", () =>
     assert.is(await outcomeOf(mail.push("own", { id: "report" })), "done");
   }));
 
-test("a secret that may only read gets jobs with their errors, and the results of finished jobs", () =>
+test("a secret that may only read gets jobs with their errors, and waits for their results", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const mail = (await start("n1")).client.queue("mail", { maxAttempts: 1 });
     const reader = (await connect({ secret: secretFor({ right: "read" }) })).queue("mail");
     const [good, bad] = [await mail.push(7), await mail.push(0)];
-    assert.is(await outcomeOf(reader.result(good)), "FORBIDDEN", "waiting needs a command");
+    const early = reader.result(good);
+    await sleep(100);
     mail.work(({ data }) => data || Promise.reject(new Error("no mailbox")), { onError() {} });
+    assert.is(await early, 7);
     for (const queue of [mail, reader]) {
       assert.is(await queue.result(good), 7);
       assert.match(await queue.result(bad).then(String, String), /has failed: no mailbox/);

@@ -3,9 +3,11 @@
 import type { Cursor } from "../../../src/features/queue/machine/job-list.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
+import type { ScheduleRequest } from "../../../src/features/queue/machine/schedules.ts";
+import { State } from "../../../src/features/queue/machine/state.ts";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
 import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
-import type { MissedRuns } from "../../../src/features/schedule/last-runs.ts";
+import type { QueueChange } from "../../../src/features/queue/transitions.ts";
 import { TestMachine } from "../test-machine.ts";
 
 export const VISIBILITY_TIMEOUT_MS = 1_000;
@@ -17,8 +19,30 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   /** By the token of the job that each has taken. */
   readonly #takers = new Map<number, string>();
 
-  constructor() {
-    super(queues);
+  /** @param batchSize a small size makes small queues need several commands */
+  constructor(batchSize?: number) {
+    super(batchSize === undefined ? queues : { ...queues, state: () => new State(batchSize) });
+  }
+
+  /** Returns all transitions of the queue "q" so far, each as its type and the id of its job. */
+  events(): string[] {
+    return (this.changes("q") as QueueChange[])
+      .flatMap((change) => (change.type === "transitions" ? change.transitions : []))
+      .map(([type, id]) => `${type} ${id}`);
+  }
+
+  cancel(id: string) {
+    return this.command("cancel", { queue: "q", id });
+  }
+
+  retry(id: string): boolean {
+    return this.command("retry", { queue: "q", id });
+  }
+
+  /** Adds a flow whose children are in the queue "q" too. */
+  pushFlow(id: string, children: readonly string[], options: Partial<NewJob> = {}): void {
+    const child = { ...options, ...LIMITS, data: "0", delayMs: 0, queue: "q", parent: -1, isOptional: false };
+    this.pushWith(id, { ...options, descendants: children.map((id) => ({ ...child, id })) });
   }
 
   /** Returns false for a duplicate. */
@@ -89,7 +113,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     return { queue: "q", id, serial, taker: this.#takers.get(token) ?? "", token };
   }
 
-  schedule(timeMs: number, options: { readonly cron?: string; readonly missed?: MissedRuns } = {}): number | null {
+  schedule(timeMs: number, options: Partial<ScheduleRequest> = {}): number | null {
     const request = { cron: "* * * * *", timeZone: "UTC", missed: "last", priority: 0, ...options } as const;
     return this.command("schedule", { queue: "q", id: "s", data: new Uint8Array([4]), timeMs, ...request });
   }

@@ -103,10 +103,10 @@ class QueueWatch {
       if (listener.seen !== null && listener.seen.revision > revision) return listener.seen.transition;
       if (run.error !== undefined) throw run.error;
       if (run !== this.#run || run.afterRevision > revision) return null;
-      const { promise, resolve } = Promise.withResolvers<void>();
-      const removeListener = signal && onAbort(signal, resolve);
-      listener.wake = resolve;
-      await promise;
+      const removeListener = signal && onAbort(signal, () => listener.wake?.());
+      await new Promise<void>((resolve) => {
+        listener.wake = resolve;
+      });
       listener.wake = null;
       removeListener?.();
     }

@@ -37,7 +37,7 @@ export async function subscribe(
   const ended = new AbortController();
   const listeners = bindCallbacks({ onEvent, onGap: onGap ?? warnOfGap });
   const subscriber = new Subscriber(client, queue, listeners, linkAbort(ended, options.signal));
-  void subscriber.run(revision + 1).finally(() => ended.abort());
+  void subscriber.run(revision).finally(() => ended.abort());
   const close = async (): Promise<void> => ended.abort();
   return { topic: queue, close, [Symbol.asyncDispose]: close };
 }
@@ -59,22 +59,30 @@ class Subscriber {
   }
 
   /** Delivers events until the subscription or the client is closed. Never rejects. */
-  async run(firstRevision: number): Promise<void> {
-    for (let fromRevision = firstRevision; ; ) {
-      const error = await this.#follow(fromRevision).catch((error: unknown) => error);
+  async run(revision: number): Promise<void> {
+    for (let following = this.#follow(revision); ; following = this.#followAfterGap()) {
+      const error = await following.catch((error: unknown) => error);
       await this.#delivered;
       if (this.#signal.aborted || hasCode(error, "CLOSED")) return;
       if (!hasCode(error, "COMPACTED")) {
         const text = `A subscription has ended, and gets no more events: ${messageOf(error)}`;
         return warnOfQueue(this.#client.environment, "subscription-ended", this.#queue, text);
       }
-      fromRevision = Number(error.details["firstRevision"]);
-      callListener(this.#listeners.onGap, undefined);
     }
   }
 
-  async #follow(fromRevision: number): Promise<void> {
-    const changes = this.#client.machine().changes({ topic: this.#queue, fromRevision, signal: this.#signal });
+  /** Continues with the newest change. In a busy cluster, the oldest change would be gone before it is read. */
+  async #followAfterGap(): Promise<void> {
+    const read = () => this.#client.machine().revision({ queue: this.#queue }, { signal: this.#signal });
+    const revision = await retryUntilAvailable(this.#client.environment, read, this.#signal);
+    this.#signal.throwIfAborted();
+    callListener(this.#listeners.onGap, undefined);
+    return this.#follow(revision);
+  }
+
+  async #follow(afterRevision: number): Promise<void> {
+    const options = { topic: this.#queue, fromRevision: afterRevision + 1, signal: this.#signal };
+    const changes = this.#client.machine().changes(options);
     for await (const { change } of changes) {
       if (change.type !== "transitions") continue;
       for (const transition of change.transitions) {

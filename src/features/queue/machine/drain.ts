@@ -7,8 +7,8 @@
  */
 
 import { full, joinNames } from "../../shared/checks.ts";
-import type { JobState, OfJob } from "../records.ts";
-import { cursorOf } from "./job-list.ts";
+import { isFinished, type JobState, type OfJob } from "../records.ts";
+import { cursorOf, positionOf } from "./job-list.ts";
 import { removeWithDescendants } from "./manage.ts";
 import { jobsAfter } from "./queries.ts";
 import { openQueue } from "./settle.ts";
@@ -82,7 +82,8 @@ function removeBatch(state: State, queue: string, drain: DrainRow, context: Cont
       [index, removedBefore] = [0, removed];
     }
     for (const [job, isSelected] of jobsAfter(state, { queue, state: states[index] as JobState, cursor, group })) {
-      if (isSelected && job.serial <= lastSerial) removed += removeWithDescendants(state, queue, job, context);
+      const isOld = (isFinished(job) ? positionOf(job) : job.serial) <= lastSerial;
+      if (isSelected && isOld) removed += removeWithDescendants(state, queue, job, context);
       const isFull = ++visits >= state.batchSize || state.isBatchFull;
       if (isFull) return { ...drain, index, cursor: cursorOf(job), removed, removedBefore };
     }

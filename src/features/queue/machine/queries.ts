@@ -273,6 +273,7 @@ export function* jobsAfter(
   const isByGroup = state === "waiting" && group !== undefined;
   const start = cursor === null ? (isByGroup ? startOf(group) : null) : sortKeyOf(cursor);
   for (let job = start === null ? list?.first : list?.after(start); job !== undefined; job = list?.after(job)) {
+    if (isOpen && group !== undefined && queues.get(queue)?.countsOf(group)[state] === 0) return;
     const isSelected = group === undefined || group === groupOf(job);
     if (isByGroup && !isSelected) return;
     yield [job, isSelected];

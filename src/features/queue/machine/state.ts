@@ -103,7 +103,7 @@ interface DeduplicationRow extends Row {
 
 /** A call of `drain` that takes several commands, see `drain.ts`. */
 export interface DrainRow extends Row {
-  /** Jobs with a larger serial were added after the drain began, and stay. */
+  /** Jobs that were added or have finished after the drain began have a larger serial or position, and stay. */
   readonly lastSerial: number;
   readonly group: string | undefined;
   readonly states: readonly JobState[];

@@ -1,0 +1,150 @@
+/** The order of jobs through operations that take several commands, and the order of flows. */
+
+import * as assert from "uvu/assert";
+import type { Retried } from "../../../src/features/queue/machine/retry.ts";
+import { UNLIMITED } from "../../../src/machine/quota.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf } from "../../support/network.ts";
+import { suite } from "../../support/suite.ts";
+import { EMPTY, TestQueues } from "./test-queues.ts";
+
+const test = suite("queue: order");
+
+const BATCH_SIZE = 5;
+const IDS = [..."abcdefghijkl"];
+const OPEN = ["waiting", "delayed", "waiting-children"] as const;
+
+test("while many delays end, no job starts, and no new job gets between the delayed jobs", () => {
+  const machine = new TestQueues(BATCH_SIZE);
+  for (const id of IDS) machine.pushWithPriority(id, id === "l" ? 0 : 1, 100);
+  machine.advance(100, 1);
+  assert.ok(machine.counts().waiting > 0 && machine.counts().delayed > 0, "the work takes several commands");
+  machine.pushWithPriority("new", 1);
+  assert.is(machine.take("t"), null);
+  machine.advance(0);
+  assert.equal(machine.changes("q\0t"), [{ type: "available" }]);
+  assert.equal(machine.runAll(), ["l", ...IDS.slice(0, -1), "new"]);
+});
+
+test("no ordered job starts during a drain, and the drain ends without its client", () => {
+  const machine = new TestQueues(BATCH_SIZE);
+  for (const id of IDS) machine.pushWith(id, { ordered: true, delayMs: id === "a" ? 60_000 : 0 });
+  const { id, isDone } = machine.command("drain", { queue: "q", states: OPEN });
+  machine.pushWith("new", { ordered: true });
+  assert.equal([isDone, machine.takeAll()], [false, []]);
+  machine.advance(0);
+  assert.equal(machine.runAll(), ["new"]);
+  assert.equal(machine.command("continueDrain", { queue: "q", id }), { id, removed: IDS.length, isDone: true });
+  assert.is(machine.command("continueDrain", { queue: "q", id }), null);
+});
+
+test("jobs start while finished jobs are drained, and stay when they finish", () => {
+  const machine = new TestQueues(BATCH_SIZE);
+  for (const id of IDS) machine.push(id);
+  machine.runAll();
+  machine.push("new");
+  assert.not(machine.command("drain", { queue: "q", states: ["completed"] }).isDone);
+  assert.equal(machine.runAll(), ["new"]);
+  machine.advance(0);
+  assert.equal(machine.ids("completed"), ["new"]);
+});
+
+test("retryAll adds the jobs in the order in which they failed, and leaves those that fail during the call", () => {
+  const machine = new TestQueues(BATCH_SIZE);
+  for (const id of IDS) machine.pushWith(id, { ordered: true, attempts: 1 });
+  for (const id of IDS) machine.nack(machine.takeReady(id));
+  let step: Retried = machine.command("retryAll", { queue: "q", range: null });
+  machine.nack(machine.takeReady("again"));
+  while (step.next !== null) step = machine.command("retryAll", { queue: "q", range: step.next });
+  assert.equal([machine.runAll(), machine.ids("failed")], [IDS.slice(1), ["a"]]);
+});
+
+test("jobs that are given back start in their old order, in whichever order they return", () => {
+  const machine = new TestQueues();
+  for (const id of ["a", "b", "c", "d"]) machine.push(id);
+  for (const taker of ["1", "2", "3"]) machine.takeReady(taker);
+  for (const taker of ["1", "3", "2"]) machine.giveBack(taker);
+  assert.equal(machine.runAll(), ["a", "b", "c", "d"]);
+});
+
+test("a parent, and a child that is tried again, start before the children of later flows", () => {
+  const machine = new TestQueues();
+  for (const id of ["p", "q"]) machine.pushFlow(id, [`${id}1`, `${id}2`]);
+  machine.nack(machine.takeReady("t"), 100);
+  machine.advance(100);
+  assert.equal(machine.runAll(), ["p1", "p2", "p", "q1", "q2", "q"]);
+});
+
+test("groups with flows take turns until the results of children need much memory, and then the oldest flow goes first", () => {
+  const machine = new TestQueues();
+  machine.quota = { ...UNLIMITED, room: { historyBytes: 25_000, cacheBytes: 0 } };
+  for (const group of "abcd") machine.pushFlow(group, [`${group}1`, `${group}2`], { group });
+  for (const id of ["x", "y"]) machine.push(id);
+  const started: string[] = [];
+  for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
+    started.push(job.id);
+    machine.ack(job, new Uint8Array(10_000));
+  }
+  assert.is(started.slice(0, 6).join(" "), "a1 b1 c1 a2 x a");
+  assert.equal([started.length, machine.counts()], [14, EMPTY]);
+});
+
+test("a pause ends by itself, is never shortened, and holds up only its group", () => {
+  const machine = new TestQueues();
+  const pause = (more: object) => machine.command("pause", { queue: "q", ...more });
+  pause({ group: "a", durationMs: 500 });
+  pause({ group: "a", durationMs: 100 });
+  for (const group of ["a", "b"]) machine.pushWith(group, { group });
+  machine.command("resume", { queue: "q" });
+  machine.advance(499);
+  assert.equal([machine.runAll(), machine.job("a")?.waitingFor, machine.take("t")], [["b"], "resume", null]);
+  pause({ durationMs: 100 });
+  assert.is(machine.query("status", { queue: "q" }).resumesAt, machine.timeMs + 100);
+  machine.advance(99);
+  assert.equal(machine.changes("q\0t"), []);
+  machine.advance(1);
+  assert.equal([machine.changes("q\0t").length, machine.runAll()], [1, ["a"]]);
+  pause({});
+  pause({ durationMs: 100 });
+  machine.advance(200);
+  assert.ok(machine.query("status", { queue: "q" }).isPaused);
+});
+
+test.virtual("later calls of a client do not overtake its pushBulk, and can give up while they wait", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue<number>("q");
+  const jobs = (first: number, length: number) =>
+    Array.from({ length }, (_, i) => ({ id: first + i, data: first + i }));
+  const [, , , , isRemoved, aborted, late] = await Promise.all([
+    queue.pushBulk(jobs(0, 1_100)),
+    queue.push(1_100),
+    queue.pushBulk(jobs(1_101, 600)),
+    queue.push(1_701),
+    queue.remove(1_700),
+    codeOf(queue.push(-1, { signal: AbortSignal.abort() })),
+    codeOf(queue.push(-2, { timeoutMs: 0 })),
+  ]);
+  assert.equal([isRemoved, aborted, late], [true, "ABORTED", "TIMEOUT"]);
+  const waiting = await queue.getJobs({ state: "waiting", limit: Number.POSITIVE_INFINITY });
+  assert.equal(
+    waiting.map(({ data }) => data),
+    [...Array(1_700).keys(), 1_701],
+  );
+});
+
+test.virtual(
+  "children in the queue of their parent have its priority, so that later flows do not starve it",
+  async () => {
+    await using cluster = await testCluster({ nodes: 1 });
+    const queue = cluster.client.queue<string>("q");
+    for (const data of ["p", "q"]) await queue.push(data, { priority: 5, children: [{ data: `${data}1` }] });
+    const started: string[] = [];
+    for await (const job of queue.jobs()) {
+      await job.ack();
+      if (started.push(job.data) === 4) break;
+    }
+    assert.equal(started, ["p1", "p", "q1", "q"]);
+  },
+);
+
+test.run();
