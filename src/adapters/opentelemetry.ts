@@ -180,16 +180,19 @@ function recordChannel<Operation extends object>(
 interface SpanResult extends Pick<TraceContexts["conclave.apply"], "ran"> {
   readonly attempts?: number;
   readonly index?: number;
+  readonly outcome?: string;
+  readonly failedReason?: string;
   readonly error?: unknown;
 }
 
-function endSpan(span: Span, { attempts, index, error, ran }: SpanResult): void {
+function endSpan(span: Span, { attempts, index, outcome, failedReason, error, ran }: SpanResult): void {
   if (attempts !== undefined) span.setAttributes({ "conclave.attempts": attempts });
   if (index !== undefined) span.setAttributes({ "conclave.index": index });
+  if (outcome !== undefined) span.setAttributes({ "conclave.outcome": outcome });
   if (error !== undefined) {
     const hasErrorCode = error instanceof ConclaveError || error instanceof Rejection;
     span.setAttributes({ "error.type": hasErrorCode ? error.code : "_OTHER" });
-    span.setStatus({ code: STATUS_ERROR, message: messageOf(error) });
+    span.setStatus({ code: STATUS_ERROR, message: failedReason ?? messageOf(error) });
   }
   span.end(ran?.endedAt);
 }

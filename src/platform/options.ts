@@ -164,7 +164,8 @@ export function suggestName(
   names: readonly string[],
   advice = `The known names are ${names.join(", ")}.`,
 ): string {
-  const nearest = nearestName(word, names);
+  // `timeout` is Bull's name for `maxRunMs`. The similar `timeoutMs` only limits the call that adds the job.
+  const nearest = word === "timeout" && names.includes("maxRunMs") ? "maxRunMs" : nearestName(word, names);
   return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
 

@@ -10,10 +10,51 @@ import { messageOf, shorten } from "./errors.ts";
  */
 export const MAX_STACK_LENGTH = 2_000;
 const MAX_ERRORS = 8;
+/** The only properties that describe a thrown object besides its name and message. They hold no passwords. */
+const SAFE_FIELDS = ["code", "status", "statusCode", "statusText", "type", "reason", "error"];
 const SEPARATOR = "\nCaused by: ";
 
 /** Returns the stacks of a thrown value, of its causes, and of the `errors` of an `AggregateError`. Never throws. */
 export function formatStack(thrown: unknown): string {
+  const errors = withCauses(thrown);
+  // Each error gets an equal part of the length, because the innermost cause is often the most informative. `shorten`
+  // adds one character.
+  const maxLength = Math.floor(MAX_STACK_LENGTH / errors.size) - SEPARATOR.length - 1;
+  return [...errors].map((error) => formatError(error, maxLength)).join(SEPARATOR);
+}
+
+/**
+ * Returns one line that says what was thrown, such as "fetch failed: connect ECONNREFUSED 127.0.0.1:80". It is the
+ * message of the value, followed by the messages of its causes that add information. Never throws.
+ */
+export function describeThrown(thrown: unknown): string {
+  const texts: string[] = [];
+  for (const error of withCauses(thrown)) {
+    const text = describeValue(error);
+    if (!texts.some((earlier) => earlier.includes(text))) texts.push(text);
+  }
+  return texts.join(": ").toWellFormed();
+}
+
+function describeValue(value: unknown): string {
+  if (typeof value === "string") return value || "an empty string was thrown";
+  if (typeof value === "function") return "a function was thrown";
+  if (typeof value !== "object" || value === null) return `${messageOf(value)} was thrown`;
+  const [name, message, stack] = ["name", "message", "stack"].map((key) => read(value, key));
+  const hasMessage = typeof message === "string" && message !== "";
+  if (hasMessage && stack !== undefined) return message;
+  const fields = SAFE_FIELDS.flatMap((key) => {
+    const field = read(value, key);
+    return typeof field === "string" || typeof field === "number" ? [`${key}: ${field}`] : [];
+  });
+  const text = messageOf(value);
+  const ownText = text === "" || text.includes("[object ") ? "an object without a message was thrown" : text;
+  const title = hasMessage ? message : typeof name === "string" && name !== "" ? name : ownText;
+  return fields.length === 0 ? title : `${title} (${fields.join(", ")})`;
+}
+
+/** Returns a thrown value, its causes, and the `errors` of an `AggregateError`. */
+function withCauses(thrown: unknown): Set<unknown> {
   const errors = new Set([thrown]);
   for (const error of errors) {
     const aggregated = read(error, "errors");
@@ -21,17 +62,19 @@ export function formatStack(thrown: unknown): string {
       read(aggregated, i),
     );
     for (const cause of [read(error, "cause"), ...causes]) {
-      if (cause !== undefined && errors.size < MAX_ERRORS) errors.add(cause);
+      if (cause !== undefined && cause !== null && errors.size < MAX_ERRORS) errors.add(cause);
     }
   }
-  // Each error gets an equal part of the length, because the innermost cause is often the most informative. `shorten`
-  // adds one character.
-  const maxLength = Math.floor(MAX_STACK_LENGTH / errors.size) - SEPARATOR.length - 1;
-  return [...errors].map((error) => formatError(error, maxLength)).join(SEPARATOR);
+  return errors;
 }
 
 function formatError(error: unknown, maxLength: number): string {
-  const [name, code, message = messageOf(error), stack = ""] = ["name", "code", "message", "stack"].map((key) => {
+  const [
+    name,
+    code,
+    message = typeof error === "object" && error !== null ? describeValue(error) : messageOf(error),
+    stack = "",
+  ] = ["name", "code", "message", "stack"].map((key) => {
     const value = read(error, key);
     return typeof value === "string" ? value : undefined;
   });

@@ -58,8 +58,9 @@ import type { Queue, Schedule } from "./queue.ts";
 import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, type JobLimits, type QueueLimits } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
-import type { Job, TakenJob } from "./worker/job.ts";
+import type { Job } from "./worker/job.ts";
 import { takeNext } from "./worker/take.ts";
+import type { TakenJob } from "./worker/taken-job.ts";
 import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker/worker.ts";
 
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
@@ -98,9 +99,12 @@ export class WorkQueue<T> implements Queue<T> {
 
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {
     checkOptions("queue.take", options, SIGNAL_OPTIONS);
+    return (await this.#take(options.signal)).start();
+  }
+
+  #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
     const { visibilityTimeoutMs, maxAttempts } = this.#options;
-    const request = { queue: this.name, visibilityTimeoutMs, maxAttempts };
-    return takeNext<T>(this.#client, request, options.signal);
+    return takeNext<T>(this.#client, { queue: this.name, visibilityTimeoutMs, maxAttempts }, signal);
   }
 
   jobs(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
@@ -114,7 +118,7 @@ export class WorkQueue<T> implements Queue<T> {
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
-    const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.take({ signal });
+    const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.#take(signal);
     const completions = new Completions(this.#client, this.name);
     return new FunctionWorker({ environment, queue: this.name, visibilityTimeoutMs, completions, take }, run, options);
   }

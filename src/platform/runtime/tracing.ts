@@ -47,6 +47,13 @@ export interface TraceContexts {
     readonly attempt: number;
     /** The W3C `traceparent` of the command that has added the job, if it had one. */
     readonly traceparent?: string;
+    /**
+     * Set when the attempt has ended. After `attempt-failed`, the job is tried again. `lost` means that this client does
+     * not know what has become of the job. `completed` and `returned` come without an error.
+     */
+    outcome?: "completed" | "attempt-failed" | "failed" | "returned" | "lost";
+    /** The text for the error, if the job's function or a timeout has made the attempt fail. */
+    failedReason?: string;
     /** A subscriber to `start` can set it, to run the function of a worker within a context of its own. */
     around?: <T>(run: () => T) => T;
   };

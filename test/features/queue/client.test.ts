@@ -51,7 +51,7 @@ test("the job of a disconnected client is given to another one, after the signal
     await job.extend();
     await job.ack();
     await job.ack();
-    assert.is(await abortCodeOf(job.signal), "RELEASED");
+    assert.not(job.signal.aborted);
     assert.is((await a.queue("work").getJobCounts()).active, 0);
   }));
 

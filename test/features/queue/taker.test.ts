@@ -92,7 +92,7 @@ test("jobs that end together each get their result and their event, also beside 
     const queue = a.queue<number>("q");
     const results = ["a", "b", "c".repeat(10_000)];
     const events = new Map<string, unknown>();
-    await queue.subscribe((event) => events.set(event.id, event.type === "completed" && event.result));
+    await queue.subscribe((event) => event.type === "completed" && events.set(event.id, event.result));
     let count = 0;
     const once = await queue.subscribe(() => void (++count && once.close()));
     const ids = await queue.pushBulk(numbers(3));
@@ -130,7 +130,7 @@ test("jobs that end together get their events if these exceed the limit for one 
   await using cluster = await testCluster({ nodes: 1, config: { limits: { maxValueBytes: 4_096 } } });
   const queue = cluster.client.queue("q");
   const ids: string[] = [];
-  await queue.subscribe(({ id }) => ids.push(id));
+  await queue.subscribe(({ type, id }) => type === "completed" && ids.push(id));
   const pushed = await queue.pushBulk(numbers(5));
   await using _worker = queue.work(() => "x".repeat(1_000), { concurrency: 5 });
   await eventually("all events", () => ids.length === 5);

@@ -1,9 +1,8 @@
 /** Workers of a queue: concurrency, retries, and an orderly end. */
 
 import * as assert from "uvu/assert";
-import { eventTopic } from "../../../src/features/queue/events.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
-import type { Job, Queue } from "../../../src/index.ts";
+import type { Job, Queue, QueueEvent } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -169,16 +168,15 @@ test("a worker returns a job with too many numeric keys undecoded, and runs the 
     await worker.close();
   }));
 
-test("subscribers of a queue get only messages that are events", () =>
+test("subscribers of a queue get only its events, and no message that a client publishes", () =>
   withClients(async ([a, b]) => {
-    const event = { type: "completed", id: "1", attempt: 1, result: undefined, hasResult: true };
-    const first = await new Promise((resolve) => {
-      void b
-        .queue("work")
-        .subscribe(resolve)
-        .then(() => Promise.all([null, { type: "failed" }, event].map((one) => a.publish(eventTopic("work"), one))));
-    });
-    assert.equal(first, event);
+    const { promise: first, resolve } = Promise.withResolvers<QueueEvent>();
+    await b.queue("work").subscribe(resolve);
+    await a.publish("work", { type: "failed", id: "forged" });
+    await a.queue("other").push(null);
+    await pushAll(a.queue("work"), "1");
+    const { type, id } = await first;
+    assert.equal([type, id], ["added", "1"]);
   }));
 
 test("a worker keeps its job through two interruptions, of which the first has delayed an extension", () =>

@@ -178,9 +178,9 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["timer-safety"],
     edits: [
       {
-        file: "features/queue/worker/worker.ts",
-        find: "failure = { delayMs, reason",
-        replace: "failure = { delayMs: 0, reason",
+        file: "features/queue/worker/taken-job.ts",
+        find: "failures.delayMs(this, thrown)",
+        replace: "0",
       },
     ],
   },

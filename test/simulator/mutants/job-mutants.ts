@@ -167,7 +167,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/worker/worker.ts",
+        file: "features/queue/worker/failures.ts",
         find: "isUnrecoverable: isUnrecoverable(error)",
         replace: "isUnrecoverable: false",
       },
@@ -181,8 +181,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["no-unexpected-error", "workload"],
     edits: [
       {
-        file: "features/queue/worker/worker.ts",
-        find: "void this.#report(error, job);",
+        file: "features/queue/worker/failures.ts",
+        find: "void this.report(error, job);",
         replace: "this.#options.onError?.(error, job);",
       },
     ],

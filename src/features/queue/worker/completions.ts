@@ -6,14 +6,13 @@ import { runSoon } from "../../../platform/runtime/clock.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { Ack } from "../records.ts";
-import type { Job } from "./job.ts";
 
 /** A completion whose result and progress are larger than this is sent by itself, to keep batches small. */
 const MAX_SHARED_BYTES = 2 * 1024;
 
 interface OpenAck {
   readonly ack: Ack;
-  readonly job: Job<unknown>;
+  readonly job: { readonly ended: AbortSignal };
   resolve(isDone: boolean | Promise<boolean>): void;
 }
 
@@ -40,13 +39,13 @@ export class Completions {
   }
 
   /** Acknowledges a job, in a batch if possible. Returns false if the worker has lost the job. */
-  ack(ack: Ack, job: Job<unknown>): Promise<boolean> {
+  ack(ack: Ack, job: OpenAck["job"]): Promise<boolean> {
     const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     return new Promise((resolve) => this.#addAck({ ack, job, resolve }, bytes));
   }
 
   #ackEach(all: readonly OpenAck[]): void {
-    for (const { ack, job, resolve } of all) resolve(this.#client.machine().ack(ack, { signal: job.signal }));
+    for (const { ack, job, resolve } of all) resolve(this.#client.machine().ack(ack, { signal: job.ended }));
   }
 
   #ackAll(all: readonly OpenAck[]): void {

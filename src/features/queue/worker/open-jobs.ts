@@ -10,6 +10,7 @@ import { ShortLivedSet } from "../../../platform/runtime/collections.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { queues } from "../machine/machine.ts";
 import type { OfTaker } from "../records.ts";
+import { Cancellations } from "./cancellations.ts";
 
 const RELEASE_TIMEOUT_MS = 5_000;
 
@@ -19,6 +20,7 @@ export class OpenJobs {
    * them as one client.
    */
   readonly clientId: string;
+  readonly cancellations: Cancellations;
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
   /** Everything that `close` has to release: the taken jobs, and the takers that wait for jobs. */
@@ -32,6 +34,7 @@ export class OpenJobs {
     this.clientId = environment.random.id();
     this.#environment = environment;
     this.#machine = machine;
+    this.cancellations = new Cancellations(environment, machine);
   }
 
   /**
@@ -50,6 +53,7 @@ export class OpenJobs {
   /** Gives all jobs back. Returns null if there is nothing to wait for. */
   close(): Promise<void> | null {
     for (const holder of [...this.holders]) holder.release();
+    this.cancellations.stop();
     return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));
   }
 }

@@ -6,7 +6,7 @@ import { isAborted } from "../../../platform/runtime/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeOptions } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
-import type { TakenJob } from "./job.ts";
+import type { TakenJob } from "./taken-job.ts";
 import { takeJob } from "./taker.ts";
 
 const RETURNED_MS = 1_000;
@@ -19,9 +19,9 @@ export async function takeNext<T>(
 ): Promise<TakenJob<T>> {
   for (;;) {
     const job = await takeJob<T>(client, request, signal);
-    if (job.schedule === undefined && job.dataProblem === null) return job.startTrace();
+    if (job.schedule === undefined && job.dataProblem === null && !job.isCancelled) return job.startTrace();
     const problem = (await continueSchedule(client, request.queue, job)) ?? job.dataProblem;
-    if (isAborted(signal) || job.signal.aborted) {
+    if (isAborted(signal) || job.interruption !== null) {
       await job.releaseUnstarted();
       continue; // `takeJob` rejects if the call was aborted.
     }
@@ -44,8 +44,8 @@ async function continueSchedule(
   if (job.schedule === undefined) return null;
   try {
     const request = await toContinuation(queue, job.schedule);
-    const ask = () => client.machine().continueSchedule(request, { signal: job.signal });
-    if (!(await retryUntilAvailable(client.environment, ask, job.signal))) await job.release();
+    const ask = () => client.machine().continueSchedule(request, { signal: job.ended });
+    if (!(await retryUntilAvailable(client.environment, ask, job.ended))) await job.release();
     return null;
   } catch (error) {
     return messageOf(error); // This computer might not know the time zone, or the job has expired.

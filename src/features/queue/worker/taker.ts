@@ -9,7 +9,7 @@
 
 import { abortedError, closedError } from "../../../client/errors.ts";
 import type { LeaseHandle } from "../../../client/lease.ts";
-import { ConclaveError, hasCode } from "../../../platform/errors.ts";
+import { ConclaveError, hasCode, QUOTA_REMEDY } from "../../../platform/errors.ts";
 import { isAborted, onAbort, sleep } from "../../../platform/runtime/abort.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import { joinNames } from "../../shared/checks.ts";
@@ -19,7 +19,7 @@ import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeAnswer } from "../machine/take.ts";
 import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "../records.ts";
-import { TakenJob } from "./job.ts";
+import { TakenJob } from "./taken-job.ts";
 
 /**
  * The `ttlMs` of the lease of a waiting taker. It can be short, because a taker that loses the lease only loses its
@@ -31,6 +31,9 @@ const CONFIRMATION_SHARE = 0.8;
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
+const NO_MEMORY =
+  "A worker gets no job, because the memory quota is used up. Jobs that `removeOnComplete` or `removeOnFail` keeps " +
+  `count toward the quota, and \`queue.drain({ states: ["completed", "failed"] })\` removes them. ${QUOTA_REMEDY}`;
 
 /**
  * Returns true if the taker should ask for no other job while this job runs. That is the case for the final attempt of
@@ -129,8 +132,8 @@ class Taker {
       const answeredMs = environment.clock.nowMs();
       const isLate = answeredMs - askedMs >= visibilityTimeoutMs / 2;
       const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
-      if (mustConfirm && !(await this.#confirm(jobs))) continue;
-      const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs);
+      if (mustConfirm && !(await this.#confirm(jobs, revision))) continue;
+      const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs, revision);
       if (this.#calls.size === 0) {
         this.#leave();
         if (!isIdle) lease.forget();
@@ -140,17 +143,17 @@ class Taker {
         await nextChange(machine(), joinNames(this.#options.queue, this.#id), revision, ended);
       } else if (jobs.some(runsAlone)) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
-        await sleep(environment.clock, visibilityTimeoutMs, first?.signal, ended);
+        await sleep(environment.clock, visibilityTimeoutMs, first?.ended, ended);
       }
     }
   }
 
   /**
    * Confirms the start of jobs by extending them, see `needsConfirmation`. If that does not succeed in time, gives the
-   * jobs back, and returns false.
+   * jobs back, and returns false. A cancelled job is delivered with its signal aborted, and `takeNext` gives it back.
    */
-  async #confirm(jobs: readonly AssignedJob[]): Promise<boolean> {
-    const { environment, machine } = this.#client;
+  async #confirm(jobs: readonly AssignedJob[], revision: number): Promise<boolean> {
+    const { environment, machine, openJobs } = this.#client;
     const { queue, visibilityTimeoutMs } = this.#options;
     const options = { timeoutMs: visibilityTimeoutMs * CONFIRMATION_SHARE, signal: this.#ended.signal };
     const deadlineMs = environment.clock.nowMs() + options.timeoutMs;
@@ -160,7 +163,10 @@ class Taker {
       return machine()
         .extend({ ...this.#takerOf(this.#received + i), id, token }, options)
         .then(
-          (answer) => answer === "extended",
+          (answer) => {
+            if (answer === "cancelled") openJobs.cancellations.cancel(token, revision);
+            return answer !== "lost";
+          },
           () => false,
         );
     });
@@ -188,19 +194,21 @@ class Taker {
       // include them.
       void this.#returnUnanswered();
       if (count > 1) return this.#ask(1, lease, signal);
+      warnOfQueue(this.#client.environment, "worker-no-memory", this.#options.queue, NO_MEMORY);
       // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.
       throw new ConclaveError("BUSY", error.message, { cause: error });
     }
   }
 
-  #deliver(jobs: readonly AssignedJob[], requestedMs: number): TakenJob<unknown>[] {
+  #deliver(jobs: readonly AssignedJob[], requestedMs: number, revision: number): TakenJob<unknown>[] {
+    const request = { ...this.#options, requestedMs, revision };
     const delivered: TakenJob<unknown>[] = [];
     for (const call of this.#calls) {
       const job = jobs[jobs.length - this.#unanswered];
       if (job === undefined) break;
       this.#unanswered--;
       const taker = this.#takerOf(this.#received++);
-      const taken = new TakenJob(this.#client, taker, job, this.#options, requestedMs);
+      const taken = new TakenJob(this.#client, taker, job, request);
       delivered.push(taken);
       this.#remove(call).resolve(taken);
     }

@@ -4,21 +4,14 @@
 
 import { hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
-import { Backoff, isRetryable } from "../../../platform/retry.ts";
+import { onAbort } from "../../../platform/runtime/abort.ts";
 import { bindCallbacks, bindContext } from "../../../platform/runtime/async-context.ts";
 import { ShortLivedSet } from "../../../platform/runtime/collections.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { decodeError } from "../../../platform/runtime/thread/bridge.ts";
-import { formatStack } from "../../../platform/stack.ts";
-import { warnOfLateError } from "../../shared/late-error.ts";
 import { Turns } from "../../shared/turns.ts";
-import { warnOfQueue } from "../context.ts";
-import { type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
-import type { Completions } from "./completions.ts";
-import { type Job, type TakenJob, toReason } from "./job.ts";
-import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
-import type { Thrown } from "./threads/protocol.ts";
-import { UnrecoverableError } from "./unrecoverable.ts";
+import { Failures } from "./failures.ts";
+import type { Job } from "./job.ts";
+import { Runner, type RunnerOptions } from "./runner.ts";
+import type { TakenJob } from "./taken-job.ts";
 
 /** Options of `work`. */
 export interface WorkOptions<T> {
@@ -30,9 +23,18 @@ export interface WorkOptions<T> {
    */
   readonly backoffMs?: number;
   /**
-   * Called with each error that the job's function throws, and when a result can't be stored. If `onError` itself
-   * fails, the process gets a warning, and the worker continues. Without `onError`, the process gets a warning for each
-   * job that fails its final attempt, or that this worker loses.
+   * Returns the delay in milliseconds before the next attempt, or undefined for the job's usual back-off. It is called
+   * after an error or a timeout, if the job has attempts left. If it throws or returns anything else, the process gets a
+   * warning, and the job gets its usual back-off.
+   */
+  backoff?(error: unknown, job: Job<T>): number | undefined;
+  /** The default for jobs without the option `maxRunMs`. It counts from the start of the function. Default: no limit. */
+  readonly maxRunMs?: number;
+  /**
+   * Called with each error that the job's function throws, for each timeout, when a job is lost, when `nack` makes a job
+   * fail for good, and when a result can't be stored. It is not called for a cancelled job. If `onError` itself fails,
+   * the process gets a warning, and the worker continues. Without `onError`, the process gets a warning for each job
+   * that fails its final attempt, or that this worker loses.
    *
    * If the worker has to stop, for example because its secret has expired, `onError` gets that error, and null as the
    * job. That error becomes an unhandled rejection if `onError` is missing or fails.
@@ -43,11 +45,26 @@ export interface WorkOptions<T> {
 const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
   concurrency: "number?",
   backoffMs: "number?",
+  backoff: "function?",
+  maxRunMs: "number?",
   onError: "function?",
 };
 
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
 export interface QueueWorker {
+  /** The maximum number of jobs that this worker runs at the same time. */
+  readonly concurrency: number;
+  /** True between `pause` and `resume`. */
+  readonly isPaused: boolean;
+  /** Changes `concurrency`. Jobs that already run are not interrupted. @throws ConclaveError `INVALID_ARGUMENT` */
+  setConcurrency(concurrency: number): void;
+  /**
+   * Stops taking jobs until `resume`. Running jobs and other workers continue. Resolves when the running jobs have ended,
+   * or when the worker resumes. So a job of this worker must not await it.
+   */
+  pause(): Promise<void>;
+  /** Takes jobs again after `pause`. */
+  resume(): void;
   /**
    * Stops taking jobs, and waits until the running jobs have ended. Jobs that still run after `timeoutMs` go to other
    * workers: their signals are aborted, and their attempts do not count. By default there is no time limit.
@@ -58,76 +75,101 @@ export interface QueueWorker {
 
 const MAX_CONCURRENCY = 1_000;
 
-export interface WorkerSource<T> {
-  readonly environment: ClientEnvironment;
+export interface WorkerSource<T> extends RunnerOptions {
   readonly queue: string;
-  readonly visibilityTimeoutMs: number;
-  readonly completions: Completions;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
-/** Never throws, although the job's function might have thrown null, or an object whose getters throw. */
-function isUnrecoverable(error: unknown): boolean {
-  try {
-    return error instanceof UnrecoverableError || (error as Error).name === "UnrecoverableError";
-  } catch {
-    return false;
-  }
-}
-
-/** Rebuilds the error that a job's function has thrown in a thread. */
-function toError(end: Thrown): Error {
-  const error = decodeError(end.error);
-  return end.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error;
-}
-
-/** The worker that `queue.work` returns. */
+/** The worker that `queue.work` returns. It has a *slot* for each job that it can run, which is a loop over jobs. */
 export class FunctionWorker<T> implements QueueWorker {
   readonly #source: WorkerSource<T>;
-  readonly #run: ((job: TakenJob<T>) => unknown) | ThreadPool;
-  readonly #options: WorkOptions<T>;
-  readonly #closing = new AbortController();
-  readonly #running = new ShortLivedSet<TakenJob<T>>();
-  readonly #ended: Promise<unknown>;
+  readonly #failures: Failures<T>;
+  readonly #runner: Runner<T>;
+  readonly #maxRunMs: number | undefined;
   /**
    * Paces the starts of jobs. Jobs that were taken together would otherwise all compute in one turn of the event loop,
    * and time out if that takes too long.
    */
   readonly #turns: Turns;
+  /** The jobs that this worker has taken, until their attempts have ended. */
+  readonly #jobs = new ShortLivedSet<TakenJob<T>>();
+  /** Runs a slot in the async context of `work`, also if another request resumes the worker. */
+  readonly #startSlot = bindContext(() => this.#runSlot());
+  readonly #ended = Promise.withResolvers<void>();
+  readonly #removeListener: (() => void) | undefined;
+  /** Aborted and replaced to make the slots that wait for a job check whether they are still needed. */
+  #taking = new AbortController();
+  #concurrency = 0;
+  /** The number of slots that run a job or wait for one. */
+  #slots = 0;
+  /** Like `#slots`, but also counts the slots that only wait for their last acknowledgement. */
+  #unfinishedSlots = 0;
+  #pause: PromiseWithResolvers<void> | null = null;
+  #isClosing = false;
 
   constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
     checkOptions("queue.work", options, WORK_OPTIONS);
-    this.#source = source;
-    this.#turns = new Turns(source.environment.clock);
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
-    this.#run =
-      typeof run === "function" ? bindContext((job) => job.runTraced(run)) : createThreadPool(source.environment, run);
-    this.#options = bindCallbacks(options);
-    const { concurrency = 1 } = options;
+    const { concurrency = 1, backoffMs, maxRunMs } = options;
+    if (Number.isNaN(backoffMs)) throw invalidArgument("backoffMs must not be NaN.");
+    if (maxRunMs !== undefined && !(maxRunMs > 0)) {
+      throw invalidArgument(`maxRunMs must be more than 0, not ${maxRunMs}. For no limit, leave it out.`);
+    }
+    const { environment, queue } = source;
+    this.#source = source;
+    this.#failures = new Failures(environment, queue, bindCallbacks(options));
+    this.#runner = new Runner(source, run, this.#failures);
+    this.#maxRunMs = maxRunMs;
+    this.#turns = new Turns(environment.clock);
+    this.setConcurrency(concurrency);
+    // A paused worker has no call that would fail when the client closes.
+    this.#removeListener = environment.closed && onAbort(environment.closed, () => this.#stop());
+  }
+
+  get concurrency(): number {
+    return this.#concurrency;
+  }
+
+  get isPaused(): boolean {
+    return this.#pause !== null;
+  }
+
+  setConcurrency(concurrency: number): void {
     if (!(Number.isInteger(concurrency) && concurrency > 0 && concurrency <= MAX_CONCURRENCY)) {
       throw invalidArgument(`concurrency must be an integer from 1 to ${MAX_CONCURRENCY}, not ${concurrency}.`);
     }
-    if (Number.isNaN(options.backoffMs)) throw invalidArgument("backoffMs must not be NaN.");
-    const loops = Array.from({ length: concurrency }, () => this.#runJobs());
-    this.#ended = Promise.all([...loops, Promise.allSettled(loops).then(() => this.#closeThreads())]);
+    this.#concurrency = concurrency;
+    this.#runner.threads?.setMaxSize(concurrency);
+    this.#adjustSlots();
+  }
+
+  pause(): Promise<void> {
+    this.#pause ??= Promise.withResolvers();
+    const { promise } = this.#pause;
+    this.#adjustSlots();
+    return promise;
+  }
+
+  resume(): void {
+    this.#pause?.resolve();
+    this.#pause = null;
+    this.#adjustSlots();
   }
 
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions("worker.close", options, { timeoutMs: "number?" });
     const { timeoutMs } = options;
-    this.#closing.abort();
-    if (timeoutMs === undefined) {
-      await this.#ended;
-      return;
-    }
-    const { clock } = this.#source.environment;
+    this.#stop();
+    if (timeoutMs === undefined) return this.#ended.promise;
     await new Promise<void>((resolve, reject) => {
-      const timer = clock.setTimer(timeoutMs, () => {
-        void Promise.all([...this.#running].map((job) => job.release())).then(() => resolve(this.#closeThreads()));
+      const timer = this.#source.environment.clock.setTimer(timeoutMs, () => {
+        void Promise.all([...this.#jobs].map((job) => job.release())).then(() =>
+          resolve(this.#runner.threads?.close()),
+        );
       });
-      this.#ended.then(() => resolve(), reject).finally(() => timer.cancel());
+      this.#ended.promise.then(resolve, reject).finally(() => timer.cancel());
     });
   }
 
@@ -135,147 +177,98 @@ export class FunctionWorker<T> implements QueueWorker {
     return this.close();
   }
 
-  #closeThreads(): Promise<void> | undefined {
-    return typeof this.#run === "function" ? undefined : this.#run.close();
+  #stop(): void {
+    this.#isClosing = true;
+    this.#removeListener?.();
+    this.#adjustSlots();
   }
 
-  /** Runs one job after the other, until the worker or its client is closed. */
-  async #runJobs(): Promise<void> {
-    for (let job = await this.#take(); job !== null; ) job = await this.#runJob(job);
+  get #wantedSlots(): number {
+    return this.#isClosing || this.isPaused ? 0 : this.#concurrency;
   }
 
-  /** Takes a job, and starts extending it. Returns null if the worker has to stop. */
+  #adjustSlots(): void {
+    if (this.#slots > this.#wantedSlots) {
+      const taking = this.#taking;
+      this.#taking = new AbortController();
+      taking.abort();
+    }
+    while (this.#slots < this.#wantedSlots) void this.#startSlot();
+    this.#resolveIfIdle();
+  }
+
+  #resolveIfIdle(): void {
+    if (this.#unfinishedSlots > 0) return;
+    this.#pause?.resolve();
+    if (this.#isClosing) this.#ended.resolve(this.#runner.threads?.close());
+  }
+
+  /** Runs one job after the other, until the slot is no longer needed. */
+  async #runSlot(): Promise<void> {
+    this.#slots++;
+    this.#unfinishedSlots++;
+    /** The completions of this slot that the cluster has not answered yet. There are at most two. */
+    const completions = new ShortLivedSet<Promise<void>>();
+    while (this.#slots <= this.#wantedSlots) {
+      const job = await this.#take();
+      if (job === null) continue;
+      for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
+      const result = await (this.#canStart(job) ? this.#runner.run(job) : this.#returnUnstarted(job));
+      if (result === null) {
+        this.#jobs.delete(job);
+        continue;
+      }
+      const completed: Promise<void> = this.#runner.complete(job, result).then(() => {
+        this.#jobs.delete(job);
+        completions.delete(completed);
+      });
+      completions.add(completed);
+      // Asks for the next job in the same tick as the acknowledgement, so that both share one commit. That job can run
+      // while a result waits for memory, which matters if it is the parent that frees the memory.
+      if (completions.size > 1) await Promise.race(completions);
+    }
+    this.#slots--;
+    await Promise.all(completions);
+    this.#unfinishedSlots--;
+    this.#resolveIfIdle();
+  }
+
+  /** Takes a job, and starts extending it. Returns null if the slot might no longer be needed. Never rejects. */
   async #take(): Promise<TakenJob<T> | null> {
-    const { signal } = this.#closing;
-    if (signal.aborted) return null;
+    const { signal } = this.#taking;
     try {
-      if (typeof this.#run !== "function") await this.#track(this.#run.ready(signal));
+      const loaded = this.#runner.threads?.ready(signal);
+      if (loaded !== undefined) {
+        this.#source.environment.clock.test?.trackHandler(loaded);
+        await loaded;
+      }
       const job = await this.#source.take(signal);
-      this.#running.add(job);
-      job.keep();
+      this.#jobs.add(job);
+      job.keep(this.#failures, this.#maxRunMs);
       return job;
     } catch (error) {
-      if (signal.aborted || hasCode(error, "CLOSED")) return null;
-      this.#closing.abort();
-      if (!(await this.#report(error, null))) throw error;
+      if (signal.aborted) return null;
+      this.#stop();
+      if (hasCode(error, "CLOSED")) return null;
+      if (!(await this.#failures.report(error, null))) this.#ended.reject(error);
       // Warns too, because `onError` might be written only for errors of jobs, and hide this error.
-      this.#warn("worker-stopped", `A worker has stopped, and takes no more jobs: ${messageOf(error)}`);
+      else this.#failures.warn("worker-stopped", `A worker has stopped, and takes no more jobs: ${messageOf(error)}`);
       return null;
     }
   }
 
-  /** Runs a job. Returns the next job, or null if the worker has to stop. */
-  async #runJob(job: TakenJob<T>): Promise<TakenJob<T> | null> {
-    let next: Promise<TakenJob<T> | null> | undefined;
-    let threadStack: string | undefined;
-    try {
-      for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
-      if (job.hasEnded) await this.#returnUnstarted(job);
-      else {
-        const run = this.#run;
-        const returned =
-          typeof run === "function" ? encodeResult(await this.#track(run(job))) : await this.#track(run.run(job));
-        if ("error" in returned) {
-          threadStack = returned.stack;
-          throw toError(returned);
-        }
-        const completed = job.hasEnded && hasCode(job.signal.reason, "RELEASED") ? null : this.#complete(job, returned);
-        next = this.#take(); // Asks in the same tick as the acknowledgement, so that both share one commit.
-        await completed;
-      }
-    } catch (error) {
-      if (!job.hasEnded) await this.#fail(job, error, threadStack ?? formatStack(error));
-      else if (this.#options.onError === undefined) this.#warnOfAbort(job, error);
-      void this.#report(error, job);
-    }
-    this.#running.delete(job);
-    return next ?? this.#take();
+  #canStart(job: TakenJob<T>): boolean {
+    return job.interruption === null && !this.isPaused && this.#slots <= this.#concurrency;
   }
 
-  /** Lets `advanceTime` of a test cluster wait for a result. */
-  #track<R>(result: R): R | Promise<Awaited<R>> {
-    const { test } = this.#source.environment.clock;
-    if (test === undefined) return result;
-    const promise = Promise.resolve(result); // Calls `then` only once: a query builder would run its query again.
-    test.trackHandler(promise);
-    return promise;
-  }
-
-  /** Completes a job. If its result can't be stored, completes it without the result, so that it does not run again. */
-  async #complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
-    const { id } = job;
-    const { environment, completions } = this.#source;
-    let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
-    // Does not use `retryUntilAvailable`, which needs `job.signal`. That signal is costly, and created only on first
-    // use.
-    for (const backoff = new Backoff(environment); ; ) {
-      try {
-        await job.complete(outcome, (ack) => completions.ack(ack, job));
-        break;
-      } catch (error) {
-        if (outcome.result !== undefined && hasCode(error, "TOO_LARGE")) {
-          outcome = { resultError: toReason(messageOf(error)) };
-          continue;
-        }
-        if (!isRetryable(error)) throw hasCode(error, "ABORTED") ? job.signal.reason : error;
-        await backoff.wait(error, job.signal);
-        job.signal.throwIfAborted(); // Stops retrying once another worker might have the job.
-      }
-    }
-    if (outcome.resultError === undefined) return;
-    if (this.#options.onError === undefined)
-      this.#warn(
-        "job-result-missing",
-        `The result of a job is missing, although the job is completed. ${outcome.resultError}`,
-      );
-    void this.#report(resultNotStored(id, outcome.resultError), job);
-  }
-
-  async #fail(job: TakenJob<T>, error: unknown, stack: string): Promise<void> {
-    const { id, attempt } = job;
-    const reason = toReason(messageOf(error));
-    const delayMs = job.backoffMs(this.#options.backoffMs ?? 1_000);
-    const failure = { delayMs, reason, stack, isUnrecoverable: isUnrecoverable(error) };
-    // If the cluster does not answer, another worker gets the job after its visibility timeout.
-    const state = await job.fail(failure, { timeoutMs: this.#source.visibilityTimeoutMs }).catch(() => null);
-    // Also warns if the cluster has not answered: the error might not be stored, and the attempt might have been the
-    // final one.
-    if (this.#options.onError === undefined && (state === "failed" || state === null))
-      this.#warn("job-failed", `Job "${id}" has failed in attempt ${attempt}: ${reason}`, stack);
-  }
-
-  #returnUnstarted(job: TakenJob<T>): Promise<void> {
-    if (!job.canRepeat && hasCode(job.signal.reason, "LOST")) {
+  async #returnUnstarted(job: TakenJob<T>): Promise<null> {
+    if (!job.canRepeat && job.interruption?.code === "LOST") {
+      const text = `Job "${job.id}" has not started in time, because the event loop was blocked.`;
       const remedy =
         "With `maxAttempts: 1` it may have failed. Call `queue.retry` for it, and run blocking jobs in threads.";
-      this.#warn("job-lost", `Job "${job.id}" has not started in time, because the event loop was blocked. ${remedy}`);
+      this.#failures.warn("job-lost", `${text} ${remedy}`);
     }
-    return job.releaseUnstarted();
-  }
-
-  #warnOfAbort({ id, attempt, signal }: Job<T>, error: unknown): void {
-    warnOfLateError(this.#source.environment, "A job of a queue", error, signal);
-    if (!hasCode(signal.reason, "LOST")) return;
-    const remedy = "If it blocks the event loop, run it in a thread, or raise `visibilityTimeoutMs`.";
-    this.#warn("job-lost", `Job "${id}" was not acknowledged in time in attempt ${attempt}. ${remedy}`);
-  }
-
-  /** Calls `onError`. Returns false if that option is missing, or has thrown. Never rejects. */
-  async #report(error: unknown, job: Job<T> | null): Promise<boolean> {
-    try {
-      await this.#options.onError?.(error, job);
-      return this.#options.onError !== undefined;
-    } catch (bug) {
-      this.#warn(
-        "on-error-failed",
-        `onError of a queue's worker has failed: ${messageOf(bug)}`,
-        `It was called with: ${messageOf(error)}`,
-      );
-      return false;
-    }
-  }
-
-  #warn(kind: string, text: string, detail = ""): void {
-    warnOfQueue(this.#source.environment, kind, this.#source.queue, text, detail);
+    await job.releaseUnstarted();
+    return null;
   }
 }

@@ -2,21 +2,23 @@
 
 import { type MessagePort, parentPort } from "node:worker_threads";
 import { abortedError } from "../../../../client/errors.ts";
-import { ConclaveError } from "../../../../platform/errors.ts";
-import { exposeSignal, isAborted } from "../../../../platform/runtime/abort.ts";
+import type { CallOptions } from "../../../../client/options.ts";
+import { isAborted } from "../../../../platform/runtime/abort.ts";
 import { standardClock as clock } from "../../../../platform/runtime/clock.ts";
 import type { Timer } from "../../../../platform/runtime/environment.ts";
 import { Bridge, encodeError } from "../../../../platform/runtime/thread/bridge.ts";
 import { trackExitOwner } from "../../../../platform/runtime/thread/exit-owner.ts";
-import { formatStack } from "../../../../platform/stack.ts";
+import { describeThrown, formatStack } from "../../../../platform/stack.ts";
 import { decodeData, encodeData, encodeResult } from "../../data.ts";
 import { MAX_PROGRESS_BYTES } from "../../records.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
-import type { AckOptions, Job } from "../job.ts";
+import { type AckOptions, DISPOSED, type Job } from "../job.ts";
+import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";
 import {
   ABORTED,
   type JobMethod,
   type SentJob,
+  type SentThrown,
   Stage,
   type ThreadFunctions,
   type WorkerFunctions,
@@ -32,7 +34,7 @@ const REPORTS_INTERVAL_MS = 250;
 const port = parentPort as MessagePort;
 const bridge = new Bridge<WorkerFunctions>(port);
 let run: (job: Job<unknown>) => unknown;
-let checkSignal = (): void => {};
+let lastSignal: JobSignal | undefined;
 
 /** The `stage` of the job that has started most recently. */
 let lastStage: Int32Array;
@@ -40,21 +42,13 @@ const stages = trackExitOwner<Int32Array>((stage) => {
   if (stage !== lastStage) Atomics.store(lastStage, 0, Stage.interrupted);
 });
 
-function createSignal({ id, expiry }: SentJob): AbortSignal {
+function createSignal({ id, maxRunMs, expiry }: SentJob): JobSignal {
   const startMs = clock.nowMs();
-  const controller = new AbortController();
-  let hasEnded = false;
-  checkSignal = () => {
+  return new JobSignal(() => {
     const endMs = Atomics.load(expiry, 0);
-    if (hasEnded || clock.nowMs() - startMs < endMs) return;
-    hasEnded = true; // Set first, because some runtimes read `signal.aborted` during the abort, which calls this again.
-    controller.abort(
-      endMs === ABORTED.RELEASED
-        ? new ConclaveError("RELEASED", `Job "${id}" was acknowledged or returned.`)
-        : new ConclaveError("LOST", `Job "${id}" was not acknowledged in time. Another client may have it.`),
-    );
-  };
-  return exposeSignal(controller, checkSignal);
+    if (clock.nowMs() - startMs < endMs) return null;
+    return interruptionError(INTERRUPTIONS.find((code) => ABORTED[code] === endMs) ?? "LOST", id, maxRunMs);
+  });
 }
 
 /** Returns the sender of a job's progress. It throttles reports, so that a tight loop can't flood the main thread. */
@@ -84,6 +78,59 @@ function isUnrecoverable(error: unknown): boolean {
   return false;
 }
 
+function encodeThrown(error: unknown): SentThrown {
+  const [reason, stack] = [describeThrown(error), formatStack(error)];
+  const plain = { name: "Error", message: reason, stack: "" };
+  try {
+    const sent = error instanceof Error ? structuredClone(encodeError(error)) : plain;
+    return { error: sent, reason, stack, isUnrecoverable: isUnrecoverable(error) };
+  } catch {
+    return { error: plain, reason, stack, isUnrecoverable: false }; // A getter has thrown, or a field can't be copied.
+  }
+}
+
+function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof createProgress>): Job<unknown> {
+  const { id, name, group, createdAt, attempt, maxAttempts, fencingToken } = sent;
+  let hasEnded = false;
+  const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
+    if (isAborted(own)) throw abortedError(own);
+    progress.flush();
+    const encoded = result === undefined ? undefined : encodeData("result", result);
+    await bridge.ask("call", fencingToken, method, options, encoded);
+  };
+  const end = async (method: JobMethod, options: AckOptions | undefined): Promise<void> => {
+    signal.suspend();
+    try {
+      await call(method, options);
+      hasEnded = true;
+    } catch (error) {
+      signal.resume();
+      throw error;
+    }
+  };
+  const updateData = async (data: unknown, { signal: own, ...options }: CallOptions = {}): Promise<void> => {
+    if (isAborted(own)) throw abortedError(own);
+    await bridge.ask("updateData", fencingToken, encodeData("data", data), options);
+    Object.assign(job, { data });
+  };
+  const job: Job<unknown> = {
+    ...{ id, name, group, createdAt, attempt, maxAttempts, fencingToken },
+    signal: signal.signal,
+    data: decodeData("data", sent.data),
+    progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
+    ack: (options) => signal.guard(end("ack", options)),
+    nack: (options) => signal.guard(end("nack", options)),
+    moveToDelayed: (options) => signal.guard(end("moveToDelayed", options)),
+    extend: (options) => signal.guard(call("extend", options)),
+    updateData: (data, options) => signal.guard(updateData(data, options)),
+    getChildrenValues: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildValue<R>),
+    getChildren: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildResult<R>),
+    [Symbol.asyncDispose]: async () =>
+      hasEnded || signal.check() !== null ? undefined : job.nack({ reason: DISPOSED }),
+  };
+  return job;
+}
+
 const functions: ThreadFunctions = {
   async load(url) {
     const { default: exported } = await import(url);
@@ -93,43 +140,28 @@ const functions: ThreadFunctions = {
   },
 
   async run(sent) {
-    const { id, name, group, attempt, fencingToken, stage } = sent;
+    const { stage } = sent;
     lastStage = stage;
     Atomics.store(stage, 0, Stage.started);
     const signal = createSignal(sent);
-    const progress = createProgress(fencingToken);
-    const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
-      if (isAborted(own)) throw abortedError(own);
-      progress.flush();
-      const encoded = result === undefined ? undefined : encodeData("result", result);
-      await bridge.ask("call", fencingToken, method, options, encoded);
-    };
-    const job: Job<unknown> = {
-      ...{ id, name, group, attempt, fencingToken, signal },
-      data: decodeData("data", sent.data),
-      progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
-      ack: (options) => call("ack", options),
-      nack: (options) => call("nack", options),
-      moveToDelayed: (options) => call("moveToDelayed", options),
-      extend: (options) => call("extend", options),
-      getChildrenValues: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildValue<R>),
-      getChildren: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildResult<R>),
-      [Symbol.asyncDispose]: async () => (signal.aborted ? undefined : call("nack")),
-    };
+    lastSignal = signal;
+    const progress = createProgress(sent.fencingToken);
     try {
-      const returned = await stages.run(stage, run, job);
+      const returned = await stages.run(stage, run, createJob(sent, signal, progress));
       // A function that has seen the abort might have returned a partial result. The main thread might not have noticed
       // yet that the job is lost, so it would complete the job.
-      if (signal.aborted && signal.reason.code === "LOST") throw signal.reason;
+      const interruption = signal.suspend();
+      if (interruption?.code === "LOST") throw interruption;
       return encodeResult(returned);
     } catch (error) {
-      return { error: encodeError(error), stack: formatStack(error), isUnrecoverable: isUnrecoverable(error) };
+      signal.suspend();
+      return encodeThrown(error);
     } finally {
       progress.flush();
     }
   },
 
-  check: () => checkSignal(),
+  check: () => void lastSignal?.check(),
 };
 
 port.on("message", bridge.serve(functions));

@@ -3,25 +3,35 @@
 import { startJobThread } from "#environment";
 import { closedError } from "../../../../client/errors.ts";
 import { waitAtMost } from "../../../../client/lease.ts";
-import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../../../platform/errors.ts";
+import { ConclaveError, invalidArgument, messageOf } from "../../../../platform/errors.ts";
 import { onAbort } from "../../../../platform/runtime/abort.ts";
 import type { ClientEnvironment, ProgramThread, Timer } from "../../../../platform/runtime/environment.ts";
-import { Bridge } from "../../../../platform/runtime/thread/bridge.ts";
+import { Bridge, decodeError } from "../../../../platform/runtime/thread/bridge.ts";
 import { warn } from "../../../../platform/runtime/warning.ts";
 import { formatStack } from "../../../../platform/stack.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeData } from "../../data.ts";
-import type { MoveToDelayedOptions, TakenJob } from "../job.ts";
-import { ABORTED, Stage, type ThreadFunctions, type Thrown, type WorkerFunctions } from "./protocol.ts";
+import type { Thrown } from "../failures.ts";
+import type { MoveToDelayedOptions } from "../job.ts";
+import { type Interruption, MAX_STOP_MS } from "../job-signal.ts";
+import type { TakenJob } from "../taken-job.ts";
+import { UnrecoverableError } from "../unrecoverable.ts";
+import { ABORTED, NO_EXPIRY, type SentThrown, Stage, type ThreadFunctions, type WorkerFunctions } from "./protocol.ts";
 
-/** If a job's function still runs this long after its signal was aborted, its thread is stopped. */
-const MAX_STOP_MS = 1_000;
 const MAX_LOAD_MS = 60_000;
 /**
  * How often the job's expiry is copied to its thread within the job's remaining time. The thread thus sees each
  * extension before the old expiry.
  */
 const UPDATES_PER_EXPIRY = 4;
+
+const IGNORED_SIGNAL = `was stopped, because its function went on for ${MAX_STOP_MS} ms after its signal was aborted`;
+
+/** Rebuilds the error that a job's function has thrown in a thread. */
+function decodeThrown(sent: SentThrown): Thrown {
+  const error = decodeError(sent.error);
+  return { ...sent, error: sent.isUnrecoverable ? Object.setPrototypeOf(error, UnrecoverableError.prototype) : error };
+}
 
 class JobThread {
   readonly #thread: ProgramThread;
@@ -31,10 +41,8 @@ class JobThread {
   readonly #ending = new AbortController();
   readonly exited: Promise<unknown>;
   #job: TakenJob<unknown> | null = null;
-  /**
-   * True if the function has called `ack`, `nack` or `moveToDelayed`. Its thread is then not stopped after the abort.
-   */
-  #hasEndedJob = false;
+  /** Copies the state of the current job to `SentJob.expiry`. */
+  #updateExpiry = (): void => {};
 
   constructor(thread: ProgramThread, clock: ClientEnvironment["clock"]) {
     this.#thread = thread;
@@ -45,11 +53,12 @@ class JobThread {
         if (this.#job?.fencingToken === fencingToken) this.#job.progress(decodeData("progress", value)).catch(() => {});
       },
       children: async (fencingToken) => this.#jobWith(fencingToken).fetchChildren(),
+      updateData: async (fencingToken, data, options) =>
+        this.#jobWith(fencingToken).updateData(decodeData("data", data), options),
       call: async (fencingToken, method, options, result) => {
         const job = this.#jobWith(fencingToken);
-        this.#hasEndedJob ||= method !== "extend";
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
-        await job[method](all as MoveToDelayedOptions);
+        await job[method](all as MoveToDelayedOptions).finally(() => this.#updateExpiry());
       },
     };
     thread.on("message", this.#bridge.serve(functions));
@@ -78,38 +87,35 @@ class JobThread {
   }
 
   async run(job: TakenJob<unknown>, stage: Int32Array): Promise<EncodedResult | Thrown> {
-    const { id, name, group, attempt, fencingToken, signal } = job;
+    const { id, name, group, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, signal } = job;
     const data = encodeData("data", job.data, Number.POSITIVE_INFINITY);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
     const startMs = this.#clock.nowMs();
     let timer: Timer | undefined;
     const update = (): void => {
-      const { remainingMs } = job;
-      if (signal.aborted) return;
-      Atomics.store(expiry, 0, BigInt(Math.floor(this.#clock.nowMs() - startMs + remainingMs)));
-      timer = this.#clock.setTimer(remainingMs / UPDATES_PER_EXPIRY, update);
-    };
-    const removeListener = onAbort(signal, () => {
-      const isReleased = hasCode(signal.reason, "RELEASED");
-      Atomics.store(expiry, 0, isReleased ? ABORTED.RELEASED : ABORTED.LOST);
-      this.#bridge.tell("check");
+      const { remainingMs, interruption, hasEnded } = job;
       timer?.cancel();
-      if (isReleased && this.#hasEndedJob) return;
-      const reason = `was stopped, because its function went on for ${MAX_STOP_MS} ms after its signal was aborted`;
-      timer = this.#clock.setTimer(MAX_STOP_MS, () => this.stop(reason, signal.reason));
-    });
-    [this.#job, this.#hasEndedJob] = [job, false];
+      if (interruption !== null) {
+        Atomics.store(expiry, 0, ABORTED[interruption.code as Interruption]);
+        this.#bridge.tell("check");
+      } else if (hasEnded) Atomics.store(expiry, 0, NO_EXPIRY);
+      else {
+        Atomics.store(expiry, 0, BigInt(Math.floor(this.#clock.nowMs() - startMs + remainingMs)));
+        timer = this.#clock.setTimer(remainingMs / UPDATES_PER_EXPIRY, update);
+      }
+    };
+    const removeListener = onAbort(signal, update);
+    [this.#job, this.#updateExpiry] = [job, update];
+    job.start(() => this.stop(IGNORED_SIGNAL, signal.reason));
     update();
     try {
-      const sent = { id, name, group, data, attempt, fencingToken, expiry, stage };
-      return await this.#untilEnd(this.#bridge.ask("run", sent));
+      const sent = { id, name, group, data, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, expiry, stage };
+      const outcome = await this.#untilEnd(this.#bridge.ask("run", sent));
+      return "error" in outcome ? decodeThrown(outcome) : outcome;
     } finally {
-      this.#job = null;
+      [this.#job, this.#updateExpiry] = [null, () => {}];
       timer?.cancel();
       removeListener();
-      // Aborts the signal of this job, so that any work which the function has left running stops.
-      Atomics.store(expiry, 0, ABORTED.RELEASED);
-      this.#bridge.tell("check");
     }
   }
 
@@ -145,11 +151,23 @@ export class ThreadPool {
   readonly #runs = new Set<Promise<unknown>>();
   /** Null before the first thread starts, and after the module has failed to load. */
   #loaded: Promise<void> | null = null;
+  #maxSize = 1;
   #isClosed = false;
 
   constructor(environment: ClientEnvironment, { href }: URL) {
     this.#environment = environment;
     this.#url = href;
+  }
+
+  /** Stops the threads beyond this number. A busy thread is stopped after its job. */
+  setMaxSize(maxSize: number): void {
+    this.#maxSize = maxSize;
+    this.#stopSpareThreads();
+  }
+
+  #stopSpareThreads(): void {
+    const spare = this.#idle.splice(Math.max(0, this.#maxSize - this.#runs.size));
+    for (const thread of spare) thread.stop("is no longer needed");
   }
 
   /** Resolves when a thread has loaded the module. @throws ConclaveError `INVALID_ARGUMENT`, `NOT_SUPPORTED` */
@@ -193,7 +211,7 @@ export class ThreadPool {
       await job.releaseUnstarted();
       throw error;
     }
-    // The job might have been lost while the thread started.
+    // The job might have been lost or cancelled while the thread started.
     const running = job.signal.aborted
       ? job.releaseUnstarted().then(() => Promise.reject(job.signal.reason))
       : thread.run(job, stage);
@@ -203,6 +221,7 @@ export class ThreadPool {
     } finally {
       this.#runs.delete(running);
       if (!thread.ending.aborted) this.#idle.push(thread);
+      this.#stopSpareThreads();
     }
   }
 

@@ -3,9 +3,12 @@
 import type { SentError } from "../../../../platform/runtime/thread/bridge.ts";
 import type { EncodedResult } from "../../data.ts";
 import type { SentChild } from "../child-results.ts";
+import type { Interruption } from "../job-signal.ts";
 
-/** The values of `SentJob.expiry` after the job's signal was aborted. */
-export const ABORTED = { LOST: -1n, RELEASED: -2n } as const;
+/** The values of `SentJob.expiry` after the job's signal was aborted, by the code of its reason. */
+export const ABORTED: Readonly<Record<Interruption, bigint>> = { LOST: -1n, RELEASED: -2n, TIMEOUT: -3n, ABORTED: -4n };
+/** The value of `SentJob.expiry` after the function has ended the attempt. */
+export const NO_EXPIRY = 2n ** 62n;
 
 /**
  * How far a job has got in its thread. `interrupted` means that leftovers of an earlier job, such as a timer, have
@@ -18,7 +21,10 @@ export interface SentJob {
   readonly name: string;
   readonly group: string | null;
   readonly data: Uint8Array;
+  readonly createdAt: number;
   readonly attempt: number;
+  readonly maxAttempts: number;
+  readonly maxRunMs: number | undefined;
   readonly fencingToken: number;
   /**
    * The time at which the job's signal is aborted, in milliseconds after the job's start. It is in shared memory
@@ -31,8 +37,10 @@ export interface SentJob {
   readonly stage: Int32Array;
 }
 
-export interface Thrown {
+export interface SentThrown {
   readonly error: SentError;
+  /** See `describeThrown`. */
+  readonly reason: string;
   /** See `formatStack`. */
   readonly stack: string;
   readonly isUnrecoverable: boolean;
@@ -42,7 +50,7 @@ export type JobMethod = "ack" | "nack" | "moveToDelayed" | "extend";
 
 export type ThreadFunctions = {
   load(url: string): Promise<void>;
-  run(job: SentJob): Promise<EncodedResult | Thrown>;
+  run(job: SentJob): Promise<EncodedResult | SentThrown>;
   /** Makes the thread read `expiry`, and abort the job's signal if necessary. */
   check(): void;
 };
@@ -54,5 +62,6 @@ export type ThreadFunctions = {
 export type WorkerFunctions = {
   progress(fencingToken: number, value: Uint8Array): void;
   children(fencingToken: number): Promise<readonly SentChild[]>;
+  updateData(fencingToken: number, data: Uint8Array, options: object): Promise<void>;
   call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
 };

@@ -1,0 +1,132 @@
+/**
+ * Tells the jobs of a client that they were cancelled. All jobs share one watch, which starts only when a job has been
+ * held for `WATCH_AFTER_MS`. Short jobs and idle clients therefore cost the cluster nothing.
+ */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import { hasCode } from "../../../platform/errors.ts";
+import { Backoff, retryUntilAvailable } from "../../../platform/retry.ts";
+import { withoutContext } from "../../../platform/runtime/async-context.ts";
+import { ShortLivedMap } from "../../../platform/runtime/collections.ts";
+import type { ClientEnvironment, Timer } from "../../../platform/runtime/environment.ts";
+import type { queues } from "../machine/machine.ts";
+import { CANCEL_TOPIC } from "../transitions.ts";
+import type { Hold } from "./hold.ts";
+
+const WATCH_AFTER_MS = 50;
+/** The watch outlasts the last job by up to this time, so that a series of jobs shares it. */
+const LINGER_MS = 1_000;
+const MAX_RECENT = 1_000;
+
+interface Watch {
+  /** Each cancellation after this revision is in `#recent`, or is still to come. */
+  afterRevision: number;
+  readonly ended: AbortController;
+}
+
+export class Cancellations {
+  readonly #environment: ClientEnvironment;
+  readonly #machine: () => ClientOf<typeof queues>;
+  /** By their fencing tokens, in the order of their delivery. */
+  readonly #holds = new ShortLivedMap<number, Hold>();
+  /** The revisions of the latest cancellations, by fencing token. A cancellation can arrive before its job. */
+  readonly #recent = new Map<number, number>();
+  #watch: Watch | null = null;
+  #timer: Timer | null = null;
+
+  constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
+    this.#environment = environment;
+    this.#machine = machine;
+  }
+
+  add(hold: Hold): void {
+    this.#holds.set(hold.job.token, hold);
+    if (this.#watch === null) this.#setTimer(WATCH_AFTER_MS);
+    else if (hold.delivery.revision < this.#watch.afterRevision) this.#check(hold, this.#watch.ended.signal);
+  }
+
+  delete(hold: Hold): void {
+    this.#holds.delete(hold.job.token);
+    if (this.#watch !== null && this.#holds.size === 0) this.#setTimer(LINGER_MS);
+  }
+
+  /** Returns true if the attempt with this fencing token was cancelled recently. */
+  has(token: number): boolean {
+    return this.#recent.has(token);
+  }
+
+  /** Cancels the attempt with this fencing token, also if its job is delivered later. */
+  cancel(token: number, revision: number): void {
+    this.#recent.set(token, revision);
+    for (const [oldToken, oldRevision] of this.#recent) {
+      if (this.#recent.size <= MAX_RECENT) break;
+      this.#recent.delete(oldToken);
+      if (this.#watch !== null) this.#watch.afterRevision = Math.max(this.#watch.afterRevision, oldRevision);
+    }
+    this.#holds.get(token)?.cancel();
+  }
+
+  /** Ends the watch and the timer. The next job starts them again. */
+  stop(): void {
+    this.#watch?.ended.abort();
+    this.#timer?.cancel();
+    [this.#watch, this.#timer] = [null, null];
+  }
+
+  #setTimer(delayMs: number): void {
+    // The timer and the watch outlast the job that starts them, so they must not keep its async context alive.
+    this.#timer ??= withoutContext(() => this.#environment.clock.setTimer(delayMs, () => this.#update()));
+  }
+
+  /** Starts or ends the watch, as the jobs need it. */
+  #update(): void {
+    this.#timer = null;
+    const [oldest] = this.#holds.values();
+    if (oldest === undefined) this.stop();
+    else if (this.#watch === null) {
+      const remainingMs = oldest.delivery.requestedMs + WATCH_AFTER_MS - this.#environment.clock.nowMs();
+      if (remainingMs > 0) this.#setTimer(remainingMs);
+      else void this.#follow(oldest.job.queue);
+    }
+  }
+
+  /** Runs the watch until `stop`. Never rejects. @param queue any queue that this client may read */
+  async #follow(queue: string): Promise<void> {
+    let revision = Number.POSITIVE_INFINITY;
+    for (const { delivery } of this.#holds.values()) revision = Math.min(revision, delivery.revision);
+    const watch = { afterRevision: revision, ended: new AbortController() };
+    const { signal } = watch.ended;
+    this.#watch = watch;
+    const backoff = new Backoff(this.#environment);
+    for (let hasGap = false; !signal.aborted; ) {
+      try {
+        if (hasGap) {
+          revision = await this.#machine().revision({ queue }, { signal });
+          [watch.afterRevision, hasGap] = [revision, false];
+          for (const hold of this.#holds.values()) this.#check(hold, signal);
+        }
+        for await (const next of this.#machine().changes({ topic: CANCEL_TOPIC, fromRevision: revision + 1, signal })) {
+          revision = next.revision;
+          if (next.change.type === "cancel") this.cancel(next.change.token, revision);
+        }
+      } catch (error) {
+        if (signal.aborted || hasCode(error, "CLOSED")) return;
+        hasGap ||= hasCode(error, "COMPACTED");
+        await backoff.wait(error, signal);
+      }
+    }
+  }
+
+  /**
+   * Reads a job whose cancellation the watch might have missed. An extension would answer that too, but it would
+   * postpone the visibility timeout of a job of `take` that the program has forgotten.
+   */
+  #check(hold: Hold, signal: AbortSignal): void {
+    const { queue, id, serial } = hold.job;
+    const read = () => this.#machine().job({ queue, id, serial, isBrief: true }, { signal });
+    retryUntilAvailable(this.#environment, read, signal).then(
+      ({ job }) => job?.isCancelling === true && hold.cancel(),
+      () => {}, // The next extension of the job finds out.
+    );
+  }
+}

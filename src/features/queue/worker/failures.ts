@@ -1,0 +1,97 @@
+/** Decides the back-off of failed attempts, and reports failures: to `onError`, or else as warnings. */
+
+import { messageOf } from "../../../platform/errors.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { describeThrown, formatStack } from "../../../platform/stack.ts";
+import { warnOfQueue } from "../context.ts";
+import type { Job } from "./job.ts";
+import type { TakenJob } from "./taken-job.ts";
+import { UnrecoverableError } from "./unrecoverable.ts";
+import type { WorkOptions } from "./worker.ts";
+
+/** A value that has made an attempt fail. */
+export interface Thrown {
+  readonly error: unknown;
+  readonly reason: string;
+  readonly stack?: string | undefined;
+  readonly isUnrecoverable?: boolean | undefined;
+}
+
+export const toThrown = (error: unknown): Thrown => ({
+  error,
+  reason: describeThrown(error),
+  stack: formatStack(error),
+  isUnrecoverable: isUnrecoverable(error),
+});
+
+/** Never throws, although the job's function might have thrown null, or an object whose getters throw. */
+function isUnrecoverable(error: unknown): boolean {
+  try {
+    return error instanceof UnrecoverableError || (error as Error).name === "UnrecoverableError";
+  } catch {
+    return false;
+  }
+}
+
+export class Failures<T> {
+  readonly #environment: ClientEnvironment;
+  readonly #queue: string;
+  readonly #options: WorkOptions<T>;
+
+  /** @param options those of the worker. A job of `take` has no worker */
+  constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoffMs: 0 }) {
+    this.#environment = environment;
+    this.#queue = queue;
+    this.#options = options;
+  }
+
+  get hasOnError(): boolean {
+    return this.#options.onError !== undefined;
+  }
+
+  /** Returns the delay before the next attempt of a job. */
+  delayMs(job: TakenJob<T>, { error, isUnrecoverable }: Thrown): number {
+    const isFinal = isUnrecoverable === true || job.attempt >= job.maxAttempts;
+    return (isFinal ? undefined : this.#askBackoff(error, job)) ?? job.backoffMs(this.#options.backoffMs ?? 1_000);
+  }
+
+  #askBackoff(error: unknown, job: Job<T>): number | undefined {
+    let problem: string;
+    try {
+      const delayMs: unknown = this.#options.backoff?.(error, job);
+      if (delayMs === undefined || (typeof delayMs === "number" && !Number.isNaN(delayMs))) return delayMs;
+      Promise.resolve(delayMs).catch(() => {}); // The function might be async.
+      problem = `It must return a number or undefined, not ${messageOf(delayMs)}.`;
+    } catch (bug) {
+      problem = describeThrown(bug);
+    }
+    this.warn("backoff-failed", `\`backoff\` of a worker has failed, so the job gets its usual delay. ${problem}`);
+    return undefined;
+  }
+
+  /** Reports a failed attempt. Without `onError`, warns only if the attempt might have been the final one. */
+  reportAttempt(job: Job<T>, { error, reason, stack }: Thrown, mayBeFinal: boolean): void {
+    if (this.hasOnError) void this.report(error, job);
+    else if (mayBeFinal)
+      this.warn("job-failed", `Job "${job.id}" has failed in attempt ${job.attempt}: ${reason}`, stack);
+  }
+
+  /** Calls `onError`. Returns false if that option is missing, or has thrown. Never rejects. */
+  async report(error: unknown, job: Job<T> | null): Promise<boolean> {
+    try {
+      await this.#options.onError?.(error, job);
+      return this.hasOnError;
+    } catch (bug) {
+      this.warn(
+        "on-error-failed",
+        `onError of a queue's worker has failed: ${messageOf(bug)}`,
+        `It was called with: ${messageOf(error)}`,
+      );
+      return false;
+    }
+  }
+
+  warn(kind: string, text: string, detail = ""): void {
+    warnOfQueue(this.#environment, kind, this.#queue, text, detail);
+  }
+}

@@ -1,0 +1,168 @@
+/** Runs the function of a worker for a job, and ends the attempt in the way that the function has ended. */
+
+import { type ConclaveError, hasCode, messageOf } from "../../../platform/errors.ts";
+import { Backoff, isRetryable } from "../../../platform/retry.ts";
+import { bindContext } from "../../../platform/runtime/async-context.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { warnOfLateError } from "../../shared/late-error.ts";
+import { type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
+import type { Completions } from "./completions.ts";
+import { type Failures, type Thrown, toThrown } from "./failures.ts";
+import type { Job } from "./job.ts";
+import { MAX_STOP_MS } from "./job-signal.ts";
+import { type TakenJob, toBriefReason, toReason } from "./taken-job.ts";
+import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
+
+const NO_ROOM = toBriefReason("The memory quota is used up. Remove finished jobs, or raise `quotaBytes`.");
+
+type Outcome = EncodedResult | Thrown;
+
+export interface RunnerOptions {
+  readonly environment: ClientEnvironment;
+  readonly visibilityTimeoutMs: number;
+  readonly completions: Completions;
+}
+
+export class Runner<T> {
+  /** Null unless the function runs in threads. */
+  readonly threads: ThreadPool | null = null;
+  readonly #options: RunnerOptions;
+  readonly #failures: Failures<T>;
+  /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
+  readonly #call: (job: TakenJob<T>) => Promise<Outcome>;
+
+  constructor(options: RunnerOptions, run: ((job: Job<T>) => unknown) | URL, failures: Failures<T>) {
+    this.#options = options;
+    this.#failures = failures;
+    if (typeof run === "function") this.#call = bindContext((job) => callFunction(job, run));
+    else {
+      const threads = createThreadPool(options.environment, run);
+      this.threads = threads;
+      this.#call = (job) => threads.run(job as TakenJob<unknown>).catch(toThrown);
+    }
+  }
+
+  /** Runs a job. Returns its result for `complete`, or null if the attempt has ended in another way. Never rejects. */
+  async run(job: TakenJob<T>): Promise<EncodedResult | null> {
+    const called = this.#call(job);
+    this.#options.environment.clock.test?.trackHandler(called);
+    const outcome = await called;
+    const interruption = job.finish();
+    const thrown = "error" in outcome ? outcome : null;
+    if (interruption !== null) await this.#endInterrupted(job, interruption, thrown);
+    else if (job.hasEnded) await this.#endAfterOwnCall(job, thrown);
+    else if (thrown !== null) await job.fail(thrown);
+    else return outcome as EncodedResult;
+    return null;
+  }
+
+  /** Completes a job. If its result can't be stored, completes it without the result, so that it does not run again. */
+  async complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
+    const failures = this.#failures;
+    try {
+      const resultError = await this.#acknowledge(job, returned);
+      if (resultError === undefined) return;
+      const text = `The result of a job is missing, although the job is completed. ${resultError}`;
+      if (!failures.hasOnError) failures.warn("job-result-missing", text);
+      void failures.report(resultNotStored(job.id, resultError), job);
+    } catch (error) {
+      if (!job.hasEnded) await job.fail(toThrown(error));
+      else if (!job.isCancelled) this.#reportGone(job, error, job.ended);
+    }
+  }
+
+  /** Returns the reason why the result is missing, if it is. */
+  async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<string | undefined> {
+    const { environment, completions, visibilityTimeoutMs } = this.#options;
+    const { clock } = environment;
+    let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
+    let roomDeadlineMs: number | undefined;
+    // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
+    for (const backoff = new Backoff(environment); ; ) {
+      try {
+        await job.complete(outcome, (ack) => completions.ack(ack, job));
+        return outcome.resultError;
+      } catch (error) {
+        const hasResult = outcome.result !== undefined;
+        const isFull = hasCode(error, "QUOTA_EXCEEDED");
+        if (hasResult && hasCode(error, "TOO_LARGE")) outcome = { resultError: toReason(messageOf(error)) };
+        else if (isFull && hasResult && job.hasParent) {
+          // The parent needs the result. Other parents free memory when they finish, so waiting is the back-pressure.
+          roomDeadlineMs ??= clock.nowMs() + visibilityTimeoutMs;
+          if (job.isCancelled || clock.nowMs() >= roomDeadlineMs) throw error;
+          await backoff.wait(error, job.ended, roomDeadlineMs);
+        } else if (isFull) {
+          const resultError = toBriefReason(outcome.resultError ?? NO_ROOM);
+          if (resultError === outcome.resultError) throw error;
+          outcome = { resultError };
+        } else if (isRetryable(error)) await backoff.wait(error, job.ended);
+        else throw hasCode(error, "ABORTED") ? job.ended.reason : error;
+        job.ended.throwIfAborted(); // Stops retrying once another worker might have the job.
+      }
+    }
+  }
+
+  /** Ends a job whose signal was aborted. Its result does not count, because it might be incomplete. */
+  async #endInterrupted(job: TakenJob<T>, interruption: ConclaveError, thrown: Thrown | null): Promise<void> {
+    const { code } = interruption;
+    // `close` gives up on running functions on purpose, so that needs no warning.
+    if (job.isAbandoned && code !== "RELEASED") this.#warnOfAbandoned(job, interruption);
+    const stopped = job.failIfStopped();
+    if (stopped !== null) {
+      if (code === "TIMEOUT" && thrown !== null && !job.isAbandoned && !hasCode(thrown.error, "TIMEOUT"))
+        warnOfLateError(this.#options.environment, "A job of a queue", thrown.error, job.signal);
+      await stopped;
+    } else if (!(await job.whenEnded()) && (thrown !== null || code === "LOST"))
+      this.#reportGone(job, thrown === null ? interruption : thrown.error, job.signal);
+  }
+
+  /** Ends a job whose function has called `ack`, `nack` or `moveToDelayed`. */
+  async #endAfterOwnCall(job: TakenJob<T>, thrown: Thrown | null): Promise<void> {
+    if ((await job.whenEnded()) || thrown === null) return;
+    const text = `Job "${job.id}" has thrown an error after its attempt had ended: ${thrown.reason}`;
+    if (!this.#failures.hasOnError) this.#failures.warn("job-late-error", text, thrown.stack);
+    void this.#failures.report(thrown.error, job);
+  }
+
+  /** Reports an error of a job that was lost or given back. The reason of the signal says which. */
+  #reportGone(job: Job<T>, error: unknown, signal: AbortSignal): void {
+    void this.#failures.report(error, job);
+    if (this.#failures.hasOnError) return;
+    warnOfLateError(this.#options.environment, "A job of a queue", error, signal);
+    if (!hasCode(signal.reason, "LOST")) return;
+    const remedy = "If it blocks the event loop, run it in a thread, or raise `visibilityTimeoutMs`.";
+    this.#failures.warn(
+      "job-lost",
+      `Job "${job.id}" was not acknowledged in time in attempt ${job.attempt}. ${remedy}`,
+    );
+  }
+
+  #warnOfAbandoned({ id }: Job<T>, { message }: ConclaveError): void {
+    const text = `The function of job "${id}" is still running ${MAX_STOP_MS} ms after its signal was aborted.`;
+    const effect =
+      this.threads === null
+        ? "The worker no longer waits for it, so it can overlap later jobs."
+        : "Its thread is stopped.";
+    const remedy = "Pass `job.signal` to the calls that the function awaits, and check it in long loops.";
+    this.#failures.warn("job-abandoned", `${text} ${effect} ${remedy}`, message);
+  }
+}
+
+function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown): Promise<Outcome> {
+  return new Promise((resolve) => {
+    const onReturn = (returned: unknown): void => {
+      job.finish(); // Before the encoding, which can take long.
+      resolve(encodeResult(returned));
+    };
+    const onThrow = (error: unknown): void => {
+      job.finish();
+      resolve(toThrown(error));
+    };
+    job.start(() => resolve({}));
+    try {
+      Promise.resolve(job.runTraced(run)).then(onReturn, onThrow);
+    } catch (error) {
+      onThrow(error);
+    }
+  });
+}

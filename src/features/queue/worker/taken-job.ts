@@ -1,0 +1,475 @@
+/**
+ * A job that a client has taken from a queue. `hold.ts` tracks whether the client still has the job, and
+ * `job-signal.ts` has the signal that the program sees.
+ *
+ * A job that is lost or given back is gone at once. After a timeout or a cancellation, the client keeps the job until
+ * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.
+ */
+
+import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
+import { checkOptions } from "../../../platform/options.ts";
+import type { Timer } from "../../../platform/runtime/environment.ts";
+import { translateRejections } from "../../shared/rejections.ts";
+import type { QueueClientOptions } from "../context.ts";
+import { encodeData, encodeJobData, readData } from "../data.ts";
+import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
+import { toDuration } from "../options.ts";
+import {
+  type Ack,
+  type AssignedJob,
+  BRIEF_REASON_LENGTH,
+  type JobResult,
+  type JobState,
+  MAX_PROGRESS_BYTES,
+  type OfTaker,
+  type PendingSchedule,
+  type Report,
+  type TakeOptions,
+} from "../records.ts";
+import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
+import { Failures, type Thrown } from "./failures.ts";
+import { type Delivery, Hold } from "./hold.ts";
+import {
+  ACK_OPTIONS,
+  type AckOptions,
+  DISPOSED,
+  type Job,
+  MOVE_TO_DELAYED_OPTIONS,
+  type MoveToDelayedOptions,
+  NACK_OPTIONS,
+  type NackOptions,
+} from "./job.ts";
+import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
+import { ProgressSender } from "./progress.ts";
+import { JobSpan } from "./span.ts";
+
+const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
+const NEVER = Number.POSITIVE_INFINITY;
+const NO_REASON = "`nack` was called without a reason";
+
+export class TakenJob<T> implements Job<T> {
+  readonly id: string;
+  readonly name: string;
+  readonly group: string | null;
+  data: T;
+  /** The error message if the job's data can't be decoded. Otherwise null. */
+  readonly dataProblem: string | null;
+  readonly createdAt: number;
+  readonly attempt: number;
+  readonly maxAttempts: number;
+  readonly fencingToken: number;
+  /** The schedule that has added this job, if it waits for this client to compute its next time. */
+  readonly schedule: PendingSchedule | undefined;
+  /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
+  readonly canRepeat: boolean;
+  readonly #client: QueueClientOptions;
+  readonly #assigned: Omit<AssignedJob, "data">;
+  readonly #hold: Hold;
+  readonly #signal = new JobSignal(
+    () => this.#findInterruption(),
+    () => this.#setTimer(MAX_STOP_MS, () => this.#abandon()),
+  );
+  #failures: Failures<T> | null = null;
+  #span: JobSpan | null = null;
+  #progress: ProgressSender | null = null;
+  #maxRunMs: number | undefined;
+  #timeoutAtMs = NEVER;
+  /** Fires at `maxRunMs`, or `MAX_STOP_MS` after an interruption. */
+  #timer: Timer | null = null;
+  /** Set while the function of a worker runs. */
+  #onAbandon: (() => void) | null = null;
+  #isAbandoned = false;
+  /** The number of acknowledgements that the cluster has not answered yet. */
+  #openAcks = 0;
+  /** Set by the first call that ends the attempt. See `whenEnded`. */
+  #ending: Promise<boolean> | boolean | null = null;
+
+  constructor(client: QueueClientOptions, taker: OfTaker, assigned: AssignedJob, request: TakeOptions & Delivery) {
+    const { id, serial, token } = assigned;
+    this.id = id;
+    this.name = assigned.name ?? "";
+    this.group = assigned.group ?? null;
+    [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, assigned.data);
+    this.createdAt = assigned.createdAt;
+    this.attempt = assigned.attempt;
+    this.maxAttempts = assigned.maxAttempts ?? request.maxAttempts;
+    this.fencingToken = token;
+    this.schedule = assigned.schedule;
+    this.canRepeat = request.maxAttempts > 1;
+    this.#client = client;
+    this.#assigned = assigned;
+    this.#maxRunMs = assigned.maxRunMs;
+    const job = { queue: taker.queue, taker: taker.taker, id, serial, token };
+    this.#hold = new Hold(client, job, request, () => this.#onHoldChange());
+    client.openJobs.holders.add(this);
+  }
+
+  get signal(): AbortSignal {
+    return this.#signal.signal;
+  }
+
+  ack(options: AckOptions = {}): Promise<void> {
+    return this.#signal.guard(this.#ack(options));
+  }
+
+  nack(options: NackOptions = {}): Promise<void> {
+    return this.#signal.guard(this.#nack(options));
+  }
+
+  moveToDelayed(options: MoveToDelayedOptions): Promise<void> {
+    return this.#signal.guard(this.#moveToDelayed(options));
+  }
+
+  extend(options: CallOptions = {}): Promise<void> {
+    return this.#signal.guard(this.#extend(options));
+  }
+
+  updateData(data: T, options: CallOptions = {}): Promise<void> {
+    return this.#signal.guard(this.#updateData(data, options));
+  }
+
+  async progress(value: unknown): Promise<void> {
+    const bytes = encodeData("progress", value, MAX_PROGRESS_BYTES);
+    this.#progress ??= new ProgressSender({
+      clock: this.#client.environment.clock,
+      signal: this.ended,
+      store: (progress) => this.#client.machine().progress({ ...this.#hold.job, progress }),
+    });
+    await this.#progress.set(bytes);
+  }
+
+  async getChildrenValues<R>(): Promise<R[]> {
+    return (await this.fetchChildren()).map(toChildValue<R>);
+  }
+
+  async getChildren<R>(): Promise<ChildResult<R>[]> {
+    return (await this.fetchChildren()).map(toChildResult<R>);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (!this.hasEnded) await this.nack({ reason: DISPOSED });
+  }
+
+  // The remaining members are not part of `Job`.
+
+  /** The reason of `signal`, or null. It avoids the cost of creating the signal. */
+  get interruption(): ConclaveError | null {
+    return this.#signal.check();
+  }
+
+  /** Aborted when the attempt has ended in any way. It is costly, and created on first use. */
+  get ended(): AbortSignal {
+    return this.#hold.ended;
+  }
+
+  get hasEnded(): boolean {
+    return this.#hold.end !== null;
+  }
+
+  /** Also true if the cancellation came after the function's end, and so has not aborted `signal`. */
+  get isCancelled(): boolean {
+    return this.#hold.isCancelled;
+  }
+
+  /** True if the job was still in use `MAX_STOP_MS` after its interruption. */
+  get isAbandoned(): boolean {
+    return this.#isAbandoned;
+  }
+
+  get hasParent(): boolean {
+    return this.#assigned.hasParent === true;
+  }
+
+  get maxRunMs(): number | undefined {
+    return this.#maxRunMs;
+  }
+
+  /** The time until the job is lost, unless it is extended. */
+  get remainingMs(): number {
+    return this.#hold.remainingMs;
+  }
+
+  /**
+   * Starts the tracing span of the job. It must be called in the async context of the caller of `take`. The constructor
+   * can't start it, because one request to the cluster fetches the jobs of many callers.
+   */
+  startTrace(): this {
+    this.#span = JobSpan.start(this.#hold.job.queue, this.#assigned);
+    return this;
+  }
+
+  /** Calls the worker's function, within the job's tracing span if there is one. */
+  runTraced(run: (job: this) => unknown): unknown {
+    return this.#span === null ? run(this) : this.#span.around(() => run(this));
+  }
+
+  /** Hands the job to a worker, which extends it from now on. @param maxRunMs the default of the worker */
+  keep(failures: Failures<T>, maxRunMs: number | undefined): void {
+    this.#failures = failures;
+    this.#maxRunMs ??= maxRunMs;
+    this.#hold.keep();
+  }
+
+  /** Starts to count `maxRunMs`. @param onAbandon is called if a worker's function ignores an interruption */
+  start(onAbandon: (() => void) | null = null): this {
+    this.#onAbandon = onAbandon;
+    const maxRunMs = this.#maxRunMs ?? NEVER;
+    if (maxRunMs === NEVER || this.interruption !== null) return this;
+    this.#timeoutAtMs = this.#client.environment.clock.nowMs() + maxRunMs;
+    this.#setTimer(maxRunMs, () => {
+      this.#timeoutAtMs = -NEVER; // A real timer can fire a fraction of a millisecond early.
+      this.#signal.check();
+    });
+    return this;
+  }
+
+  /** Records that the worker's function has ended. From now on, `signal` stays as it is. Returns its reason, or null. */
+  finish(): ConclaveError | null {
+    const interruption = this.#signal.suspend();
+    this.#onAbandon = null;
+    this.#timer?.cancel();
+    return interruption;
+  }
+
+  /** Waits for the call that has ended the attempt. Returns true if it has reported a failure. Never rejects. */
+  async whenEnded(): Promise<boolean> {
+    return this.#ending ?? false;
+  }
+
+  /** Returns the children with their results still encoded. @throws the reason of `ended` */
+  async fetchChildren(): Promise<readonly SentChild[]> {
+    if (this.#assigned.hasChildren !== true) return [];
+    const parent = { queue: this.#hold.job.queue, id: this.id, serial: this.#assigned.serial };
+    const children = await fetchChildren(this.#client.environment, this.#client.machine(), parent, this.ended);
+    if (children === null) throw this.#error("LOST");
+    return children;
+  }
+
+  /** Completes the job with an encoded result. `send` sends the acknowledgement, either alone or in a batch. */
+  async complete(
+    outcome: Pick<JobResult, "result" | "resultError">,
+    send: (ack: Ack) => Promise<boolean>,
+  ): Promise<void> {
+    this.#signal.suspend();
+    this.#openAcks++;
+    let isDone = false;
+    try {
+      isDone = await this.#send((report) => send(Object.assign(report, outcome)));
+      this.#hold.stop(isDone ? "finished" : "lost");
+      if (!isDone) throw this.#error("LOST");
+      this.#ending ??= false;
+      this.#span?.end("completed");
+    } finally {
+      this.#openAcks--;
+      if (!isDone) {
+        this.#signal.resume();
+        this.#onHoldChange();
+      }
+    }
+  }
+
+  /** Fails the attempt, unless a call has already ended it, and reports the failure. Never rejects. */
+  fail(thrown: Thrown, cause?: "timeout"): Promise<boolean> | boolean {
+    this.#ending ??= this.#failAndReport(thrown, cause);
+    return this.#ending;
+  }
+
+  /** Fails the attempt after a timeout or a cancellation. Returns null if the job has had neither. */
+  failIfStopped(): Promise<boolean> | boolean | null {
+    const error = this.interruption;
+    if (error?.code !== "TIMEOUT" && error?.code !== "ABORTED") return null;
+    return this.fail({ error, reason: error.message }, error.code === "TIMEOUT" ? "timeout" : undefined);
+  }
+
+  /**
+   * Returns the delay before the next attempt.
+   *
+   * @param firstMs for a job without the option `backoff`: the delay after the first attempt, which then doubles
+   */
+  backoffMs(firstMs: number): number {
+    const { type, delayMs, jitter = 0 } = this.#assigned.backoff ?? { type: "exponential", delayMs: firstMs };
+    const doubledMs = Math.min(delayMs * 2 ** Math.min(this.attempt - 1, 64), MAX_DOUBLED_MS);
+    const fullMs = type === "fixed" ? delayMs : Math.max(delayMs, doubledMs);
+    return jitter === 0 ? fullMs : fullMs * (1 - jitter * this.#client.environment.random.next());
+  }
+
+  /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
+  async release(): Promise<void> {
+    if (this.#client.openJobs.holders.has(this)) await this.releaseUnstarted();
+  }
+
+  /** Gives back a job that the program has never seen. The attempt does not count, even if it has timed out. */
+  releaseUnstarted(): Promise<void> {
+    this.#ending ??= false;
+    this.#hold.stop("released");
+    this.#endReturnedSpan();
+    const { queue, taker } = this.#hold.job;
+    return this.#client.openJobs.leave({ queue, taker });
+  }
+
+  async #ack(given: AckOptions): Promise<void> {
+    checkOptions("job.ack", given, ACK_OPTIONS);
+    const { result, ...options } = given;
+    const { interruption } = this;
+    // Otherwise the cluster decides. It completes a job that was cancelled, but is still active.
+    if (interruption?.code === "TIMEOUT" || this.#isAbandoned) {
+      await this.failIfStopped();
+      throw interruption;
+    }
+    const outcome = result === undefined ? {} : { result: encodeData("result", result) };
+    await this.complete(outcome, (ack) => this.#client.machine().ack(ack, options));
+  }
+
+  async #nack(given: NackOptions): Promise<void> {
+    checkOptions("job.nack", given, NACK_OPTIONS);
+    const { delayMs = this.backoffMs(0), reason: givenReason, isUnrecoverable, ...options } = given;
+    if (Number.isNaN(delayMs)) throw invalidArgument("delayMs of job.nack must not be NaN.");
+    const stopped = this.failIfStopped();
+    if (stopped !== null || this.#isAbandoned) return void (await stopped);
+    const reason = toReason(givenReason || NO_REASON);
+    const thrown = { error: new ConclaveError("JOB_FAILED", reason), reason, isUnrecoverable };
+    const reported = this.#sendFailure(thrown, { delayMs }, options).then((state) => {
+      const isFinal = state === "failed" && !this.isCancelled;
+      if (isFinal) this.#getFailures().reportAttempt(this, thrown, true);
+      return isFinal;
+    });
+    this.#ending ??= reported.catch(() => false);
+    await reported;
+  }
+
+  async #moveToDelayed(given: MoveToDelayedOptions): Promise<void> {
+    checkOptions("job.moveToDelayed", given, MOVE_TO_DELAYED_OPTIONS);
+    const { delayMs, ...options } = given;
+    if (Number.isNaN(delayMs)) throw invalidArgument("delayMs of job.moveToDelayed must not be NaN.");
+    const stopped = this.failIfStopped();
+    if (stopped !== null || this.#isAbandoned) {
+      await stopped;
+      throw this.interruption;
+    }
+    this.#ending ??= false;
+    this.#hold.stop("finished");
+    this.#signal.suspend();
+    this.#endReturnedSpan();
+    const delay = { delayMs: toDuration(delayMs) };
+    const isMoved = await this.#send((report) =>
+      this.#client.machine().moveToDelayed({ ...report, ...delay }, options),
+    );
+    if (!isMoved) throw this.#error("LOST");
+  }
+
+  async #extend(options: CallOptions): Promise<void> {
+    checkOptions("job.extend", options, CALL_OPTIONS);
+    await this.#hold.extend(options);
+    if (this.isCancelled) throw this.interruption ?? this.#error("ABORTED");
+    if (this.hasEnded) throw this.#error("LOST");
+  }
+
+  async #updateData(data: T, options: CallOptions): Promise<void> {
+    checkOptions("job.updateData", options, CALL_OPTIONS);
+    const { queue, id, token } = this.#hold.job;
+    const request = { queue, id, token, data: encodeJobData(data) };
+    const isStored = !this.hasEnded && (await translateRejections(this.#client.machine().updateData(request, options)));
+    if (!isStored) throw this.#error("LOST");
+    this.data = data;
+  }
+
+  #findInterruption(): ConclaveError | null {
+    const { end, isCancelled } = this.#hold;
+    if (end === "finished") return null;
+    if (isCancelled) return this.#error("ABORTED");
+    if (end !== null) return this.#error(end === "lost" ? "LOST" : "RELEASED");
+    const isLate = this.#timeoutAtMs !== NEVER && this.#client.environment.clock.nowMs() >= this.#timeoutAtMs;
+    return isLate ? this.#error("TIMEOUT") : null;
+  }
+
+  #onHoldChange(): void {
+    const { end } = this.#hold;
+    if (end !== null) this.#client.openJobs.holders.delete(this);
+    const { interruption } = this;
+    if (end === null) return;
+    if (interruption === null || this.#onAbandon === null) this.#timer?.cancel();
+    // An acknowledgement that is on its way might still complete the job.
+    if (end === "lost" && this.#openAcks === 0) this.#span?.end("lost", interruption ?? this.#error("LOST"));
+  }
+
+  #setTimer(delayMs: number, fire: () => void): void {
+    this.#timer?.cancel();
+    this.#timer = this.#client.environment.clock.setTimer(delayMs, fire);
+  }
+
+  #abandon(): void {
+    this.#isAbandoned = true;
+    void this.failIfStopped();
+    this.#onAbandon?.();
+  }
+
+  /** Returns true if it has reported the failure. A cancellation is not reported. */
+  async #failAndReport(thrown: Thrown, cause: "timeout" | undefined): Promise<boolean> {
+    const failures = this.#getFailures();
+    const delayMs = this.isCancelled ? 0 : failures.delayMs(this, thrown);
+    // If the cluster does not answer, another worker gets the job after its visibility timeout.
+    const options = { timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
+    const state = await this.#sendFailure(thrown, { delayMs, cause }, options).catch(() => null);
+    if (this.isCancelled) return false;
+    // Without an answer, the error might not be stored, and the attempt might have been the final one.
+    failures.reportAttempt(this, thrown, state === "failed" || state === null);
+    return true;
+  }
+
+  /** Returns the new state of the job, or null if this client had already lost the job. */
+  async #sendFailure(
+    thrown: Thrown,
+    { delayMs, cause }: { readonly delayMs: number; readonly cause?: "timeout" | undefined },
+    options: CallOptions,
+  ): Promise<JobState | null> {
+    this.#hold.stop("finished");
+    this.#signal.suspend();
+    const { reason, stack, isUnrecoverable } = thrown;
+    const failure = { delayMs: toDuration(delayMs), isUnrecoverable, cause };
+    let state: JobState | null = null;
+    try {
+      state = await this.#send((report, isBrief) => {
+        const text = isBrief ? { reason: toBriefReason(reason) } : { reason: toReason(reason), stack };
+        return this.#client.machine().nack({ ...report, ...failure, ...text }, options);
+      });
+      return state;
+    } finally {
+      this.#span?.end(state === null ? "lost" : state === "failed" ? "failed" : "attempt-failed", thrown.error, reason);
+    }
+  }
+
+  /**
+   * Sends the command that ends the attempt, together with the latest progress. If the cluster has no memory for it,
+   * sends the command again without the progress, and with `isBrief` set.
+   */
+  async #send<R>(send: (report: Report, isBrief: boolean) => Promise<R>): Promise<R> {
+    const { job } = this.#hold;
+    const progress = this.#progress?.unstored;
+    try {
+      return await translateRejections(send(progress ? { ...job, progress } : { ...job }, false));
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      return translateRejections(send({ ...job }, true));
+    }
+  }
+
+  #endReturnedSpan(): void {
+    if (this.isCancelled) this.#span?.end("failed", this.#error("ABORTED"));
+    else this.#span?.end("returned");
+  }
+
+  #getFailures(): Failures<T> {
+    return this.#failures ?? new Failures(this.#client.environment, this.#hold.job.queue);
+  }
+
+  #error(code: Interruption): ConclaveError {
+    return interruptionError(code, this.id, this.#maxRunMs);
+  }
+}
+
+/** Shortens an error message to the length that the cluster stores. */
+export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();
+
+/** Shortens an error message to the length that the cluster stores even if the memory quota is used up. */
+export const toBriefReason = (text: string): string => text.slice(0, BRIEF_REASON_LENGTH).toWellFormed();
