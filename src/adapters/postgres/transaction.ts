@@ -16,6 +16,9 @@ interface Libraries {
   unsafe(text: string, values: string[]): PromiseLike<unknown>;
   $executeRawUnsafe(text: string, value: string): PromiseLike<unknown>;
   readonly isTransaction?: boolean;
+  readonly isTransactionActive?: boolean;
+  readonly queryRunner?: Pick<Libraries, "isTransactionActive">;
+  readonly sequelize?: { query(text: string, options: object): Promise<unknown> };
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, also for the pool of a library, which would commit the job at once */
@@ -28,10 +31,16 @@ export function executeIn(transaction: unknown): Execute {
   if (given.isTransaction === true && has("executeQuery")) return (text, value) => executeInKysely(given, text, value);
   if (given.isTransaction === true && has("raw")) return (text, value) => given.raw(text.replace("$1", "?"), [value]); // Knex
   if (has("$executeRawUnsafe") && !has("$connect")) return (text, value) => given.$executeRawUnsafe(text, value); // Prisma
+  const isActive = (given.queryRunner ?? given).isTransactionActive === true;
+  if (isActive && has("query")) return (text, value) => given.query(text, [value]); // TypeORM
+  const { sequelize } = given;
+  if (sequelize !== undefined && has("afterCommit", "rollback")) {
+    return (text, value) => sequelize.query(text, { bind: [value], transaction, raw: true, type: "RAW" });
+  }
   throw invalidArgument(
     "The option `transaction` must be a client of pg, as from `await pool.connect()`, or a transaction of Drizzle, " +
-      "Kysely, Prisma, Knex or postgres.js, as their callbacks get it. A pool or a database would add the job outside of your " +
-      "transaction. With other libraries, insert into the table `outbox` with SQL.",
+      "Kysely, Prisma, Knex, TypeORM, Sequelize or postgres.js, as their callbacks get it. A pool or a database would add " +
+      "the job outside of your transaction. With other libraries, insert into the table `outbox` with SQL.",
   );
 }
 

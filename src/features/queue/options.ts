@@ -180,9 +180,9 @@ export const ROW_OPTIONS: OptionTypes<RowOptions> = {
 export interface PushBulkOptions extends CallOptions {
   /**
    * Adds the job if and when this database transaction commits. Pass a client of `pg`, or a transaction of Drizzle,
-   * Kysely, Prisma, Knex or postgres.js. The cluster must keep its state in the same PostgreSQL database. While the
-   * queue is full, the committed job waits in a table. This option can't be combined with `onDuplicate`, `timeoutMs` or
-   * `signal`.
+   * Kysely, Prisma, Knex, TypeORM, Sequelize or postgres.js. The cluster must keep its state in the same PostgreSQL
+   * database. While the queue is full, the committed job waits in a table. This option can't be combined with
+   * `onDuplicate`, `timeoutMs` or `signal`.
    */
   readonly transaction?: object | undefined;
 }
