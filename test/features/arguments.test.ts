@@ -79,6 +79,8 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       round: 0,
       rows: [{ id: "o", data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, receipt: "r" }],
     },
+    refuseCommand: { queue: "q", reason: "why" },
+    refuseQuery: { queue: "q", reason: "why" },
     deleteReceipts: { receipts: ["r"] },
     take: {
       queue: "q",

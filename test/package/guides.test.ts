@@ -83,7 +83,7 @@ const MAILS = `
   import { postgres } from "conclave/postgres";
   import pg from "pg";
   const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL });
-  await pool.query("CREATE TABLE orders (email text)");
+  await pool.query("CREATE TABLE orders (id serial, email text)");
   const mails = (await join({ storage: postgres(process.env.DATABASE_URL) })).client.queue("mails");
   mails.work(({ data }) => console.log("mail to", data.to));`;
 
@@ -193,6 +193,8 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     { begin: "// orders.mjs", check: (_url, running) => running.text(/^mail to ann/m) },
     { begin: "import { drizzle }", before: MAILS, check: (_url, running) => running.text(/^mail to bob/m) },
     { begin: "import { Kysely", before: MAILS, check: (_url, running) => running.text(/^mail to eve/m) },
+    { begin: "import { DataSource", before: MAILS, check: (_url, running) => running.text(/^mail to tom/m) },
+    { begin: "import { DataTypes", before: MAILS, check: (_url, running) => running.text(/^mail to sue/m) },
   ],
   "src/guides/how-to/give-users-tokens.md": [
     {

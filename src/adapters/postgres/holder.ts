@@ -11,6 +11,7 @@ import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Loopback } from "../../platform/runtime/loopback.ts";
 import { encodeError, type SentError } from "../../platform/runtime/thread/bridge.ts";
 import type { NodeEvent } from "../../server/index.ts";
+import { Barrier } from "./barrier.ts";
 import { offerDirectLinks } from "./direct.ts";
 import { TableDisk } from "./disk.ts";
 import type { DriverData } from "./driver.ts";
@@ -75,6 +76,9 @@ export async function startHolder(
   let node: EmbeddedNode | undefined;
   let forMover: Client | undefined;
   const stopped = new AbortController();
+  const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });
+  const mover = new Mover(outbox, environment.clock);
+  const { prepare } = new Barrier(outbox, mover, environment.clock, stopped.signal);
   const close = async (): Promise<void> => {
     try {
       stopped.abort();
@@ -87,7 +91,8 @@ export async function startHolder(
   };
   try {
     const disk = await TableDisk.open(epoch);
-    const shared = { disk, folder: options.dataDir, needsNewGeneration: options.isRecovery, confirm: epoch.confirm };
+    const { confirm } = epoch;
+    const shared = { disk, folder: options.dataDir, needsNewGeneration: options.isRecovery, confirm, prepare };
     const network = offerDirectLinks(relay, port);
     const parts = {
       options: { ...options, onEvent },
@@ -99,10 +104,8 @@ export async function startHolder(
     for (const connection of [forMessages, forOutbox]) void epoch.keepAtPrimary(connection, stopped.signal);
     const route = { network: node.network, explain: () => "", obstacle: null };
     forMover = createClient(route, { ...environment, processName: undefined }, {});
-    const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });
-    const mover = new Mover(outbox, forMover, environment.clock);
     forOutbox.listen(tables.schema, () => mover.wake());
-    void mover.run(stopped.signal);
+    void mover.run(forMover, stopped.signal);
     return { ...node, close };
   } catch (error) {
     await close();

@@ -14,6 +14,7 @@
  * | `disk.ts` | stores the files of the node's log and snapshots as rows |
  * | `epoch.ts` | makes the holder's writes, one at a time, each once, and none after a takeover |
  * | `tables.ts` | has the SQL of the files above |
+ * | `barrier.ts` | delays the calls of queues until the jobs of committed transactions are in their queues |
  * | `mover.ts`, `outbox.ts`, `transaction.ts` | move the jobs that transactions of the program have inserted into their queues |
  * | `connection.ts`, `errors.ts`, `driver.ts` | run a statement until the database answers, and say why it does not |
  *

@@ -1,5 +1,6 @@
 /** Moves the rows of the outbox into their queues. `features/queue/machine/receipts.ts` says why each is added exactly once. */
 
+import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
 import { checkForOutbox, toNewJob } from "../../features/queue/caller/push.ts";
@@ -14,15 +15,20 @@ import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.t
 import { hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { isRetryable } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { warn } from "../../platform/runtime/warning.ts";
-import type { OutboxRow, OutboxTable, RowMark } from "./outbox.ts";
+import { FIRST_COMMIT_DELAY_MS, type OutboxPage, type OutboxRow, type OutboxTable, type RowMark } from "./outbox.ts";
 
 /** The pause after the table had nothing to move. It doubles each time that happens again. */
 const MIN_POLL_MS = 10;
 const MAX_POLL_MS = 1_000;
+/**
+ * The time for which a read of an unused outbox stays valid. It is longer than `MAX_POLL_MS`, so that no call waits for
+ * the next read, and shorter than the delay, because clocks run at different rates.
+ */
+const UNUSED_MS = (MAX_POLL_MS + FIRST_COMMIT_DELAY_MS) / 2;
 /** The shortest time between two attempts to add to a full queue, because each attempt writes a job to the log. */
 const RETRY_MS = 200;
 /** The time after which these attempts are interrupted, so that many full queues do not hold up the other queues. */
@@ -33,11 +39,30 @@ const MAX_RETRYING_MS = 200;
  */
 const GROWTH = 8;
 const MAX_REASON_LENGTH = 1_000;
+const MAX_BRIEF_REASON_LENGTH = 500;
 
 /** The rows of one page that were added to their queues, and the rows that could not be added. */
 interface PageResult {
   readonly receipts: string[];
   readonly marks: RowMark[];
+  /** The queues that have not accepted a row, and so must not get the later rows. */
+  readonly stopped: Set<string>;
+}
+
+/** The queues whose rows wait for room, each with the reason. */
+export type FullQueues = ReadonlyMap<string, string>;
+
+/** The queues for which rows might be left after a visit of all queues. */
+interface Leftovers {
+  readonly full: Map<string, string>;
+  /** The queues that might have further rows which can be added. */
+  readonly unfinished: Set<string>;
+}
+
+/** A call of `flush`. */
+interface Flush {
+  readonly queues: ReadonlySet<string>;
+  resolve(full: FullQueues): void;
 }
 
 interface CheckedRow {
@@ -47,8 +72,12 @@ interface CheckedRow {
 
 export class Mover {
   readonly #table: OutboxTable;
-  readonly #machine: ClientOf<typeof queues>;
   readonly #clock: Clock;
+  readonly #flushes = new Set<Flush>();
+  /** Set by `run`. */
+  #machine!: ClientOf<typeof queues>;
+  #left: Leftovers = { full: new Map(), unfinished: new Set() };
+  #unusedUntilMs = Number.NEGATIVE_INFINITY;
   #wake = new AbortController();
   #retryAtMs = Number.NEGATIVE_INFINITY;
   /** The name of the queue after which the attempts to add to full queues continue. */
@@ -61,10 +90,30 @@ export class Mover {
    */
   #round: number | null = null;
 
-  constructor(table: OutboxTable, client: Client, clock: Clock) {
+  constructor(table: OutboxTable, clock: Clock) {
     this.#table = table;
-    this.#machine = client.machine(queues);
     this.#clock = clock;
+  }
+
+  /** True if it is certain that no transaction has ever committed a job. See `FIRST_COMMIT_DELAY_MS`. */
+  get isOutboxUnused(): boolean {
+    return this.#clock.nowMs() < this.#unusedUntilMs;
+  }
+
+  /**
+   * Resolves when the rows that were committed for some queues before this call have been added, except for those in
+   * full queues. All calls that are made during one turn share the next turn.
+   *
+   * @throws ConclaveError `ABORTED`
+   */
+  flush(queues: ReadonlySet<string>, signal: AbortSignal): Promise<FullQueues> {
+    return new Promise((resolve, reject) => {
+      if (signal.aborted) throw abortedError(signal);
+      const flush = { queues, resolve };
+      onAbort(signal, () => this.#flushes.delete(flush) && reject(abortedError(signal)));
+      this.#flushes.add(flush);
+      this.wake();
+    });
   }
 
   /** Lets the mover look at the table now. */
@@ -73,12 +122,15 @@ export class Mover {
   }
 
   /** Moves rows until the signal is aborted or the client is closed. Never rejects. */
-  async run(signal: AbortSignal): Promise<void> {
+  async run(client: Client, signal: AbortSignal): Promise<void> {
+    this.#machine = client.machine(queues);
     for (let pauseMs = MAX_POLL_MS; !signal.aborted; ) {
       this.#wake = new AbortController();
       try {
         this.#hasProgress = false;
-        await this.#runTurn(signal);
+        const flushes = [...this.#flushes];
+        await this.#runTurn(new Set(flushes.flatMap(({ queues }) => [...queues])), signal);
+        this.#endFlushes(flushes);
         if (this.#hasProgress) pauseMs = 0;
         else pauseMs = Math.min(Math.max(2 * pauseMs, MIN_POLL_MS), MAX_POLL_MS);
       } catch (error) {
@@ -91,52 +143,72 @@ export class Mover {
     }
   }
 
-  /** Visits each queue that has room, and some or all of the full queues. */
-  async #runTurn(signal: AbortSignal): Promise<void> {
+  #endFlushes(flushes: readonly Flush[]): void {
+    const { full, unfinished } = this.#left;
+    for (const flush of flushes) {
+      if ([...flush.queues].some((queue) => unfinished.has(queue) && !full.has(queue))) continue;
+      this.#flushes.delete(flush);
+      flush.resolve(full);
+    }
+  }
+
+  /** Visits each queue that has room or is wanted by a flush, and some or all of the other full queues. */
+  async #runTurn(wanted: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
     if (this.#clock.nowMs() >= this.#retryAtMs) {
       const after = this.#retryAfter;
-      this.#retryAfter = await this.#visitQueues(after, true, signal);
+      this.#retryAfter = await this.#visitQueues(after, "all", signal);
       this.#retryAtMs = this.#clock.nowMs() + RETRY_MS;
       if (after === "" && this.#retryAfter === "") return;
     }
-    await this.#visitQueues("", false, signal);
+    await this.#visitQueues("", wanted, signal);
   }
 
   /** Visits the queues whose names follow `start`. Returns the last visited name if it is interrupted, otherwise "". */
-  async #visitQueues(start: string, isRetry: boolean, signal: AbortSignal): Promise<string> {
-    const endMs = isRetry ? this.#clock.nowMs() + MAX_RETRYING_MS : Number.POSITIVE_INFINITY;
+  async #visitQueues(start: string, retried: "all" | ReadonlySet<string>, signal: AbortSignal): Promise<string> {
+    const endMs = retried === "all" ? this.#clock.nowMs() + MAX_RETRYING_MS : Number.POSITIVE_INFINITY;
+    this.#left = { full: new Map(), unfinished: new Set() };
     for (let after = start; ; ) {
       const round = this.#round; // `#round` must be read before the rows are read.
-      const { rows, hasMore } = await this.#table.read(after, isRetry, signal);
-      const last = rows.at(-1);
+      const startMs = this.#clock.nowMs();
+      const page = await this.#table.read(after, retried, signal);
+      this.#unusedUntilMs = page.isUsed ? Number.NEGATIVE_INFINITY : startMs + UNUSED_MS;
+      const last = page.rows.at(-1);
       if (last === undefined) return "";
       if (round === null) {
         await this.#settle([], signal);
         continue;
       }
-      await this.#movePage(rows, round, signal);
-      if (!hasMore) return "";
+      await this.#movePage(page, round, signal);
+      if (!page.hasMore) return "";
       after = last.queue;
       if (this.#clock.nowMs() >= endMs) return after;
     }
   }
 
-  async #movePage(rows: readonly OutboxRow[], round: number, signal: AbortSignal): Promise<void> {
-    const result: PageResult = { receipts: [], marks: [] };
-    const byQueue = new Map<string, CheckedRow[]>();
+  async #movePage({ rows, hasMore }: OutboxPage, round: number, signal: AbortSignal): Promise<void> {
+    const result: PageResult = { receipts: [], marks: [], stopped: new Set() };
+    const checked: CheckedRow[] = [];
     for (const row of rows) {
       try {
-        const checked = { row, job: toOutboxJob(row) };
-        if (byQueue.get(row.queue)?.push(checked) === undefined) byQueue.set(row.queue, [checked]);
+        checked.push({ row, job: toOutboxJob(row) });
       } catch (error) {
         this.#report(row, "rejected", error, result);
       }
     }
-    await Promise.all([...byQueue].map(([queue, all]) => this.#push(queue, round, all, result, signal)));
-    const { receipts, marks } = result;
+    const { receipts, marks, stopped } = result;
+    for (const step of toSteps(checked)) {
+      const open = [...step].filter(([queue]) => !stopped.has(queue));
+      await Promise.all(open.map(([queue, all]) => this.#push(queue, round, all, result, signal)));
+    }
     if (receipts.length > 0) await this.#settle(receipts, signal);
     if (marks.length > 0) await this.#table.mark(marks, signal);
     this.#hasProgress ||= receipts.length > 0 || marks.length > 0 || this.#round === null;
+    // A page has only the first row of a queue that was full, and can end within the rows of its last queue.
+    const cut = rows.filter((row) => row.state === "waiting" || (hasMore && row === rows.at(-1)));
+    const { full, unfinished } = this.#left;
+    const left = new Set([...stopped, ...cut.map(({ queue }) => queue)].filter((queue) => !full.has(queue)));
+    const ofFlows = checked.filter(({ row }) => left.has(row.queue)).flatMap(queuesOf);
+    for (const queue of [...left, ...ofFlows]) unfinished.add(queue);
   }
 
   /** Adds jobs in their order, until the queue rejects some. Throws only if the cluster is not available. */
@@ -153,6 +225,7 @@ export class Mover {
       try {
         if (!(await translateRejections(this.#machine.pushFromOutbox({ queue, round, rows }, { signal })))) {
           this.#round = null;
+          result.stopped.add(queue);
           return;
         }
         result.receipts.push(...rows.map(({ receipt }) => receipt));
@@ -165,6 +238,7 @@ export class Mover {
         // Marks a row only if it was sent alone, because any of several jobs might be the cause. At a later turn, the
         // job at fault is first in its queue, and so is sent alone.
         if (batch.length === 1) for (const { row } of batch) this.#report(row, state, error, result);
+        result.stopped.add(queue);
         return;
       }
     }
@@ -187,12 +261,40 @@ export class Mover {
     const reason = shorten(messageOf(error), MAX_REASON_LENGTH);
     if (row.state !== state) marks.push({ receipt: row.receipt, state, reason });
     if (state === "waiting") {
+      this.#left.full.set(row.queue, shorten(reason, MAX_BRIEF_REASON_LENGTH));
       warn("outbox-waiting", `Jobs for the queue "${row.queue}" wait in ${name} until there is room.`, reason);
     } else {
       const remedy = `It stays in ${name}: delete it, or correct it and set its state to 'new'.`;
       warn("outbox-rejected", `Job "${row.id}" can't be added to the queue "${row.queue}". ${remedy}`, reason);
     }
   }
+}
+
+const queuesOf = ({ row, job }: CheckedRow): string[] => [
+  row.queue,
+  ...(job.descendants ?? []).map(({ queue }) => queue),
+];
+
+/**
+ * Groups rows by their queues, which can then be served at the same time. Begins another step if that could change the
+ * order in a queue, because a flow adds children to the queue of other rows.
+ */
+function toSteps(rows: readonly CheckedRow[]): Map<string, CheckedRow[]>[] {
+  let step = new Map<string, CheckedRow[]>();
+  const steps = [step];
+  /** For each queue that the step adds jobs to, the queue of the rows that do so. */
+  const sources = new Map<string, string>();
+  for (const checked of rows.toSorted((a, b) => a.row.position - b.row.position)) {
+    const [{ queue }, targets] = [checked.row, queuesOf(checked)];
+    if (targets.some((target) => (sources.get(target) ?? queue) !== queue)) {
+      step = new Map();
+      steps.push(step);
+      sources.clear();
+    }
+    for (const target of targets) sources.set(target, queue);
+    if (step.get(queue)?.push(checked) === undefined) step.set(queue, [checked]);
+  }
+  return steps;
 }
 
 /** Checks a row as `push` checks its arguments, because plain SQL might have inserted it. @throws if it is invalid */

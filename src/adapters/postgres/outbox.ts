@@ -4,18 +4,15 @@
  * example, positions can repeat.
  */
 
-import { closedError } from "../../client/errors.ts";
 import type { Outbox } from "../../features/queue/context.ts";
 import type { NewJob, PushTarget } from "../../features/queue/machine/producers.ts";
 import { MAX_DATA_BYTES } from "../../features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { Backoff } from "../../platform/retry.ts";
-import { linkAbort } from "../../platform/runtime/abort.ts";
-import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
 import type { Connection } from "./connection.ts";
+import { standbyError } from "./errors.ts";
 import { executeIn } from "./transaction.ts";
 
 /**
@@ -25,6 +22,14 @@ import { executeIn } from "./transaction.ts";
 const MAX_ROWS = 500;
 const MAX_BYTES = 400_000;
 
+/**
+ * The first transaction that ever commits a job marks the outbox as used, and then waits this long before it commits.
+ * A holder that finds no mark therefore knows for a while that there is no job, and calls need not look at the table.
+ */
+export const FIRST_COMMIT_DELAY_MS = 1_500;
+/** The values of the sequence `outbox_use`. A sequence is the mark, because others see it change before the commit. */
+const Use = { never: 1, announced: 2, known: 3 } as const;
+
 /** A row is "waiting" if its queue has had no room for it, and "rejected" if it can never be added. */
 export type RowState = "new" | "waiting" | "rejected";
 
@@ -32,6 +37,8 @@ export interface OutboxRow {
   readonly receipt: string;
   readonly queue: string;
   readonly id: string;
+  /** The order of the commits, and within a transaction the order of the inserts. */
+  readonly position: number;
   /** JSON, or the bytes of `features/queue/data.ts`. */
   readonly data: string | Uint8Array | null;
   /** JSON. */
@@ -45,6 +52,8 @@ export interface OutboxPage {
   readonly rows: readonly OutboxRow[];
   /** Whether a limit has ended the page, so that further queues might have rows. */
   readonly hasMore: boolean;
+  /** See `FIRST_COMMIT_DELAY_MS`. */
+  readonly isUsed: boolean;
 }
 
 /** Says why a row stays in the table. */
@@ -84,60 +93,75 @@ export class OutboxTable implements Outbox {
     }
   }
 
-  async waitUntilMoved(queue: string, id: string, environment: ClientEnvironment, given?: AbortSignal): Promise<void> {
-    const text = `SELECT FROM ${this.name} WHERE id = $1 AND queue = $2 AND ${IS_OPEN} LIMIT 1`;
-    const ended = new AbortController();
-    const signal = linkAbort(ended, given, environment.closed);
-    const backoff = new Backoff(environment);
-    const look = () => this.#connection.run(signal, (query) => query(text, [id, queue]));
-    try {
-      while ((await look()).length > 0) await backoff.wait(null, signal);
-    } catch (error) {
-      throw environment.closed?.aborted ? closedError() : error;
-    } finally {
-      ended.abort();
-    }
+  /** Returns those of the given jobs that are in the table, and have not been rejected. */
+  async filterWaiting<Job extends { readonly queue: string; readonly id: string | null }>(
+    jobs: readonly Job[],
+    signal: AbortSignal,
+  ): Promise<Job[]> {
+    const text = `
+      SELECT number FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS job (name, id, number)
+      WHERE EXISTS (SELECT FROM ${this.name} WHERE id = job.id AND queue = job.name AND ${IS_OPEN})`;
+    const values = [jobs.map(({ queue }) => queue), jobs.map(({ id }) => id)];
+    const found = await this.#connection.run(signal, (query) =>
+      query(text, values).catch((error) => (error?.code === UNTRANSLATABLE ? [] : Promise.reject(error))),
+    );
+    return found.map((row) => jobs[Number(row["number"]) - 1] as Job);
   }
 
   /**
    * Returns the first rows of the queues whose names follow `after`, ordered by queue and position. The query jumps
-   * through the index from queue to queue, so the many rows of a full queue cost nothing. On a standby it returns
-   * nothing, because a standby might still have rows that are already deleted.
+   * through the index from queue to queue, so the many rows of a full queue cost nothing. It waits for a primary,
+   * because a standby might lack committed rows, or still have rows that are already deleted.
    *
-   * @param isRetry whether to return the first row of a queue that is `waiting`. Otherwise such a queue is skipped
+   * @param retried the queues whose first row is returned even if it is `waiting`. Other such queues are skipped
    */
-  async read(after: string, isRetry: boolean, signal: AbortSignal): Promise<OutboxPage> {
+  async read(after: string, retried: "all" | ReadonlySet<string>, signal: AbortSignal): Promise<OutboxPage> {
     const open = `FROM ${this.name} WHERE ${IS_OPEN}`;
     const first = `SELECT queue, state ${open} AND queue > previous.queue ORDER BY ${ORDER} LIMIT 1`;
     const text = `
       WITH RECURSIVE heads AS (
-        SELECT $1::text COLLATE "C" AS queue, NULL AS state WHERE NOT pg_is_in_recovery()
+        SELECT $1::text COLLATE "C" AS queue, NULL AS state
         UNION ALL SELECT head.* FROM heads previous, LATERAL (${first}) head
       ), jobs AS (
         SELECT job.* FROM heads, LATERAL (
           SELECT * ${open} AND queue = heads.queue ORDER BY ${ORDER}
-          LIMIT CASE heads.state WHEN 'new' THEN ${MAX_ROWS} WHEN 'waiting' THEN $2::int ELSE 0 END
+          LIMIT CASE heads.state WHEN 'new' THEN ${MAX_ROWS} WHEN 'waiting' THEN (
+            $2::text[] IS NULL OR encode(convert_to(heads.queue, 'UTF8'), 'hex') = ANY ($2)
+          )::int ELSE 0 END
         ) job LIMIT ${MAX_ROWS}
       )
-      SELECT receipt, queue, id, data::text, encode(encoded, 'base64') AS encoded, options::text, state,
-        (extract(epoch FROM clock_timestamp()) - extract(epoch FROM created_at)) * 1000 AS age_ms, has_more
-      FROM (
+      SELECT receipt, queue, id, position, data::text, encode(encoded, 'base64') AS encoded, options::text, state,
+        (extract(epoch FROM clock_timestamp()) - extract(epoch FROM created_at)) * 1000 AS age_ms, has_more, last_value
+      FROM ${this.name}_use LEFT JOIN (
         SELECT *, sum(bytes) OVER (ORDER BY ${ORDER}) AS total,
           (count(*) OVER () = ${MAX_ROWS} OR sum(bytes) OVER () > ${MAX_BYTES})::int AS has_more
         FROM jobs
-      ) counted
-      WHERE total = bytes OR total <= ${MAX_BYTES} ORDER BY ${ORDER}`;
-    const found = await this.#connection.run(signal, (query) => query(text, [after, Number(isRetry)]));
-    const rows = found.map((row) => ({
-      receipt: String(row["receipt"]),
-      queue: String(row["queue"]),
-      id: String(row["id"]),
-      data: row["encoded"] === null ? (row["data"] as string | null) : decodeBase64(String(row["encoded"])),
-      options: String(row["options"]),
-      state: row["state"] as RowState,
-      ageMs: Number(row["age_ms"]),
-    }));
-    return { rows, hasMore: Number(found[0]?.["has_more"]) === 1 };
+      ) counted ON total = bytes OR total <= ${MAX_BYTES}
+      WHERE NOT pg_is_in_recovery() ORDER BY ${ORDER}`;
+    // Sends the names as bytes, because they come from clients, and the database's encoding might lack their characters.
+    const names = retried === "all" ? null : Array.from(retried, toHex);
+    const found = await this.#connection.run(signal, async (query) => {
+      const all = await query(text, [after, names]);
+      if (all.length === 0) throw standbyError();
+      return all;
+    });
+    const rows = found
+      .filter((row) => row["receipt"] !== null)
+      .map((row) => ({
+        receipt: String(row["receipt"]),
+        queue: String(row["queue"]),
+        id: String(row["id"]),
+        position: Number(row["position"]),
+        data: row["encoded"] === null ? (row["data"] as string | null) : decodeBase64(String(row["encoded"])),
+        options: String(row["options"]),
+        state: row["state"] as RowState,
+        ageMs: Number(row["age_ms"]),
+      }));
+    return {
+      rows,
+      hasMore: Number(found[0]?.["has_more"]) === 1,
+      isUsed: Number(found[0]?.["last_value"]) > Use.never,
+    };
   }
 
   /**
@@ -170,7 +194,8 @@ export class OutboxTable implements Outbox {
    * decide by an error's code whether to repeat a transaction.
    */
   #explain(error: unknown): unknown {
-    const { code, message } = Object(Object(error).cause ?? error); // Drizzle wraps the error of its driver.
+    const { cause, original } = Object(error); // Drizzle and Sequelize wrap the error of their driver.
+    const { code, message } = Object(cause ?? original ?? error);
     if (!["42P01", "3F000", "42501"].includes(code)) return error;
     const remedy = "Use the database that Conclave has as its storage, and a user with the right INSERT on that table.";
     const text = `The transaction can't insert into ${this.name}: ${message}. ${remedy}`;
@@ -178,6 +203,11 @@ export class OutboxTable implements Outbox {
   }
 }
 
+const toHex = (text: string): string =>
+  Array.from(new TextEncoder().encode(text), (byte) => byte.toString(16).padStart(2, "0")).join("");
+
+/** The code of the error for a character that the encoding of the database lacks. */
+const UNTRANSLATABLE = "22P05";
 const UUID = /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/;
 /** No two rows are equal in this order, because `receipt` is the primary key. */
 const ORDER = "queue, position, receipt";
@@ -193,6 +223,10 @@ const RANDOM = "md5(random()::text || clock_timestamp()::text || pg_backend_pid(
  *
  * The constraints keep out each row that would make a read fail: a huge row, or text that has no equivalent in UTF-8,
  * which is possible in a database with another encoding.
+ *
+ * `commit_job` runs when a transaction commits. It gives each row a new position, so that the rows are in the order of
+ * the commits. It finds the row without a scan, which would be slow, and would make serializable transactions conflict.
+ * It runs with the rights of its owner, so that the program's user needs only the right to insert.
  *
  * PostgreSQL commits transactions that notify one after the other, which would slow the program down. So among
  * overlapping transactions only the first notifies, and the mover finds the other jobs by polling.
@@ -222,6 +256,21 @@ export const createOutbox = (s: string): string => `
   );
   CREATE INDEX ON ${s}.outbox (${ORDER}) WHERE ${IS_OPEN};
   CREATE INDEX ON ${s}.outbox (id);
+  CREATE SEQUENCE IF NOT EXISTS ${s}.outbox_use START ${Use.never};
+  GRANT SELECT ON ${s}.outbox_use TO PUBLIC;
+  CREATE OR REPLACE FUNCTION ${s}.commit_job() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+  SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$ BEGIN
+    IF (SELECT last_value FROM ${s}.outbox_use) < ${Use.known} THEN
+      PERFORM setval('${s}.outbox_use', ${Use.announced});
+      PERFORM pg_sleep(${FIRST_COMMIT_DELAY_MS / 1_000});
+      PERFORM setval('${s}.outbox_use', ${Use.known});
+    END IF;
+    UPDATE ${s}.outbox SET position = DEFAULT WHERE ctid = NEW.ctid;
+    RETURN NULL;
+  END $$;
+  CREATE CONSTRAINT TRIGGER commit_job AFTER INSERT ON ${s}.outbox INITIALLY DEFERRED
+    FOR EACH ROW EXECUTE FUNCTION ${s}.commit_job();
+  REVOKE EXECUTE ON FUNCTION ${s}.commit_job() FROM PUBLIC;
   CREATE OR REPLACE FUNCTION ${s}.wake_mover() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     IF pg_try_advisory_xact_lock(TG_RELID::int, 0) THEN PERFORM pg_notify(TG_TABLE_SCHEMA, 'outbox'); END IF;
     RETURN NULL;
@@ -230,6 +279,7 @@ export const createOutbox = (s: string): string => `
 
 /** Returns statements that change nothing, and fail if the user lacks a right that the mover needs. */
 export const checkOutbox = (s: string): string[] => [
+  `SELECT FROM ${s}.outbox_use WHERE false`,
   `UPDATE ${s}.outbox SET state = state WHERE false`,
   `DELETE FROM ${s}.outbox WHERE false`,
 ];

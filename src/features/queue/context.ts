@@ -17,13 +17,6 @@ import type { OpenJobs } from "./worker/open-jobs.ts";
 export interface Outbox {
   /** Inserts jobs. @throws ConclaveError `INVALID_ARGUMENT`, `DATABASE_REJECTED`; the errors of the driver */
   add(transaction: object, target: PushTarget, jobs: readonly NewJob[]): Promise<void>;
-  /**
-   * Waits until a committed job with this id has left the table for its queue. Resolves at once if there is no such
-   * job.
-   *
-   * @throws ConclaveError `ABORTED`, `CLOSED`
-   */
-  waitUntilMoved(queue: string, id: string, environment: ClientEnvironment, signal?: AbortSignal): Promise<void>;
 }
 
 export interface QueueClientOptions {

@@ -33,6 +33,16 @@ const LOSSES: readonly Loss[] = ["request", "answer", "delay"];
 const MAX_ITEMS = { a: 100_000, full: 20, z: 100_000 };
 const NAMES = ["a", "full", "z"] as const;
 
+type Name = (typeof NAMES)[number];
+
+/** The call that has added a job, or might have. The times count events, because virtual time stands still within a step. */
+interface Addition {
+  readonly name: Name;
+  readonly startedAt: number;
+  /** Infinite if the call has not succeeded. */
+  endedAt: number;
+}
+
 /** Starts a mover beside that of the holder, as a deposed holder has one. `around` runs each of its statements. */
 function startMover(
   database: OutboxDatabase,
@@ -42,32 +52,56 @@ function startMover(
 ): Mover {
   const run: Connection["run"] = (_, use) =>
     use((text, values = []) => around(() => database.execute(text, values), text), false);
-  const mover = new Mover(new OutboxTable({ connection: { run }, schema: "s" }), client, standardClock);
-  void mover.run(signal);
+  const mover = new Mover(new OutboxTable({ connection: { run }, schema: "s" }), standardClock);
+  void mover.run(client, signal);
   return mover;
 }
 
 async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   Object.assign(standardRandom, { next: () => prng.next() });
   const database = new OutboxDatabase();
-  const committed = { a: [] as number[], full: [] as number[], z: [] as number[] };
+  const additions = new Map<number, Addition>();
   const replicas = new Set<Replica>();
   const ended = new AbortController();
-  let [started, jobs] = [0, 0];
+  const missed: string[] = [];
+  let [started, jobs, now] = [0, 0, 0];
+
+  const queueOf = (client: Client, name: Name) => client.queue<number>(name, { maxItems: MAX_ITEMS[name] });
+  const addedTo = (name: Name): number[] =>
+    [...additions].flatMap(([job, addition]) => (addition.name === name && addition.endedAt <= now ? [job] : []));
+
+  async function add(name: Name, numbers: readonly number[], call: () => Promise<unknown>): Promise<void> {
+    const addition = { name, startedAt: ++now, endedAt: Number.POSITIVE_INFINITY };
+    for (const job of numbers) additions.set(job, addition);
+    await call();
+    addition.endedAt = ++now;
+  }
 
   async function transact(client: Client): Promise<void> {
     const name = prng.pick(NAMES);
-    const numbers = Array.from({ length: prng.pick([1, 1, 2, 11]) }, () => ++jobs);
+    const numbers = Array.from({ length: prng.pick([1, 1, 2, 11, 14]) }, () => ++jobs);
     const transaction = database.begin();
-    const queue = client.queue(name, { maxItems: MAX_ITEMS[name] });
-    await queue.pushBulk(
+    await queueOf(client, name).pushBulk(
       numbers.map((data) => ({ data })),
       { transaction },
     );
     await sleep(prng.skewed(0, 3_000));
     if (ended.signal.aborted || prng.chance(0.2)) return;
-    transaction.commit();
-    committed[name].push(...numbers);
+    await add(name, numbers, transaction.commit);
+    if (prng.chance(0.7)) await follow(name).catch(() => {});
+  }
+
+  /** Makes a call right after a commit, in any process. */
+  async function follow(name: Name): Promise<void> {
+    const queue = queueOf((await pick().joined).client, name);
+    if (name === "full" || prng.chance(0.5)) {
+      const job = ++jobs;
+      return add(name, [job], () => queue.push(job));
+    }
+    const expected = addedTo(name).length;
+    const { waiting } = await queue.getJobCounts();
+    if (waiting < expected && !ended.signal.aborted)
+      missed.push(`${name} has ${waiting} jobs after ${expected} were added`);
   }
 
   async function run(replica: Replica): Promise<void> {
@@ -122,17 +156,35 @@ async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
   await sleep(MAX_FREEZE_MS);
   const { client } = await new Replica(host, database, "worker", { onEvent: () => {} }).joined;
   while (database.rows.some(({ queue }) => queue !== "full")) await sleep(500);
-  const taken = { a: [] as unknown[], full: [] as unknown[], z: [] as unknown[] };
-  for (const name of NAMES) client.queue(name).work(({ data }) => void taken[name].push(data), { concurrency: 100 });
-  while (database.rows.length > 0) await sleep(500);
+  const taken = { a: [] as number[], full: [] as number[], z: [] as number[] };
+  for (const name of NAMES) queueOf(client, name).work(({ data }) => void taken[name].push(data), { concurrency: 100 });
+  // The full queue now gets room again and again, which a later job must not take.
+  for (; database.rows.length > 0; await sleep(prng.between(0, 500))) await follow("full").catch(() => {});
   await sleep(3_000);
-  for (const name of NAMES) assert.equal(taken[name].toSorted(), committed[name].toSorted(), name);
+  assert.equal(missed, []);
+  for (const name of NAMES) {
+    const once = new Set(taken[name]);
+    assert.is(once.size, taken[name].length, `${name} has a job twice`);
+    assert.equal(
+      addedTo(name).filter((job) => !once.has(job)),
+      [],
+      `${name} has lost jobs`,
+    );
+    let lastStartedAt = 0;
+    for (const job of taken[name]) {
+      const addition = additions.get(job);
+      assert.ok(addition?.name === name, `job ${job} was never committed for ${name}`);
+      assert.ok(addition.endedAt > lastStartedAt, `a later job has overtaken job ${job} in ${name}`);
+      lastStartedAt = Math.max(lastStartedAt, addition.startedAt);
+    }
+  }
   const { receipts } = await client.machine(queues).deleteReceipts({ receipts: [] }, LONG_TIMEOUT);
   assert.ok(receipts.length <= 36, `${receipts.length} receipts are left`);
 }
 
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
-  test(`each committed job is added once, and no other: seed ${seed}`, (host) => simulate(host, new Prng(seed)));
+  test(`each committed job is added once and before every later call, and no other job: seed ${seed}`, (host) =>
+    simulate(host, new Prng(seed)));
 }
 
 test("an idle cluster reads the outbox once a second, and a mover that is woken reads it at once", async (host) => {
@@ -151,6 +203,37 @@ test("an idle cluster reads the outbox once a second, and a mover that is woken 
   assert.is(reads, 2);
 });
 
+test("calls do not read the outbox until a transaction has used it, and then calls that arrive together share a read", async (host) => {
+  const database = new OutboxDatabase();
+  const { client } = await new Replica(host, database, "a").joined;
+  const queue = client.queue<number>("mails");
+  await queue.push(0);
+  const [before, startMs] = [database.reads, standardClock.nowMs()];
+  for (let i = 0; i < 50; i++, await sleep(130)) await queue.getJob(await queue.push(i));
+  assert.ok(
+    database.reads - before <= 1 + (standardClock.nowMs() - startMs) / 1_000,
+    "only the reads of an idle mover",
+  );
+  await database.begin().commit();
+  await sleep(5_000);
+  database.reads = 0;
+  await Promise.all(Array.from({ length: 100 }, (_, i) => queue.push(i)));
+  assert.ok(database.reads >= 1 && database.reads <= 2, `${database.reads} reads`);
+});
+
+for (const phaseMs of [0, 300, 600, 900]) {
+  test(`a call sees the first job that is ever committed, ${phaseMs} ms after a read of the outbox`, async (host) => {
+    const database = new OutboxDatabase();
+    const queue = (await new Replica(host, database, "a").joined).client.queue("mails");
+    await queue.getJobCounts();
+    await sleep(phaseMs);
+    const transaction = database.begin();
+    await queue.push(1, { transaction });
+    await transaction.commit();
+    assert.is((await queue.getJobCounts()).waiting, 1);
+  });
+}
+
 test("a client without the storage in PostgreSQL rejects the option, and names the remedy", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const queue = cluster.client.queue("mails");
@@ -166,7 +249,7 @@ test("a new job does not wait until all full queues were tried again, and each f
     const transaction = database.begin();
     const rows = names.map((queue, i) => ({ queue, id: `${i}`, data: "1", options: '{"maxItems": 1}' }));
     await transaction.query("", [JSON.stringify(rows)]);
-    transaction.commit();
+    await transaction.commit();
   };
   const ended = new AbortController();
   startMover(database, cluster.client, ended.signal, (execute) => sleep(300).then(execute));

@@ -35,7 +35,7 @@ const slow = (name: string, body: () => Promise<void>): void =>
 
 type Use = (transaction: object) => Promise<unknown>;
 
-async function start(options: Omit<StorageOptions, "storage"> = {}, database = "postgres") {
+async function startUnused(options: Omit<StorageOptions, "storage"> = {}, database = "postgres") {
   const url = (await getServer()).url.replace(/postgres$/, database);
   const schema = `s${++schemas}`;
   const storage = postgres(url, { schema });
@@ -64,11 +64,25 @@ async function start(options: Omit<StorageOptions, "storage"> = {}, database = "
   return { client: node.client, url, schema, storage, pool, sql, transact, whenLeft };
 }
 
+/** Marks the outbox as used, so that the test does not wait for the delay of the first commit. */
+async function start(...given: Parameters<typeof startUnused>) {
+  const store = await startUnused(...given);
+  await store.sql("SELECT setval('conclave.outbox_use', 3); INSERT INTO conclave.outbox (queue) VALUES ('first')");
+  await store.whenLeft("");
+  return store;
+}
+
 const waitingIn = async <T>(queue: Queue<T>): Promise<T[]> =>
   (await queue.getJobs({ state: "waiting", limit: Number.POSITIVE_INFINITY })).map(({ data }) => data);
 
 /** Hides the declarations of the libraries from the compiler, which would take long to check them. */
 const load = (name: string) => import(name);
+
+async function openTypeOrm(url: string) {
+  const db = await new (await load("typeorm")).DataSource({ type: "postgres", url }).initialize();
+  closers.push(() => db.destroy());
+  return db;
+}
 
 /** Returns, for each library, its pool and a function that runs a transaction. */
 const LIBRARIES: Record<
@@ -95,6 +109,19 @@ const LIBRARIES: Record<
   async Knex({ url }) {
     const db = (await load("knex")).default({ client: "pg", connection: url });
     closers.push(() => db.destroy());
+    return [db, (use) => db.transaction(use)];
+  },
+  async "an EntityManager of TypeORM"({ url }) {
+    const db = await openTypeOrm(url);
+    return [db.manager, (use) => db.transaction(use)];
+  },
+  async "a QueryRunner of TypeORM"({ url }) {
+    const runner = (await openTypeOrm(url)).createQueryRunner();
+    return [runner, (use) => runner.manager.transaction(() => use(runner))];
+  },
+  async Sequelize({ url }) {
+    const db = new (await load("sequelize")).Sequelize(url, { logging: false });
+    closers.push(() => db.close());
     return [db, (use) => db.transaction(use)];
   },
   async "postgres.js"({ url }) {
@@ -142,6 +169,129 @@ slow("a job whose transaction commits after that of a later job is added, too", 
   });
   await whenLeft("");
   assert.equal(await waitingIn(queue), ["second", "first"]);
+});
+
+slow(
+  "another process sees the first job that is ever committed, also from plain SQL, and can't overtake it",
+  async () => {
+    const { storage, sql } = await startUnused();
+    await using client = await connect({ storage });
+    const queue = client.queue("mails");
+    await queue.push("before");
+    await sql(`INSERT INTO conclave.outbox (queue, data) VALUES ('mails', '"committed"')`);
+    await queue.push("after");
+    assert.equal(await waitingIn(queue), ["before", "committed", "after"]);
+  },
+);
+
+slow("the first transaction commits although it holds the only connection of PgBouncer", async () => {
+  await using bouncer = await (await getServer()).startPgBouncer({ default_pool_size: "1" });
+  const node = await join({ storage: postgres(bouncer.url, { schema: "pooled" }) });
+  const transaction = new pg.Client(bouncer.url);
+  try {
+    await transaction.connect();
+    const queue = node.client.queue("mails");
+    await transaction.query("BEGIN");
+    await queue.push("committed", { transaction });
+    await transaction.query("COMMIT");
+    await queue.push("after");
+    assert.equal(await waitingIn(queue), ["committed", "after"]);
+  } finally {
+    await Promise.all([transaction.end(), node.close()]);
+  }
+});
+
+slow("each call right after a commit finds the job, although no notification arrives", async () => {
+  const { client, storage, sql, transact } = await start();
+  await sql("DROP TRIGGER wake_mover ON conclave.outbox");
+  await using other = await connect({ storage });
+  const calls: Record<string, readonly [(queue: Queue<unknown>) => Promise<unknown>, unknown]> = {
+    getJob: [async (queue) => (await queue.getJob("a"))?.data, 1],
+    getJobs: [async (queue) => (await queue.getJobs({ state: "delayed" })).length, 1],
+    getJobCounts: [async (queue) => (await queue.getJobCounts()).delayed, 1],
+    getFlow: [async (queue) => (await queue.getFlow("a"))?.state, "delayed"],
+    getGroups: [async (queue) => (await queue.getGroups())[0]?.id, "g"],
+    remove: [(queue) => queue.remove("a"), true],
+    cancel: [(queue) => queue.cancel("a"), true],
+    promote: [(queue) => queue.promote("a"), true],
+    updateData: [(queue) => queue.updateData("a", 2), true],
+    drain: [(queue) => queue.drain(), 1],
+    id: [(queue) => queue.push(2, { id: "a" }).then(async () => (await queue.getJob("a"))?.data), 1],
+    deduplication: [(queue) => queue.push(2, { deduplication: { id: "d" } }), "a"],
+  };
+  for (const [name, [call, expected]] of Object.entries(calls)) {
+    const options = { id: "a", group: "g", delayMs: 60_000, deduplication: { id: "d" } };
+    await transact((transaction) => client.queue(name).push(1, { ...options, transaction }));
+    assert.is(await call(other.queue(name)), expected, name);
+  }
+});
+
+slow("jobs are in the order of the commits, also if flows add children to their queue", async () => {
+  const { client, sql, transact } = await start();
+  await sql("DROP TRIGGER wake_mover ON conclave.outbox");
+  const [queue, parents] = [client.queue("mails"), client.queue("parents")];
+  await transact(async (transaction) => {
+    await queue.push(2, { transaction });
+    await parents.push(0, { children: [{ queue, data: 3 }], transaction });
+    await queue.push(4, { transaction });
+    await transact((other) => queue.push(1, { transaction: other }));
+  });
+  await parents.push(0, { children: [{ queue, data: 5 }] });
+  assert.equal(await waitingIn(queue), [1, 2, 3, 4, 5]);
+});
+
+slow(
+  "a push follows a transaction with more jobs than one read returns, and the calls of its client keep their order",
+  async () => {
+    const { client, sql } = await start();
+    const queue = client.queue("mails");
+    await sql("INSERT INTO conclave.outbox (queue, data) SELECT 'mails', to_json(i) FROM generate_series(0, 1999) i");
+    const pushes = [];
+    for (let i = 2_000; i < 2_010; i++, await client.get("a")) pushes.push(queue.push(i));
+    await Promise.all(pushes);
+    assert.equal(
+      await waitingIn(queue),
+      Array.from({ length: 2_010 }, (_, i) => i),
+    );
+  },
+);
+
+slow("serializable transactions that add jobs do not conflict with each other", async () => {
+  const { client, sql, transact } = await start();
+  await sql("VACUUM ANALYZE conclave.outbox");
+  const queue = client.queue("mails");
+  const push = async (transaction: pg.PoolClient): Promise<void> => {
+    await transaction.query("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SET CONSTRAINTS ALL IMMEDIATE");
+    await queue.push(1, { transaction });
+  };
+  await transact((transaction) => push(transaction).then(() => transact(push)));
+  assert.equal(await waitingIn(queue), [1, 1]);
+});
+
+slow("while a committed job waits for room, no push overtakes it, and calls for it say where it is", async () => {
+  const { client, schema, sql, transact } = await start();
+  const [small, large] = [client.queue("full", { maxItems: 1 }), client.queue("full")];
+  await transact((transaction) =>
+    small.pushBulk(
+      ["a", "b", "c"].map((id) => ({ id, data: id })),
+      { transaction },
+    ),
+  );
+  const flow = () => client.queue("other").push(0, { children: [{ queue: large, data: "late" }] });
+  const calls = [large.push("late"), flow(), large.getJob("c"), large.remove("b"), large.cancel("c")];
+  const [others, result] = [Promise.all([client.queue("other").push(1), client.put("a", "b")]), large.result("c")];
+  for (const error of await Promise.all(calls.map((call) => call.catch((error) => error)))) {
+    assert.is(error.code, "BUSY");
+    assert.match(error.message, `in the table "${schema}".outbox for room in the queue "full"`);
+  }
+  await others;
+  assert.equal([await large.getJob("unknown"), (await large.getJob("a"))?.data], [null, "a"]);
+  await sql("DELETE FROM conclave.outbox WHERE id = 'b'");
+  assert.ok(await large.remove("a"));
+  await large.push("late");
+  assert.equal(await waitingIn(large), ["c", "late"]);
+  await using _ = large.work(({ data }) => data);
+  assert.is(await result, "c");
 });
 
 slow("the options of a job and the defaults of its queue apply, and a delay counts from the push", async () => {
@@ -234,9 +384,9 @@ slow("an invalid row stays with its reason, holds up no other job, and is added 
     ('mails', '4', NULL, '{"priority": -1}'), ('mails', NULL, 'junk', '{}'),
     ('mails', (repeat('[', 600) || repeat(']', 600))::json, NULL, '{}'), ('mails', '"valid"', NULL, '{}')`);
   await whenLeft(Array(6).fill("rejected").join(" "));
-  assert.match((await sql("SELECT reason FROM conclave.outbox WHERE position = 1"))[0].reason, 'mean "delayMs"');
+  assert.match((await sql("SELECT reason FROM conclave.outbox WHERE data::text = '1'"))[0].reason, 'mean "delayMs"');
   await eventually("a warning", () => warnings.some((text) => text.includes(`can't be added to the queue "mails"`)));
-  await sql("UPDATE conclave.outbox SET options = '{}', state = 'new' WHERE position = 1");
+  await sql("UPDATE conclave.outbox SET options = '{}', state = 'new' WHERE data::text = '1'");
   await whenLeft(Array(5).fill("rejected").join(" "));
   assert.equal(await waitingIn(client.queue("mails")), ["valid", 1]);
 });
@@ -283,6 +433,8 @@ slow("other calls go on while the outbox is locked, and its readers do not pile 
     });
     assert.ok((await findReaders()).length <= 1);
     await client.put("kept", "yes");
+    const error = await client.queue("mails").getJobCounts({ timeoutMs: 4_500 }).catch(messageOf);
+    assert.match(String(error), "outbox are added. That table has many rows, is locked");
   });
   const pushed = await transact((transaction) => client.queue("mails").push("ann", { transaction }));
   await eventually("the job is moved", async () => (await client.queue("mails").getJob(pushed)) !== null);
@@ -401,6 +553,8 @@ for (const encoding of ["SQL_ASCII", "WIN1252"]) {
     }
     await insert(`'ü', 'ü', '"ü"', '{}'`);
     assert.is((await client.queue("ü").take()).data, "ü");
+    await insert(`'ü', 'a', '1', '{"maxItems": 1}'`);
+    assert.equal([await client.queue("ж").getJob("a"), await client.queue("ü").getJob("ж")], [null, null]);
   });
 }
 

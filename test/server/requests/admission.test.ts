@@ -81,7 +81,7 @@ test("a batch needs an open session, valid numbers, and a size that fits into a 
     return encodeBatch({ type: "commands", session: 1, floor: 1, first: 1, commands, ...changes });
   };
   const check = (batch: Uint8Array): string => codeOf(() => admission.checkBatch(batch));
-  assert.is(admission.checkBatch(batchOf({})), 1);
+  assert.is(admission.checkBatch(batchOf({})).session, 1);
   assert.is(check(batchOf({ session: 2 })), "SESSION_EXPIRED");
   assert.is(check(batchOf({ session: 3 })), "accepted", "its entry may not be applied yet");
   assert.is(check(batchOf({ first: 5 })), "BUSY");

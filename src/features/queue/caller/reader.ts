@@ -197,16 +197,8 @@ export class JobReader<T> {
   /** Reads the newest job with an id, also if this client is still adding that job. */
   async #readFirst(id: string, isBrief: boolean, signal: AbortSignal | undefined): Promise<ExistingJob> {
     if (!isJobId(id)) throw notFound(id);
-    const { callOrder, outbox, environment } = this.#client;
-    const pushes = callOrder.pushesOf(this.#queue);
+    const pushes = this.#client.callOrder.pushesOf(this.#queue);
     if (pushes !== undefined) await rejectOnAbort(pushes, signal);
-    if (outbox !== undefined) {
-      const { job, revision } = await this.#readWhenAvailable({ id, isBrief }, signal);
-      if (job !== null && job.finishedAt === undefined) return { job, revision };
-      // The wanted job might still be in the PostgreSQL table `Outbox`. A finished job might be an earlier job with the
-      // same id.
-      await outbox.waitUntilMoved(this.#queue, id, environment, signal);
-    }
     return this.#readExisting({ id, isBrief }, signal);
   }
 

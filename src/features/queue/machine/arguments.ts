@@ -149,6 +149,8 @@ export const QUEUE_ARGS = {
     round: COUNT,
     rows: list(fields({ ...NEW_JOB, ...BOUNDS, receipt: RECEIPT }), MAX_BULK_SIZE),
   }),
+  refuseCommand: args({ queue: NAME, reason: REASON }),
+  refuseQuery: args({ queue: NAME, reason: REASON }),
   deleteReceipts: args({ receipts: list(RECEIPT, MAX_RECEIPTS) }),
   take: args({
     ...TAKER,

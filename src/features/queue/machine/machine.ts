@@ -18,7 +18,7 @@ import { availableJobs } from "./groups.ts";
 import { manageCommands } from "./manage.ts";
 import { producerCommands } from "./producers.ts";
 import { metricsOf, queueQueries } from "./queries.ts";
-import { outboxCommands } from "./receipts.ts";
+import { outboxCommands, refuse } from "./receipts.ts";
 import { retryCommands } from "./retry.ts";
 import { scheduleCommands } from "./schedules.ts";
 import { openQueue, settling } from "./settle.ts";
@@ -76,5 +76,5 @@ export const queues = defineMachine({
     /** Needs no code of its own, because `settling` makes room in the history after every command. */
     historyFull(): void {},
   }),
-  queries: queueQueries,
+  queries: { ...queueQueries, refuseQuery: refuse },
 });

@@ -11,6 +11,7 @@
  * earlier round.
  */
 
+import { Rejection } from "../../../machine/typed/definition.ts";
 import { full } from "../../shared/checks.ts";
 import { MAX_RECEIPTS } from "./arguments.ts";
 import { type Bounds, type NewJob, pushAll } from "./producers.ts";
@@ -29,7 +30,17 @@ export interface OutboxPush {
 
 const roundOf = ({ outbox }: State): number => outbox.get("", "")?.round ?? 0;
 
+/**
+ * Fails in place of a call that would overtake or miss a job that waits in the outbox. The process that runs the node
+ * replaces such calls, see `adapters/postgres/barrier.ts`.
+ */
+export function refuse(_: State, { reason }: { readonly queue: string; readonly reason?: string | undefined }): never {
+  throw new Rejection("BUSY", undefined, reason);
+}
+
 export const outboxCommands = {
+  refuseCommand: refuse,
+
   /** Adds the jobs of the rows that have no receipt yet, all or none. Returns false if `round` is outdated. */
   pushFromOutbox(state: State, { queue, round, rows }: OutboxPush, context: Context): boolean {
     if (round !== roundOf(state)) return false;

@@ -107,6 +107,7 @@ export class MemoryDatabase {
     this.statementCount++;
     if (text.includes("pg_try_advisory_lock")) return this.hasPooler ? [] : [{}];
     if (text.includes("messages WHERE receiver")) return this.#exchange(values);
+    if (text.includes("RECURSIVE")) return [{ receipt: null, last_value: 1 }]; // The outbox was never used.
     if (text.includes("now() - sent_at"))
       this.messages = this.messages.filter(
         ({ sentMs }) => Math.abs(Date.now() + this.clockOffsetMs - sentMs) <= Number(values[0]),

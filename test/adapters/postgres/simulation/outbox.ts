@@ -1,6 +1,8 @@
 /** A database in memory that also has the table `outbox`. It knows the statements of `outbox.ts` by their texts. */
 
 import type { Row } from "../../../../src/adapters/postgres/driver.ts";
+import { FIRST_COMMIT_DELAY_MS } from "../../../../src/adapters/postgres/outbox.ts";
+import { sleep } from "../../../support/virtual-time.ts";
 import { MemoryDatabase } from "./database.ts";
 
 interface StoredRow {
@@ -19,19 +21,24 @@ export class OutboxDatabase extends MemoryDatabase {
   rows: StoredRow[] = [];
   reads = 0;
   #position = 0;
+  /** The value of the sequence `outbox_use`. */
+  #use = 1;
 
   /** Returns something that passes as a client of `pg` after `BEGIN`. */
   begin() {
     const inserted: StoredRow[] = [];
-    const query = async (_: string, [json = ""]: string[]): Promise<void> => {
-      for (const row of JSON.parse(json)) {
+    const query = async (_: string, [json = ""]: string[]): Promise<void> => void inserted.push(...JSON.parse(json));
+    const commit = async (): Promise<void> => {
+      if (this.#use < 3) {
+        this.#use = 2;
+        await sleep(FIRST_COMMIT_DELAY_MS);
+        this.#use = 3;
+      }
+      for (const row of inserted) {
         const position = ++this.#position;
         const receipt = `00000000-0000-0000-0000-${String(position).padStart(12, "0")}`;
-        inserted.push({ ...row, position, receipt, state: "new", encoded: null, age_ms: 0 });
+        this.rows.push({ ...row, position, receipt, state: "new", ...{ encoded: null, age_ms: 0 } });
       }
-    };
-    const commit = (): void => {
-      this.rows = [...this.rows, ...inserted].sort((a, b) => a.position - b.position);
     };
     return { query, commit, escapeLiteral: String };
   }
@@ -49,11 +56,18 @@ export class OutboxDatabase extends MemoryDatabase {
     const names = [...new Set(open.map(({ queue }) => queue))].filter((name) => name > String(a)).sort();
     const found = names.flatMap((name) => {
       const rows = open.filter(({ queue }) => queue === name);
-      return rows[0]?.state === "waiting" ? rows.slice(0, Number(b)) : rows;
+      const isRetried = b === null || (b as string[]).includes(Buffer.from(name).toString("hex"));
+      return rows[0]?.state === "waiting" ? rows.slice(0, Number(isRetried)) : rows;
     });
+    if (found.length === 0) return [{ receipt: null, last_value: this.#use }];
     // With its own id, the queue would drop a second copy of a job that still waits, and hide the mistake.
     return found
       .slice(0, MAX_ROWS)
-      .map((row) => ({ ...row, id: `${row.id} ${this.reads}`, has_more: found.length >= MAX_ROWS }));
+      .map((row) => ({
+        ...row,
+        id: `${row.id} ${this.reads}`,
+        has_more: found.length >= MAX_ROWS,
+        last_value: this.#use,
+      }));
   }
 }

@@ -1,0 +1,54 @@
+/**
+ * Proposes the batches of commands that clients send. A shared storage can delay a batch, see `SharedStorage.prepare`.
+ * The later batches of that connection then wait too, because the commands of a session are applied in order.
+ */
+
+import type { ConclaveError } from "../../platform/errors.ts";
+import type { Answer } from "../../transport/mailbox/index.ts";
+import { type CommandBatch, encodeBatch, withPrincipal } from "../../transport/protocol/entry.ts";
+import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import type { Admission } from "./admission.ts";
+import type { Origin } from "./backlog.ts";
+import type { Proposals } from "./proposals.ts";
+
+export class Batches {
+  readonly #context: NodeContext;
+  readonly #admission: Pick<Admission, "checkCommand" | "delayedCommands">;
+  readonly #proposals: Pick<Proposals, "propose">;
+  /** By connection: resolves when its last delayed batch has been proposed or rejected. */
+  readonly #delayed = new Map<Origin, Promise<void>>();
+
+  constructor(context: NodeContext, admission: Admission, proposals: Pick<Proposals, "propose">) {
+    this.#context = context;
+    this.#admission = admission;
+    this.#proposals = proposals;
+  }
+
+  /** @param bytes the encoded batch, which `Admission` has checked. @throws ConclaveError `BUSY` */
+  propose(batch: CommandBatch, bytes: Uint8Array, answer: Answer<NodeAnswer>, link: Origin): void {
+    const prepare = this.#context.shared?.prepare(batch.commands);
+    const earlier = this.#delayed.get(link);
+    if (prepare === undefined && earlier === undefined) {
+      this.#proposals.propose(withPrincipal(bytes, link?.identity), answer, link);
+      return;
+    }
+    const { delayedCommands } = this.#admission;
+    delayedCommands.check(link);
+    const item = delayedCommands.add(link, bytes.byteLength);
+    const prepared = prepare?.() ?? batch.commands;
+    const done: Promise<void> = Promise.allSettled([prepared, earlier])
+      .then(async () => {
+        const commands = await prepared;
+        this.#admission.checkCommand(link);
+        const encoded = commands === batch.commands ? bytes : encodeBatch({ ...batch, commands });
+        this.#proposals.propose(withPrincipal(encoded, link?.identity), answer, link);
+      })
+      .catch((error: ConclaveError) => answer.fail(error))
+      .finally(() => {
+        delayedCommands.complete(item);
+        if (this.#delayed.get(link) === done) this.#delayed.delete(link);
+      });
+    this.#delayed.set(link, done);
+  }
+}
