@@ -14,6 +14,19 @@ export const NO_COVERAGE = {
   jobsAdded: 0,
   jobsCompleted: 0,
   jobAttemptsFailed: 0,
+  /** Jobs that were added while another job with their deduplication id had started. */
+  jobsBehindSimilar: 0,
+  /** Finished jobs with the default retention that were deleted because memory was short. */
+  jobsEvicted: 0,
+  /** Starts of jobs in flows while memory was short. */
+  turnsForFlows: 0,
+  /** Commands that left work to a later command: of `drain`, `retryAll`, `pushBulk`, and a queue's timer. */
+  drainsContinued: 0,
+  retriesContinued: 0,
+  pushesContinued: 0,
+  wakesContinued: 0,
+  /** Times that the subscriber of a queue was told that it has missed events. */
+  eventGaps: 0,
   /** Operations that clients have started with features other than actors and queues. */
   otherOperations: 0,
   elections: 0,

@@ -91,10 +91,22 @@ export const INVARIANTS = {
   "group-order":
     "An ordered job starts only when the earlier jobs of its group have finished. No job starts before a more urgent job of its group.",
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
-  "groups-fair": "A group with a job that may start waits for at most one job of each other group.",
+  "groups-fair": "A group with a job that may start waits for at most one turn of each other group. While memory is short, a child gives its turn to the oldest flow.",
   "jobs-start": "If a job may start, a worker that asks gets a job, and one of the workers that wait is notified.",
   "flows-exact":
     "Jobs change their states as the guides say. A flow is added as a whole, and a parent runs after its children, with their results.",
+  "flows-first":
+    "A job of a flow keeps its place in its group. While the results of children fill the memory, the oldest flow goes first.",
+  "job-events":
+    "Each change of a job's state is allowed by the table, and has one event. Subscribers get the events in order, or `onGap`.",
+  "jobs-kept": "A finished job is kept as its own options say. Only the default retention gives way, with a warning.",
+  "jobs-stop":
+    "A cancelled job and its descendants get no further attempt. `cancel` and `maxRunMs` abort the signal, and a normal end does not.",
+  "identity-exclusive":
+    "Jobs with one deduplication id, or of one schedule, neither overlap nor pile up. The newest data runs last.",
+  "order-kept":
+    "The jobs of a group start in their order, also after they were given back, and through work that takes several commands.",
+  "waiting-bounded": "The calls of `result` of one client for one queue share one watch.",
   "actors-exact":
     "A call of an actor that succeeds takes effect once, and a call that fails has no effect. Only the process that owns an actor saves its state.",
   "rows-exact":

@@ -191,7 +191,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     features: ["queue-schedules"],
     caughtBy: ["queue-exact"],
     edits: [
-      { file: "features/queue/machine/groups.ts", find: "isPaused || queue.ready === 0", replace: "queue.ready === 0" },
+      { file: "features/queue/machine/groups.ts", find: "(pause ?? staleAfter ?? waking)", replace: "(staleAfter ?? waking)" },
     ],
   },
   {

@@ -30,7 +30,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "The delay of a parent starts when its children have finished.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/steps.ts", find: "children.delayMs, context);", replace: "0, context);" }],
+    edits: [{ file: "features/queue/machine/steps.ts", find: "children.delayMs, context)", replace: "0, context)" }],
   },
   {
     name: "child-results-reversed",
@@ -86,7 +86,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/manage.ts",
-        find: '    reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);\n',
+        find: '  reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);\n',
         replace: "",
       },
     ],
@@ -111,9 +111,9 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/machine/manage.ts",
-        find: "if (other === undefined) addAgain(state, link, context);",
-        replace: "",
+        file: "features/queue/machine/retry.ts",
+        find: "other === undefined ? addAgain(state, link, context) : 0",
+        replace: "0",
       },
     ],
   },
@@ -123,7 +123,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      { file: "features/queue/machine/manage.ts", find: "if (other === undefined) addAgain(", replace: "addAgain(" },
+      { file: "features/queue/machine/retry.ts", find: "other === undefined ? addAgain(", replace: "true ? addAgain(" },
     ],
   },
   {
@@ -133,9 +133,9 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/machine/manage.ts",
-        find: "of causesOf(state, of)) addAgain",
-        replace: "of [of]) addAgain",
+        file: "features/queue/machine/retry.ts",
+        find: "of causes) addAgain",
+        replace: "of causes.length > 0 ? [of] : []) addAgain",
       },
     ],
   },
@@ -147,8 +147,8 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/manage.ts",
-        find: "return 1 + removeDescendants(state, job, context);",
-        replace: "return 1;",
+        find: "  let removed = 1;",
+        replace: "  let removed = 1;\n  return removed;",
       },
     ],
   },
@@ -171,7 +171,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      { file: "features/queue/machine/manage.ts", find: "if (isSelected && job.serial", replace: "if (job.serial" },
+      { file: "features/queue/machine/drain.ts", find: "if (isSelected && job.serial", replace: "if (job.serial" },
       { file: "features/queue/machine/queries.ts", find: "if (isByGroup && !isSelected) return;", replace: "" },
     ],
   },

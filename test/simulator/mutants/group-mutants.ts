@@ -32,9 +32,9 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-start"],
     edits: [
       {
-        file: "features/queue/machine/steps.ts",
-        find: "if (next?.isBehind) moveJob",
-        replace: "if (next?.isBehind && job.taken !== undefined) moveJob",
+        file: "features/queue/machine/transition.ts",
+        find: "if (next.isBehind === undefined ||",
+        replace: "if (ended.taken === undefined || next.isBehind === undefined ||",
       },
     ],
   },
@@ -76,8 +76,8 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/groups.ts",
-        find: "starts: groupStarts, turn: null }",
-        replace: "starts: groupStarts }",
+        find: "context.elapsedMs), turn: null }",
+        replace: "context.elapsedMs) }",
       },
     ],
   },
@@ -222,7 +222,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     rule: "Workers that wait are notified when the rate limit of the queue has room again.",
     ...GROUPS,
     caughtBy: ["jobs-start", "resources-released"],
-    edits: [{ file: "features/queue/machine/settle.ts", find: "?? NEVER, roomMs);", replace: "?? NEVER);" }],
+    edits: [{ file: "features/queue/machine/settle.ts", find: "    roomMs,\n", replace: "" }],
   },
   {
     name: "end-of-job-wakes-no-worker",

@@ -40,8 +40,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "if (own?.count === 0) this.#keepOutcome(queue, job, context);",
-        replace: "if (own?.count === 0) return;",
+        find: "if (keepOf(job, job.state)?.count === 0) this.#keepOutcome(queue, job, context);",
+        replace: "if (keepOf(job, job.state)?.count === 0) return;",
       },
     ],
   },
@@ -51,7 +51,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/caller/reader.ts", find: "serial = job.serial;", replace: "" }],
+    edits: [{ file: "features/queue/caller/reader.ts", find: "serial: job.serial, isBrief: false", replace: "isBrief: false" }],
   },
   {
     name: "too-many-jobs-kept",
@@ -76,7 +76,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "if (nowMs + delayMs >= row.dueMs) return;",
+        find: "if (nowMs + delayMs >= (this.#rows.get(queue, id) as ListRow).dueMs) return;",
         replace: "return;",
       },
     ],
@@ -97,7 +97,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine/attempts.ts", find: ", isStalled: true }", replace: " }" }],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: "(isStalled ? 1 : 0)", replace: "0" }],
   },
   {
     name: "debounce-changes-active-job",
@@ -107,9 +107,9 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/machine/producers.ts",
-        find: "isOutdated && other.taken === undefined",
-        replace: "isOutdated",
+        file: "features/queue/machine/deduplication.ts",
+        find: "latest.taken !== undefined || latest.children",
+        replace: "latest.children",
       },
     ],
   },
@@ -129,9 +129,9 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/machine/steps.ts",
-        find: "deduplication?.job === id && !deduplication.hasTtl",
-        replace: "deduplication?.job === id",
+        file: "features/queue/machine/deduplication.ts",
+        find: "recent?.job ?? (",
+        replace: "(",
       },
     ],
   },

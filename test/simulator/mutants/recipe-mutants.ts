@@ -116,8 +116,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "  enqueue(queue, isUnstarted ?",
-        replace: "  if (!isStalled) enqueue(queue, isUnstarted ?",
+        find: '    transition(queue, isUnstarted ?',
+        replace: '    if (cause !== "stalled") transition(queue, isUnstarted ?',
       },
     ],
   },

@@ -30,9 +30,10 @@ import { LogObserver } from "./features/log-observer.ts";
 import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
 import { createOnceWorkload } from "./features/once-workload.ts";
 import { createPresenceWorkload } from "./features/presence-workload.ts";
-import { createOldProgram, createProgram } from "./features/programs.ts";
+import { createOldProgram, createProgram, type QueueSizes, REAL_SIZES } from "./features/programs.ts";
 import { createQueueFlowWorkload, createQueueGroupWorkload } from "./features/queue-group-workload.ts";
 import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
+import { TransitionLog } from "./features/queue-model/transition-log.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
 import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
 import { createQueueWorkload } from "./features/queue-workload.ts";
@@ -132,6 +133,9 @@ const UPGRADED_CHANCE = 0.5;
 const MAX_FEATURES = 3;
 /** Keeps snapshots small. */
 const FEW_CHANGES = { maxCount: 4, maxBytes: 64 * 1024 };
+const BATCH_SIZES = [3, 3, 4, 6, 10, 20, REAL_SIZES.batchSize];
+/** The smallest size holds no finished job, and about one result of a child. */
+const HISTORY_BYTES = [40, 8_000, REAL_SIZES.historyBytes];
 const CLIENTS = 2;
 const WORKERS_PER_CLIENT = 2;
 /**
@@ -146,7 +150,9 @@ const RELEASE_CHECK_INTERVAL_MS = { min: 100, max: 1_000 };
 export function featuresWorkload(context: WorkloadContext): Workload {
   const features = selectFeatures(context);
   const keyValue = keyValueWorkload(context);
-  const featureContext = { ...context, log: new LogObserver(context) };
+  const [log, queueSizes] = [new LogObserver(context), pickQueueSizes(context, features)];
+  const featureContext = { ...context, log, queueSizes, transitions: new TransitionLog({ ...context, log }) };
+  if (features.some(isQueueFeature)) featureContext.transitions.on();
   countJobs(featureContext);
   const mainWorkloads = features.flatMap((name) => MAIN_WORKLOADS[name]?.create(featureContext) ?? []);
   const workloads = [...mainWorkloads, ...features.flatMap((name) => OTHER_WORKLOADS[name]?.(featureContext) ?? [])];
@@ -176,8 +182,8 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   const usesKeyValue = features.includes(KEY_VALUE);
   return {
     features,
-    machine: () => featureContext.log.observe(createProgram(createStore(), machines)),
-    oldMachine: () => featureContext.log.observe(createOldProgram(createStore(), machines)),
+    machine: () => log.observe(createProgram(createStore(), machines, queueSizes)),
+    oldMachine: () => log.observe(createOldProgram(createStore(), machines, queueSizes)),
     work: usesKeyValue ? keyValue.work : work,
     needsSecrets: workloads.some((workload) => workload.needsSecrets),
     limits: workloads[0]?.limits,
@@ -195,6 +201,15 @@ export function featuresWorkload(context: WorkloadContext): Workload {
       for (const workload of [keyValue, ...workloads]) workload.check?.();
     },
   };
+}
+
+const isQueueFeature = (name: string): boolean => name.startsWith("queue");
+
+/** Draws no random number for a run without queues. Only the model of queues can follow a lack of memory. */
+function pickQueueSizes({ prng }: WorkloadContext, features: readonly string[]): QueueSizes {
+  if (!features.some(isQueueFeature)) return REAL_SIZES;
+  const hasOnlyModel = features.length === 1 && ["queue-flows", "queue-groups"].includes(features[0] ?? "");
+  return { ...REAL_SIZES, batchSize: prng.pick(BATCH_SIZES), ...(hasOnlyModel && { historyBytes: prng.pick(HISTORY_BYTES) }) };
 }
 
 type SelectionContext = Pick<WorkloadContext, "features" | "prng" | "profile" | "isUpgrade">;

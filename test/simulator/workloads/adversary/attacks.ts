@@ -112,10 +112,10 @@ const ARGS: Readonly<Record<string, object>> = {
   barriers: { owner: "a", parties: 2, departures: 0 },
   locks: { ...PAGE, owner: "a", permits: 1, value: VALUE, wait: true, ttlMs: TTL_MS, count: 10 },
   queues: {
-    ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, isPaused: true },
+    ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, durationMs: TTL_MS },
     ...{ jobs: [{ id: "b", data: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
     ...{ rows: [{ id: "b", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, receipt: "a" }] },
-    ...{ round: 0, receipts: ["a"], serial: 1, lastSerial: null, group: "a", limits: { concurrency: 1 } },
+    ...{ round: 0, receipts: ["a"], serial: 1, states: ["waiting"], range: null, group: "a", limits: { concurrency: 1 } },
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
     ...{
       taker: "a",

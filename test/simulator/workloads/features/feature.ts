@@ -8,9 +8,13 @@ import { hasCode } from "../../../../src/platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker, Workload, WorkloadContext } from "../../workload.ts";
 import type { LogObserver } from "./log-observer.ts";
+import type { QueueSizes } from "./programs.ts";
+import type { TransitionLog } from "./queue-model/transition-log.ts";
 
 export interface FeatureContext extends WorkloadContext {
   readonly log: LogObserver;
+  readonly transitions: TransitionLog;
+  readonly queueSizes: QueueSizes;
 }
 
 export interface FeatureWorkload {

@@ -1,6 +1,7 @@
 /** Counts the jobs of all queues from the commands in the log, so that the workloads need not count them. */
 
-import type { BulkEntry, Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
+import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
+import type { BulkEntry } from "../../../../src/features/queue/machine/producers.ts";
 import type { FeatureContext } from "./feature.ts";
 
 /** An acknowledgement that a client repeats is counted again. Jobs that a schedule adds count only when they end. */

@@ -1,20 +1,48 @@
 /** The state machines of the simulated nodes: those of the features, and the bank, next to the key-value store. */
 
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
+import { queues } from "../../../../src/features/queue/machine/machine.ts";
+import { type Context, State } from "../../../../src/features/queue/machine/state.ts";
 import type { ReplicaMachine } from "../../../../src/machine/index.ts";
 import { type BuiltInMachine, Machines } from "../../../../src/machine/machines.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { bank, oldBank } from "./bank.ts";
 
 /** A small history of changes, so that slow subscribers miss some, and snapshots stay small. */
-const MAX_CHANGES = 20;
+export const MAX_CHANGES = 20;
 
 const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltInMachine =>
   "create" in machine || machine.changes === undefined
     ? machine
     : { ...machine, changes: { ...machine.changes, maxCount: MAX_CHANGES } };
 
-const FEATURES = BUILT_IN_MACHINES.map(limitChanges);
+/** The sizes with which all replicas of a run apply the commands of queues. */
+export interface QueueSizes {
+  /** See `State.batchSize`. With a small size, even a small queue needs several commands for a drain. */
+  readonly batchSize: number;
+  /** Replaces `historyBytes` unless it is infinite. Memory is then short, although the quota rejects no command. */
+  readonly historyBytes: number;
+}
+
+export const REAL_SIZES: QueueSizes = { batchSize: queues.state().batchSize, historyBytes: Number.POSITIVE_INFINITY };
+
+function resizeQueues({ batchSize, historyBytes }: QueueSizes): AnyMachine {
+  const resized = { ...queues, state: () => new State(batchSize) };
+  if (historyBytes === Number.POSITIVE_INFINITY) return resized;
+  const get = (context: Context, name: string): unknown => {
+    const value: unknown = name === "historyBytes" ? historyBytes : Reflect.get(context, name);
+    return typeof value === "function" ? value.bind(context) : value;
+  };
+  const commands = Object.entries(queues.commands).map(([name, run]) => [
+    name,
+    (state: State, args: never, context: Context) => run(state, args, new Proxy(context, { get })),
+  ]);
+  return { ...resized, commands: Object.fromEntries(commands) };
+}
+
+const createFeatures = (sizes: QueueSizes): (AnyMachine | BuiltInMachine)[] =>
+  BUILT_IN_MACHINES.map((machine) => limitChanges(machine.name === queues.name ? resizeQueues(sizes) : machine));
+
 /** An old program has only the features that need no activation. */
 const OLD_MACHINES = [...BUILT_IN_MACHINES.filter((machine) => "create" in machine), oldBank];
 
@@ -25,15 +53,15 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
  *
  * @param others the machines of the workloads, or another definition of the bank.
  */
-export const createProgram = (keyValueStore: ReplicaMachine, others: readonly AnyMachine[] = []): ReplicaMachine =>
-  new Machines(keyValueStore, [...FEATURES, ...(hasBank(others) ? [] : [bank]), ...others]);
+export const createProgram = (keyValueStore: ReplicaMachine, others: readonly AnyMachine[] = [], sizes = REAL_SIZES): ReplicaMachine =>
+  new Machines(keyValueStore, [...createFeatures(sizes), ...(hasBank(others) ? [] : [bank]), ...others]);
 
 /**
  * Returns the state machines of an older release. If the workload uses the bank, only the bank has an older version.
  * Otherwise the release lacks most machines.
  */
-export function createOldProgram(keyValueStore: ReplicaMachine, others: readonly AnyMachine[]): ReplicaMachine {
-  const complete = [...FEATURES, ...others].filter(({ name }) => name !== bank.name);
+export function createOldProgram(keyValueStore: ReplicaMachine, others: readonly AnyMachine[], sizes: QueueSizes): ReplicaMachine {
+  const complete = [...createFeatures(sizes), ...others].filter(({ name }) => name !== bank.name);
   const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
   return new Machines(keyValueStore, machines);
 }

@@ -1,6 +1,6 @@
 /** Producers, workers and operators of queues with groups, limits and flows. `QueueModel` checks their commands. */
 
-import type { ChildJob, FlowNode, Job, JobLimits, Queue, QueueWorker } from "../../../../src/client.ts";
+import type { BulkJob, ChildJob, FlowNode, Job, JobLimits, Queue, QueueWorker } from "../../../../src/client.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Prng } from "../../engine/prng.ts";
@@ -13,9 +13,11 @@ import {
   hasAllowedClock,
   textOf,
 } from "./feature.ts";
-import type { ModelJob } from "./model-job.ts";
-import { QueueModel } from "./queue-model.ts";
-import { MAX_DURATION_MS } from "./start-checker.ts";
+import { MAX_CHANGES } from "./programs.ts";
+import { QueueModel } from "./queue-model/model.ts";
+import type { ModelJob } from "./queue-model/model-job.ts";
+import { MAX_DURATION_MS } from "./queue-model/start-checker.ts";
+import { Subscribers } from "./queue-model/subscribers.ts";
 
 const OPTIONS = { visibilityTimeoutMs: 600 };
 const GROUPS = ["a", "b", "c"];
@@ -30,6 +32,27 @@ const MAX_RUN_MS = 150;
 /** Operators pick among this number of most recently added jobs. */
 const RECENT_JOBS = 40;
 const RETRIES = 4;
+const SIMILAR_JOBS = 3;
+const DRAINED_STATES = [
+  ["waiting", "delayed", "waiting-children"],
+  ["waiting", "completed"],
+  ["delayed", "failed"],
+] as const;
+/** Undefined stands for the default retention. */
+const RETENTIONS = [true, false, false, undefined, undefined, 2, { count: 2, ageMs: 1_500 }, { ageMs: 400 }];
+/** All jobs with one deduplication id get the same options of deduplication. */
+const IDENTITIES = [
+  { deduplication: { id: "plain" } },
+  { deduplication: { id: "throttled", ttlMs: 20 } },
+  { deduplication: { id: "debounced", replace: true } },
+  { deduplication: { id: "debounced", replace: true } },
+  { deduplication: { id: "extended", replace: true, ttlMs: 200, extend: true } },
+  { deduplication: { id: "overlapping", replace: true }, mayOverlap: true },
+];
+/** Makes a result too large for its event. */
+const PADDING = ".".repeat(1_024);
+
+type JobAction = "retry" | "remove" | "cancel" | "changeDelay" | "updateData";
 
 interface Mix {
   /** The roots of flows are added to the first queue. */
@@ -52,42 +75,57 @@ export const createQueueFlowWorkload: CreateFeatureWorkload = (context) =>
 const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name, OPTIONS);
 const pickDelay = (prng: Prng, chance: number): number => (prng.chance(chance) ? prng.between(0, MAX_DELAY_MS) : 0);
 
+function pickRetention(prng: Prng): Pick<ChildJob, "removeOnComplete" | "removeOnFail"> {
+  const pick = (chance: number, usual: boolean) => (prng.chance(chance) ? usual : RETENTIONS[prng.below(RETENTIONS.length)]);
+  const [removeOnComplete, removeOnFail] = [pick(0.4, true), pick(0.4, false)];
+  return { ...(removeOnComplete !== undefined && { removeOnComplete }), ...(removeOnFail !== undefined && { removeOnFail }) };
+}
+
+/** Selects one group, or the whole queue. */
+const pickGroup = (prng: Prng, chance: number) => (prng.chance(chance) ? { group: prng.pick(GROUPS) } : {});
+
 class GroupWorkload implements FeatureWorkload {
   readonly #context: FeatureContext;
   readonly #mix: Mix;
   readonly #model: QueueModel;
+  readonly #subscribers: Subscribers;
   readonly #orderedShare: number;
   readonly #resultPrefix: string;
   #created = 0;
   #lastWorkers: QueueWorker[] | null = null;
+  #isLastSubscriberBehind: (() => boolean) | null = null;
 
   constructor(context: FeatureContext, mix: Mix) {
     this.#context = context;
     this.#mix = mix;
     this.#model = new QueueModel(context, mix.queues);
-    this.#orderedShare = context.prng.pick([0.1, 0.5, 0.9]);
+    this.#subscribers = new Subscribers(context, this.#model);
+    this.#orderedShare = context.prng.pick([0.1, 0.1, 0.5, 0.9]);
     this.#resultPrefix = `result in ${mix.queues[0]} of job `;
+  }
+
+  async start(worker: Worker): Promise<void> {
+    if (worker.prng.chance(0.5)) await this.#subscribers.subscribe(getQueue(worker, this.#mix.queues[0]));
   }
 
   async work(worker: Worker): Promise<void> {
     const { prng } = worker;
     const queue = getQueue(worker, prng.pick(this.#mix.queues));
     const choice = prng.next();
-    if (choice < 0.3) await this.#workForAWhile(worker);
-    else if (choice < 0.55) await this.#push(worker);
-    else if (choice < 0.7) await this.#setLimits(prng, queue);
-    else if (choice < 0.8) await this.#changeJob(worker, prng.pick(["retry", "remove", "remove", "changeDelay"]));
-    else if (choice < 0.88) for (let i = 0; i < RETRIES; i++) await this.#changeJob(worker, "retry");
-    else if (choice < 0.92) await this.#read(worker);
-    else if (choice < 0.96) {
+    if (choice < 0.24) await this.#workForAWhile(worker);
+    else if (choice < 0.47) await this.#push(worker);
+    else if (choice < 0.54) await this.#pushSimilar(worker);
+    else if (choice < 0.65) await this.#setLimits(prng, queue);
+    else if (choice < 0.73) await this.#changeJob(worker, prng.pick(["remove", "remove", "changeDelay", "updateData"]));
+    else if (choice < 0.78) await this.#changeJob(worker, "cancel");
+    else if (choice < 0.83) for (let i = 0; i < RETRIES; i++) await this.#changeJob(worker, "retry");
+    else if (choice < 0.86) await queue.retryAll(pickGroup(prng, 0.3));
+    else if (choice < 0.89) await this.#read(worker);
+    else if (choice < 0.93) {
       const job = await queue.take({ signal: abortAfter(worker, MAX_DELAY_MS) });
       if (prng.chance(0.5)) await job.moveToDelayed({ delayMs: pickDelay(prng, 0.5) }); // Otherwise it stalls.
-    } else if (choice < 0.98) await queue.drain(prng.chance(0.7) ? { group: prng.pick(GROUPS) } : {});
-    else {
-      await queue.pause();
-      await worker.sleep(pickDelay(prng, 1));
-      await queue.resume();
-    }
+    } else if (choice < 0.96) await this.#drain(worker, queue);
+    else await this.#pause(worker, queue);
   }
 
   /**
@@ -96,25 +134,32 @@ class GroupWorkload implements FeatureWorkload {
    */
   async findUnreleased(worker: Worker): Promise<string | null> {
     const run = (job: Job<unknown>): Promise<string> => this.#complete(worker, job);
+    this.#isLastSubscriberBehind ??= await this.#subscribers.subscribe(getQueue(worker, this.#mix.queues[0]));
     this.#lastWorkers ??= this.#startWorkers(worker, run, MAX_CONCURRENCY);
     for (const [name, checker] of this.#model.queues) {
-      if (checker.isPaused) await getQueue(worker, name).resume();
+      if (checker.needsResume(null)) await getQueue(worker, name).resume();
       for (const group of GROUPS) {
+        if (checker.needsResume(group)) await getQueue(worker, name).resume({ group });
         if (checker.limitsOf(group).concurrency === 0) await getQueue(worker, name).setGroupLimits(group, {});
       }
     }
     const [job] = [...this.#model.queues.values()].flatMap(({ jobs }) => [...jobs]);
-    return job === undefined ? null : `job ${job.id} of ${job.queue} is ${job.state}`;
+    if (job !== undefined) return `job ${job.id} of ${job.queue} is ${job.state}`;
+    return this.#isLastSubscriberBehind() ? "a subscriber has not got the last events" : null;
   }
 
   /** Removes the finished jobs and the limits. Then checks that the state has no queue and no result left. */
   async finish(worker: Worker): Promise<void> {
     await Promise.all(this.#lastWorkers?.map((one) => one.close()) ?? []);
+    for (const name of this.#mix.queues) await getQueue(worker, name).drain({ states: ["completed", "failed"] });
     for (const { id, queue, state, outcome } of this.#model.jobs.values()) {
       // Also removes completed jobs that are not kept, because their results would stay for a minute.
       if (state === "removed" && outcome?.state === "completed") await getQueue(worker, queue).remove(id);
     }
-    for (const name of this.#mix.queues) await getQueue(worker, name).drain({ states: ["completed", "failed"] });
+    // Events carry results too, so this replaces all changes that the cluster keeps.
+    const other = getQueue(worker, "other changes");
+    await Promise.all(Array.from({ length: MAX_CHANGES }, () => other.push(null)));
+    await other.drain();
     this.#context.log.on("queues", (event, machine) => {
       if (event.type !== "command" || event.name !== "setLimits") return;
       if (!Array.from(machine.snapshot(), textOf).join("").includes(this.#resultPrefix)) return;
@@ -142,6 +187,7 @@ class GroupWorkload implements FeatureWorkload {
       this.#context.count("grants");
       this.#checkHolder(worker, job);
       if (prng.chance(0.7)) await sleep(prng.skewed(0, MAX_RUN_MS));
+      if (prng.chance(0.05)) await job.progress(job.attempt);
       if (prng.chance(this.#mix.failureShare)) throw new Error("failed on purpose");
       return this.#complete(worker, job);
     };
@@ -176,7 +222,7 @@ class GroupWorkload implements FeatureWorkload {
       this.#context.report("flows-exact", `job ${job.id} gets the results [${values}] instead of [${before}]`);
     }
     this.#checkHolder(worker, job);
-    return `${this.#resultPrefix}${job.id}, token ${job.fencingToken}`;
+    return `${this.#resultPrefix}${job.id}, token ${job.fencingToken}${worker.prng.chance(0.04) ? PADDING : ""}`;
   }
 
   #createJob(prng: Prng, depth: number): ChildJob & { readonly id: string } {
@@ -186,11 +232,11 @@ class GroupWorkload implements FeatureWorkload {
       ...{ queue: prng.pick(this.#mix.queues), optional: prng.chance(0.2) },
     });
     return {
-      ...{ id: `${++this.#created}`, data: null, delayMs: pickDelay(prng, 0.15) },
+      ...{ id: `${++this.#created}`, data: this.#created, delayMs: pickDelay(prng, 0.15) },
       ...(prng.chance(0.8) && { group: prng.pick(GROUPS) }),
       ...{ ordered: prng.chance(this.#orderedShare), priority: prng.pick([0, 0, 1]) },
       ...{ attempts: prng.pick([1, 1, 2, 3]), backoff: pickDelay(prng, 0.5) },
-      ...{ removeOnComplete: prng.chance(0.5), removeOnFail: prng.chance(0.15) },
+      ...pickRetention(prng),
       children: Array.from({ length: hasChildren ? 1 + prng.below(MAX_CHILDREN) : 0 }, createChild),
     };
   }
@@ -209,9 +255,38 @@ class GroupWorkload implements FeatureWorkload {
       return;
     }
     const length = 1 + prng.below(Math.ceil(MAX_BULK_JOBS * (1 - this.#mix.flowShare) ** 2));
-    const same = prng.chance(0.3) ? this.#createJob(prng, 2) : null;
+    // Equal jobs with a delay become due together.
+    const same = prng.chance(0.4) ? { ...this.#createJob(prng, 2), delayMs: pickDelay(prng, 0.6) } : null;
     const createJob = () => (same === null ? this.#createJob(prng, 0) : { ...same, id: `${++this.#created}` });
     await queue.pushBulk(Array.from({ length }, createJob));
+  }
+
+  /** Adds jobs with one deduplication id, and waits in between, so that an earlier job can start. */
+  async #pushSimilar(worker: Worker): Promise<void> {
+    const { prng, sleep } = worker;
+    const identity = prng.pick(IDENTITIES);
+    for (let i = 0; i < SIMILAR_JOBS && this.#model.openJobs < MAX_OPEN_JOBS + SIMILAR_JOBS; i++) {
+      const { id: _, data, ...job }: BulkJob<unknown> = this.#createJob(prng, "replace" in identity.deduplication ? 2 : 1);
+      await getQueue(worker, this.#mix.queues[0]).push(data, { ...job, ...identity });
+      await sleep(prng.between(0, MAX_RUN_MS / 3));
+    }
+  }
+
+  async #pause({ prng, sleep }: Worker, queue: Queue<unknown>): Promise<void> {
+    const group = pickGroup(prng, 0.6);
+    const isTimed = prng.chance(0.5);
+    await queue.pause({ ...group, ...(isTimed && { durationMs: pickDelay(prng, 1) }) });
+    if (prng.chance(0.5)) await queue.pause({ ...group, durationMs: 1 });
+    if (isTimed) return;
+    await sleep(pickDelay(prng, 1));
+    await queue.resume(group);
+  }
+
+  async #drain(worker: Worker, queue: Queue<unknown>): Promise<void> {
+    const { prng, client } = worker;
+    const selection = { ...pickGroup(prng, 0.6), states: prng.pick(DRAINED_STATES) };
+    // A client that sends only the first command is like a client that dies.
+    await (prng.chance(0.5) ? queue.drain(selection) : client.machine(queues).drain({ ...selection, queue: queue.name }));
   }
 
   #setLimits(prng: Prng, queue: Queue<unknown>): Promise<void> {
@@ -231,15 +306,18 @@ class GroupWorkload implements FeatureWorkload {
     return jobs.length === 0 ? undefined : prng.pick(jobs);
   }
 
-  async #changeJob(worker: Worker, action: "retry" | "remove" | "changeDelay"): Promise<void> {
+  async #changeJob(worker: Worker, action: JobAction): Promise<void> {
     const { prng } = worker;
     const isWanted = ({ state }: ModelJob): boolean =>
       action === "retry" ? state === "failed" : state !== "removed" && state !== "completed";
-    const job = this.#pickJob(prng, isWanted);
+    const isRunning = (job: ModelJob): boolean => [job, ...job.children].some(({ state }) => state === "active");
+    const job = (action === "cancel" && this.#pickJob(prng, isRunning)) || this.#pickJob(prng, isWanted);
     if (job === undefined) return;
     const queue = getQueue(worker, job.queue);
     try {
-      await (action === "changeDelay" ? queue.changeDelay(job.id, pickDelay(prng, 0.5)) : queue[action](job.id));
+      if (action === "changeDelay") await queue.changeDelay(job.id, pickDelay(prng, 0.5));
+      else if (action === "updateData") await queue.updateData(job.id, ++this.#created);
+      else await queue[action](job.id);
     } catch (error) {
       if (!hasCode(error, "JOB_NOT_FOUND")) throw error; // The model has checked it.
     }

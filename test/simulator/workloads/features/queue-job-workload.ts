@@ -56,18 +56,14 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
 
   const keepSome: Operation = async (worker, queue, name) => {
     expiring.add(name);
+    const getPassedMs = context.log.startStopwatch();
     // The first job gets another limit than the other jobs, because the queue stores the options of its first job.
-    const limits = [{ ...KEEP, count: 10 }, KEEP, KEEP];
+    const limits = [{ ...KEEP, count: 10 }, KEEP, KEEP, KEEP];
     await queue.pushBulk(limits.map((removeOnComplete) => ({ data: removeOnComplete.count, removeOnComplete })));
-    // The limit of the job that completes last applies. That can be the first job, if its first attempt has expired.
-    let limit = 0;
-    for (const _ of limits) {
-      const job = await take(worker, queue);
-      await job.ack();
-      limit = job.data;
-    }
+    for (const _ of limits) await (await take(worker, queue)).ack();
     const { completed } = await queue.getJobCounts();
-    if (completed > limit) report(`${completed} jobs are kept instead of ${limit}`);
+    const isExpired = getPassedMs() >= KEEP.ageMs;
+    if (completed > 1 + KEEP.count || (completed < 1 + KEEP.count && !isExpired)) report(`${completed} jobs are kept`);
   };
 
   /**

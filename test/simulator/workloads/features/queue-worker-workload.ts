@@ -1,8 +1,6 @@
 /** Clients that add jobs and wait for their results, and workers whose function fails for some of them. */
 
 import type { Job, Queue, QueueEvent, QueueWorker } from "../../../../src/client.ts";
-import type { JobAnswer } from "../../../../src/features/queue/machine/queries.ts";
-import type { Report } from "../../../../src/features/queue/records.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, hasAllowedClock, isExpected } from "./feature.ts";
@@ -39,17 +37,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const { log } = context;
   const jobs = new Map<string, ObservedJob>();
   const report = (id: string, detail: string): void => context.report("queue-exact", `job ${id} ${detail}`);
-  /** The numbers of the attempts that have started, by token. */
-  const started = new Map<number, number>();
-  /** The jobs that regained an attempt while their final attempt ran, because an earlier attempt had never started. */
-  const regained = new Set<string>();
-  log.on("queues", (event, machine) => {
-    if (event.type !== "command" || event.name !== "nack" || event.result.type !== "done") return;
-    const { queue, id, token } = event.args as Report;
-    if (queue !== QUEUE || started.get(token) !== OPTIONS.maxAttempts) return;
-    const { job } = machine.query("job", { queue, id }) as JobAnswer;
-    if (job !== null && job.attemptsMade < OPTIONS.maxAttempts) regained.add(id);
-  });
+  /** The tokens of the attempts that have started. */
+  const started = new Set<number>();
   let lastWorker: QueueWorker | null = null;
 
   /** Checks that no later attempt has started, unless the signal of this attempt has fired. */
@@ -78,7 +67,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     if (attempt > OPTIONS.maxAttempts) report(id, `has attempt ${attempt}`);
     if (token > job.token && !job.mayBeDue()) context.report("timer-safety", `job ${id} runs before its delay is over`);
     if (started.has(token)) report(id, `runs twice with token ${token}`);
-    started.set(token, attempt);
+    started.add(token);
     if (token > job.token) job.mayBeDue = () => true;
     job.token = Math.max(job.token, token);
     context.count("grants");
@@ -167,8 +156,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const checkEvent = (event: QueueEvent): void => {
     const job = jobs.get(event.id);
     const isLast = event.attempt === OPTIONS.maxAttempts;
-    const isWrong = event.type === "failed" && (event.willRetry ? isLast && !regained.has(event.id) : !isLast);
-    if (job === undefined || job.token === 0 || isWrong) report(event.id, `has the event ${JSON.stringify(event)}`);
+    const isWrong = event.type === "failed" ? !isLast : event.type === "attempt-failed" && isLast;
+    if (job === undefined || (event.type === "completed" && job.token === 0) || isWrong) report(event.id, `has the event ${JSON.stringify(event)}`);
     else if (event.type === "completed") job.isDone = true;
   };
 

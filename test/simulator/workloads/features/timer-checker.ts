@@ -63,6 +63,11 @@ export class TimerChecker {
     if (this.#last !== null) this.#timers.set(id, { set: this.#last.moment, delayMs: ttlMs, isMonotonic: true, lease });
   }
 
+  /** Returns the delay with which a timer was set, or undefined if it is not set. */
+  delayOf(id: string): number | undefined {
+    return this.#timers.get(id)?.delayMs;
+  }
+
   clear(id: string): void {
     this.#timers.delete(id);
   }

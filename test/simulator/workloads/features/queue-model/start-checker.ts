@@ -3,12 +3,12 @@
  * job is forgotten.
  */
 
-import type { TakeAnswer } from "../../../../src/features/queue/machine/take.ts";
-import type { JobLimits, QueueLimits } from "../../../../src/features/queue/records.ts";
-import { joinNames } from "../../../../src/features/shared/checks.ts";
-import type { FeatureContext } from "./feature.ts";
-import type { MachineReader } from "./log-observer.ts";
-import type { ModelJob } from "./model-job.ts";
+import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
+import type { JobLimits, QueueLimits } from "../../../../../src/features/queue/records.ts";
+import { joinNames } from "../../../../../src/features/shared/checks.ts";
+import type { FeatureContext } from "../feature.ts";
+import type { MachineReader } from "../log-observer.ts";
+import { groupOf, identityOf, isInFlow, type ModelJob } from "./model-job.ts";
 
 /** The longest `durationMs` of a rate limit that this can check. */
 export const MAX_DURATION_MS = 600;
@@ -30,26 +30,54 @@ interface Start {
   isForgotten: boolean;
 }
 
-const groupOf = ({ options }: ModelJob): string => options.group ?? "";
+/** The starts that have passed a group while it had a job that may start. */
+interface Passes {
+  /** The groups that have used their own turn. */
+  readonly groups: Set<string>;
+  /** The number of starts of the oldest flow, which might have used the turn of another group. */
+  ofFlows: number;
+}
 
 export class StartChecker {
   readonly name: string;
   /** The jobs that have not finished. */
   readonly jobs = new Set<ModelJob>();
-  isPaused = false;
+  /** The work of several commands during which no job may start, if there is any. */
+  blockedBy: string | null = null;
+  /** True while the queue continues work of several commands, so that no job has to start. */
+  isBusy = false;
   readonly #context: FeatureContext;
+  readonly #isShortOfMemory: () => boolean;
+  /** The times at which the pauses end. */
+  readonly #pauses = new Map<Scope, number>();
+  /** All groups that have had a job. */
+  readonly #groups = new Set<string>();
   readonly #limits = new Map<Scope, QueueLimits>();
   readonly #starts = new Map<Scope, Start[]>();
-  /** For each group with a job that is allowed to start, the groups that have started a job while it waited. */
-  readonly #passedBy = new Map<string, Set<string>>();
+  /** For each group with a job that is allowed to start, the starts while it waited. */
+  readonly #passedBy = new Map<string, Passes>();
   /** Idle workers, each with the revision at which it was told to wait. */
   readonly #idle = new Map<string, number>();
   /** The time at which the timer of the queue has fired most recently. */
   #wakeMs = 0;
 
-  constructor(context: FeatureContext, name: string) {
+  constructor(context: FeatureContext, name: string, isShortOfMemory: () => boolean) {
     this.#context = context;
     this.name = name;
+    this.#isShortOfMemory = isShortOfMemory;
+  }
+
+  /** A pause never shortens an earlier pause. */
+  pause(scope: Scope, durationMs = Number.POSITIVE_INFINITY): void {
+    this.#pauses.set(scope, Math.max(this.#pauses.get(scope) ?? 0, this.#context.log.elapsedMs + durationMs));
+  }
+
+  resume(scope: Scope): void {
+    this.#pauses.delete(scope);
+  }
+
+  needsResume(scope: Scope): boolean {
+    return this.#pauses.get(scope) === Number.POSITIVE_INFINITY;
   }
 
   limitsOf(scope: Scope): JobLimits {
@@ -73,18 +101,21 @@ export class StartChecker {
     const { report } = this.#context;
     const group = groupOf(job);
     const what = `job ${job.id} of the group "${group}" in ${this.name} starts`;
-    if (this.isPaused) report("queue-limits", `${what}, although the queue is paused`);
+    if (this.blockedBy !== null) report("order-kept", `${what} during ${this.blockedBy}`);
+    const similar = this.#findSimilar(job);
+    if (similar !== undefined) report("identity-exclusive", `${what}, although job ${similar.id} is ${similar.state}`);
     const earlier = this.#findEarlier(job);
     if (earlier !== undefined) report("group-order", `${what}, although job ${earlier.id} is ${earlier.state}`);
-    const urgent = this.#readyJobs().find((other) => groupOf(other) === group && priorityOf(other) < priorityOf(job));
-    if (urgent !== undefined) report("group-order", `${what} before job ${urgent.id}, which is more urgent`);
-    this.#updateTurns();
-    for (const [other, passedBy] of this.#passedBy) {
-      if (passedBy.has(group)) report("groups-fair", `${what}, the second one while the group "${other}" waits`);
-      passedBy.add(group);
+    const next = this.#nextJobOf(group) ?? job;
+    if (next !== job) {
+      const invariant = priorityOf(next) < priorityOf(job) ? "group-order" : isInFlow(next) ? "flows-first" : "order-kept";
+      report(invariant, `${what} before job ${next.id}`);
     }
+    this.#checkTurn(job, what);
     this.#forgetStarts();
     for (const scope of [null, group]) {
+      const atMs = this.#context.log.elapsedMs;
+      if (atMs < (this.#pauses.get(scope) ?? 0)) report("queue-limits", `${what} during a pause`);
       const starts = this.#starts.get(scope) ?? [];
       if (!this.#hasRoom(scope, starts.filter(({ isForgotten }) => !isForgotten).length)) {
         report(
@@ -92,7 +123,6 @@ export class StartChecker {
           `${what} beyond ${JSON.stringify(this.limitsOf(scope))} of its ${scope ? "group" : "queue"}`,
         );
       }
-      const atMs = this.#context.log.elapsedMs;
       const recent = starts.filter((start) => start.atMs >= atMs - MAX_DURATION_MS - SLACK_MS);
       this.#starts.set(scope, [...recent, { atMs, isForgotten: false }]);
     }
@@ -127,6 +157,29 @@ export class StartChecker {
     this.#context.report("jobs-start", `job ${job.id} may start, but none of ${this.#idle.size} takers was notified`);
   }
 
+  /** Checks that groups take turns. While memory is short, a child has to give its turn to the oldest flow. */
+  #checkTurn(job: ModelJob, what: string): void {
+    const { report, count } = this.#context;
+    const group = groupOf(job);
+    this.#updateTurns();
+    for (const one of this.jobs) this.#groups.add(groupOf(one));
+    const isForFlow = isInFlow(job) && this.#isShortOfMemory();
+    if (isForFlow) count("turnsForFlows");
+    for (const [other, passes] of this.#passedBy) {
+      const next = isForFlow ? this.#nextJobOf(other) : undefined;
+      if (next !== undefined && isInFlow(next) && next.position < job.position && job.parent !== null) {
+        report("flows-first", `${what} before job ${next.id} of an older flow, although memory is short`);
+      }
+      const isRepeated = !isForFlow && passes.groups.has(group);
+      if (isForFlow) passes.ofFlows++;
+      else passes.groups.add(group);
+      if (other === group || next?.parent) this.#passedBy.delete(other);
+      else if (isRepeated || passes.groups.size + passes.ofFlows >= this.#groups.size) {
+        report("groups-fair", `${what}, the second one while the group "${other}" waits`);
+      }
+    }
+  }
+
   #forgetStarts(): void {
     for (const [scope, starts] of this.#starts) {
       const durationMs = this.limitsOf(scope).rateLimit?.durationMs ?? 0;
@@ -141,10 +194,11 @@ export class StartChecker {
   }
 
   /**
-   * Returns true if the cluster must know that the limits allow another start. It need not notice that time has passed
+   * Returns true if the cluster must know that the limits and pauses allow another start. It need not notice that time has passed
    * until the timer of the queue fires, or a job starts.
    */
   #mustHaveRoom(scope: Scope): boolean {
+    if ((this.#pauses.get(scope) ?? -1) >= this.#wakeMs) return false;
     const starts = this.#starts.get(scope) ?? [];
     const nowMs = Math.max(this.#wakeMs, starts.at(-1)?.atMs ?? 0);
     const sinceMs = nowMs - (this.limitsOf(scope).rateLimit?.durationMs ?? 0) - SLACK_MS;
@@ -157,20 +211,32 @@ export class StartChecker {
     return [...this.jobs].find((one) => one.options.ordered && groupOf(one) === groupOf(job) && one.order < job.order);
   }
 
+  /** Returns an earlier job with the same deduplication id, for which `job` has to wait. */
+  #findSimilar(job: ModelJob): ModelJob | undefined {
+    if (identityOf(job) === undefined || job.options.mayOverlap) return undefined;
+    return [...this.jobs].find((one) => identityOf(one) === identityOf(job) && one.order < job.order);
+  }
+
+  /** Returns the job that a group has to start next. */
+  #nextJobOf(group: string): ModelJob | undefined {
+    const jobs = this.#readyJobs().filter((job) => groupOf(job) === group);
+    return jobs.sort((a, b) => priorityOf(a) - priorityOf(b) || a.position - b.position)[0];
+  }
+
   /** Returns the jobs that could start now, if no limit or pause held them back. */
   #readyJobs(): ModelJob[] {
-    return [...this.jobs].filter((job) => job.state === "waiting" && this.#findEarlier(job) === undefined);
+    return [...this.jobs].filter((job) => job.state === "waiting" && !this.#findEarlier(job) && !this.#findSimilar(job));
   }
 
   #findStartable(): ModelJob | undefined {
-    if (this.isPaused || !this.#mustHaveRoom(null)) return undefined;
+    if (this.isBusy || !this.#mustHaveRoom(null)) return undefined;
     return this.#readyJobs().find((job) => this.#mustHaveRoom(groupOf(job)));
   }
 
   #updateTurns(): void {
     const groups = [...new Set(this.#readyJobs().map(groupOf))].filter((group) => this.#mustHaveRoom(group));
     for (const group of this.#passedBy.keys()) if (!groups.includes(group)) this.#passedBy.delete(group);
-    for (const group of groups) if (!this.#passedBy.has(group)) this.#passedBy.set(group, new Set());
+    for (const group of groups) if (!this.#passedBy.has(group)) this.#passedBy.set(group, { groups: new Set(), ofFlows: 0 });
   }
 }
 

@@ -1,0 +1,151 @@
+/** The jobs of the model, and the steps that change their states. Each step records the event that it must cause. */
+
+import type { NewJob } from "../../../../../src/features/queue/machine/producers.ts";
+import type { FailureCause, JobState } from "../../../../../src/features/queue/records.ts";
+import type { TransitionType } from "../../../../../src/features/queue/transitions.ts";
+import type { FeatureContext } from "../feature.ts";
+import { Identities } from "./identities.ts";
+import { failedChildrenOf, isInFlow, isOpen, type ModelJob, type Outcome, openDescendantsOf } from "./model-job.ts";
+import { Retention } from "./retention.ts";
+import { StartChecker } from "./start-checker.ts";
+import type { LoggedTransition } from "./transition-log.ts";
+
+export type ExpectedTransition = Omit<LoggedTransition, "at" | "attempt">;
+
+const UNUSED = { order: 0, position: 0, dueMs: 0, starts: 0, taker: "", token: 0, end: null, outcome: null };
+
+export class ModelJobs {
+  readonly byId = new Map<string, ModelJob>();
+  /** By the name of the queue. */
+  readonly queues: ReadonlyMap<string, StartChecker>;
+  readonly retention: Retention;
+  readonly identities: Identities;
+  /** The transitions that the current command must emit. */
+  readonly expected: ExpectedTransition[] = [];
+  readonly #context: FeatureContext;
+  #order = 0;
+
+  constructor(context: FeatureContext, names: readonly string[]) {
+    this.#context = context;
+    this.queues = new Map(names.map((name) => [name, new StartChecker(context, name, () => this.#isShortOfMemory())]));
+    this.retention = new Retention(context);
+    this.identities = new Identities(context, this.byId);
+  }
+
+  /** Returns a number that is larger than all orders and positions so far. */
+  nextOrder(): number {
+    return ++this.#order;
+  }
+
+  push(rootQueue: string, { descendants = [], ...root }: NewJob): void {
+    const jobs: ModelJob[] = [];
+    for (const options of [{ ...root, queue: rootQueue, parent: -2, isOptional: false }, ...descendants]) {
+      const { id, queue, isOptional } = options;
+      const parent = jobs[options.parent + 1] ?? null;
+      const flags = { isOptional, isCancelled: false, isOutdated: false };
+      const job: ModelJob = { id, queue, options, parent, children: [], state: "removed", ...flags, ...UNUSED };
+      if (this.byId.has(id)) this.#context.report("flows-exact", `job ${id} is added twice`);
+      this.byId.set(id, job);
+      parent?.children.push(job);
+      jobs.push(job);
+    }
+    const addTree = (job: ModelJob): void => {
+      job.children.forEach(addTree);
+      this.add(job, "added", job.options.delayMs);
+    };
+    addTree(jobs[0] as ModelJob);
+  }
+
+  add(job: ModelJob, type: "added" | "retried", delayMs: number): void {
+    this.retention.delete(job);
+    job.order = job.position = this.nextOrder();
+    [job.starts, job.isCancelled] = [0, false];
+    if (job.children.some(({ outcome }) => outcome === null)) this.move(job, type, "waiting-children");
+    else this.enqueue(job, type, delayMs);
+  }
+
+  /** Gives a job the data and the options of a newer job. Its place among other jobs does not depend on the new options. */
+  replace(job: ModelJob, newer: NewJob): void {
+    const { id, group, ordered, mayOverlap, priority } = job.options;
+    const before = ordered ? undefined : priority;
+    job.options = { ...newer, id, group, ordered, mayOverlap, ...((ordered || newer.ordered) && { priority: undefined }) };
+    [job.starts, job.isOutdated] = [0, false];
+    if (job.state === "waiting" && before === job.options.priority) this.move(job, "replaced", "waiting");
+    else this.enqueue(job, "replaced", newer.delayMs);
+  }
+
+  /** Lets a job wait at the end of its group. A job of a flow keeps its position, so that its flow finishes first. */
+  enqueue(job: ModelJob, type: TransitionType, delayMs: number, cause?: FailureCause): void {
+    job.dueMs = this.#context.log.elapsedMs + Math.ceil(delayMs);
+    if (!isInFlow(job)) job.position = this.nextOrder();
+    this.move(job, type, delayMs > 0 ? "delayed" : "waiting", cause);
+  }
+
+  finish(job: ModelJob, outcome: Outcome, cause?: FailureCause): void {
+    this.move(job, outcome.state, outcome.state, cause);
+    job.end = { order: this.nextOrder(), atMs: this.#context.log.elapsedMs, cause };
+    this.retention.add(job);
+    this.#reportToParent(job, outcome);
+  }
+
+  finishCancelled(job: ModelJob): void {
+    this.finish(job, { state: "failed" }, "cancelled");
+  }
+
+  /** Returns false if there was no unfinished job to stop. */
+  cancel(root: ModelJob): boolean {
+    const jobs = root.state === "removed" ? [] : [...(isOpen(root) ? [root] : []), ...openDescendantsOf(root)];
+    for (const job of jobs) {
+      this.identities.release(job);
+      if (job.state !== "active") this.finishCancelled(job);
+      else if (!job.isCancelled) this.move(job, "cancelling", "active");
+      job.isCancelled = true;
+    }
+    return jobs.length > 0;
+  }
+
+  /** Returns the number of jobs that were removed. */
+  remove(root: ModelJob): number {
+    if (root.state === "active" || root.state === "removed") return 0;
+    this.#removeOne(root);
+    const descendants = openDescendantsOf(root).filter(({ state }) => state !== "active");
+    for (const job of descendants) this.#removeOne(job);
+    return 1 + descendants.length;
+  }
+
+  /** @param state null removes the job */
+  move(job: ModelJob, type: TransitionType, state: JobState | null, cause?: FailureCause): void {
+    const { id, queue: name } = job;
+    const queue = this.queues.get(name) as StartChecker;
+    this.expected.push({ queue: name, type, id, from: job.state === "removed" ? null : job.state, to: state, cause });
+    if (job.state === "waiting" && type !== "updated") queue.restartTurn(job);
+    job.state = state ?? "removed";
+    if (isOpen(job)) queue.jobs.add(job);
+    else queue.jobs.delete(job);
+  }
+
+  #removeOne(job: ModelJob): void {
+    const wasOpen = isOpen(job);
+    this.retention.delete(job);
+    this.move(job, "removed", null);
+    if (!wasOpen) return;
+    this.identities.release(job);
+    this.#reportToParent(job, { state: "failed" });
+  }
+
+  #reportToParent(job: ModelJob, outcome: Outcome): void {
+    const { parent } = job;
+    job.outcome = outcome;
+    if (parent?.state !== "waiting-children") return;
+    if (failedChildrenOf(parent).length > 0) this.finish(parent, { state: "failed" }, "child");
+    else if (parent.children.some((child) => child.outcome === null)) this.move(parent, "child-finished", parent.state);
+    else this.enqueue(parent, "child-finished", parent.options.delayMs);
+  }
+
+  /** Returns true if the results that unfinished parents store take more memory than a history may. */
+  #isShortOfMemory(): boolean {
+    const children = [...this.queues.values()].flatMap(({ jobs }) => [...jobs].flatMap((job) => job.children));
+    const bytes = children.reduce((sum, { outcome }) => sum + (outcome?.bytes ?? 0), 0);
+    return bytes > this.#context.queueSizes.historyBytes;
+  }
+}

@@ -1,0 +1,58 @@
+/** A job in the model of queues. */
+
+import type { NewJob } from "../../../../../src/features/queue/machine/producers.ts";
+import type { FailureCause, JobState, OfJob } from "../../../../../src/features/queue/records.ts";
+
+export interface ModelJob extends OfJob {
+  /** Includes the job's current data. */
+  options: Omit<NewJob, "descendants">;
+  readonly parent: ModelJob | null;
+  readonly isOptional: boolean;
+  readonly children: ModelJob[];
+  /** The state is `removed` if the job was removed, or has finished and is not kept. */
+  state: JobState | "removed";
+  /** Larger for jobs that were added or retried later. */
+  order: number;
+  /** Among the jobs of a group with equal priority, the job with the lowest position starts first. */
+  position: number;
+  dueMs: number;
+  /** The number of times that a worker has taken the job after it was added or retried. */
+  starts: number;
+  /** The id of the worker that has taken its most recent attempt, and the fencing token of that attempt. */
+  taker: string;
+  token: number;
+  /** True from `cancel` until `retry`. */
+  isCancelled: boolean;
+  /** True if a newer job with its deduplication id has replaced it. */
+  isOutdated: boolean;
+  /** The most recent end of the job. `order` is larger for later ends. */
+  end: { readonly order: number; readonly atMs: number; readonly cause?: FailureCause | undefined } | null;
+  /** How the job has ended, as its parent sees it. Null while the parent still waits for it. */
+  outcome: Outcome | null;
+}
+
+export interface Outcome {
+  readonly state: "completed" | "failed";
+  readonly result?: unknown;
+  /** The size of the encoded result. */
+  readonly bytes?: number | undefined;
+}
+
+export const OPEN_STATES: readonly JobState[] = ["waiting", "delayed", "waiting-children", "active"];
+
+export const isOpen = ({ state }: ModelJob): boolean => OPEN_STATES.includes(state as JobState);
+export const isInFlow = ({ parent, children }: ModelJob): boolean => parent !== null || children.length > 0;
+export const groupOf = ({ options }: ModelJob): string => options.group ?? "";
+export const identityOf = ({ options }: ModelJob): string | undefined => options.deduplication?.id;
+
+export const failedChildrenOf = ({ children }: ModelJob): ModelJob[] =>
+  children.filter(({ outcome, isOptional }) => outcome?.state === "failed" && !isOptional);
+
+/**
+ * Returns the unfinished descendants of a job, each before its children. The search stops at a removed job, because the
+ * cluster no longer knows its children.
+ */
+export const openDescendantsOf = ({ children }: ModelJob): ModelJob[] =>
+  children
+    .filter(({ state }) => state !== "removed")
+    .flatMap((child) => [...(isOpen(child) ? [child] : []), ...openDescendantsOf(child)]);

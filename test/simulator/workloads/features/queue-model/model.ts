@@ -1,0 +1,269 @@
+/**
+ * A model of queues with groups and flows, as the guides describe them. The model follows the commands in the log, and
+ * is compared with the state machine after each command. The ids of jobs must be unique across all of its queues.
+ */
+
+import { decodeData } from "../../../../../src/features/queue/data.ts";
+import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
+import type { Drained, DrainRequest } from "../../../../../src/features/queue/machine/drain.ts";
+import type { BulkEntry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
+import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
+import type { Retried, RetryAllRequest } from "../../../../../src/features/queue/machine/retry.ts";
+import type { TakeAnswer, TakeRequest } from "../../../../../src/features/queue/machine/take.ts";
+import type { Ack, AssignedJob, Failure, JobLimits } from "../../../../../src/features/queue/records.ts";
+import type { Invariant } from "../../../invariants.ts";
+import type { FeatureContext } from "../feature.ts";
+import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
+import { type ExpectedTransition, ModelJobs } from "./jobs.ts";
+import { LongWork } from "./long-work.ts";
+import { type ModelJob, OPEN_STATES } from "./model-job.ts";
+import { Retries } from "./retries.ts";
+import type { StartChecker } from "./start-checker.ts";
+import type { LoggedTransition } from "./transition-log.ts";
+
+/** The fields of the arguments of all commands. */
+type Args = NewJob &
+  Ack &
+  Failure &
+  TakeRequest &
+  DrainRequest &
+  RetryAllRequest & {
+    readonly jobs: readonly BulkEntry[];
+    readonly acks: readonly Ack[];
+    readonly durationMs?: number;
+    readonly limits: JobLimits;
+  };
+
+const rootsOf = (args: Args): NewJob[] =>
+  args.jobs?.flatMap((job) => [
+    job,
+    ...(job.similar ?? []).map(([id, data, delayMs]) => ({ ...job, id, data, delayMs })),
+  ]) ?? [args];
+
+const describe = (transitions: readonly ExpectedTransition[], job: string): string =>
+  transitions
+    .filter(({ id }) => id === job)
+    .map(({ queue, type, from, to, cause }) => `${type}${cause ? ` (${cause})` : ""} ${from} -> ${to} in ${queue}`)
+    .join(", ");
+
+export class QueueModel {
+  /** By id. */
+  readonly jobs: ReadonlyMap<string, ModelJob>;
+  /** By the name of the queue. */
+  readonly queues: ReadonlyMap<string, StartChecker>;
+  readonly #context: FeatureContext;
+  readonly #steps: ModelJobs;
+  readonly #retries: Retries;
+  readonly #longWork: ReadonlyMap<StartChecker, LongWork>;
+  /** The transitions that the current command has emitted. The model reads them only where the machine has a choice. */
+  #emitted: readonly LoggedTransition[] = [];
+
+  constructor(context: FeatureContext, names: readonly string[]) {
+    this.#context = context;
+    this.#steps = new ModelJobs(context, names);
+    this.#retries = new Retries(context, this.#steps);
+    [this.jobs, this.queues] = [this.#steps.byId, this.#steps.queues];
+    this.#longWork = new Map([...this.queues.values()].map((one) => [one, new LongWork(context, this.#steps, one)]));
+    context.transitions.on((event, emitted, machine) => {
+      this.#emitted = emitted.filter(({ queue }) => this.queues.has(queue));
+      const isOwn = event.type === "timer" ? this.#fire(event.id) : this.#apply(event);
+      if (isOwn) this.#compare(event.type === "timer" ? event.id : event.name, machine);
+    });
+  }
+
+  /** The number of jobs that have not finished. */
+  get openJobs(): number {
+    return [...this.queues.values()].reduce((sum, { jobs }) => sum + jobs.size, 0);
+  }
+
+  /** Returns false if the command concerns another queue. */
+  #apply({ name, args: given, result }: ObservedMachineEvent & { readonly type: "command" }): boolean {
+    const args = (given ?? {}) as Args;
+    const [queue, job] = [this.queues.get(args.queue), this.jobs.get(args.id)];
+    if (queue === undefined) return false;
+    if (name === "retry" && job !== undefined) {
+      const actual = result.type === "rejected" ? result.code : result.type === "done" && result.value;
+      this.#expect("flows-exact", `retry(${job.id})`, actual, this.#retries.retry(job));
+    } else if (result.type === "done") {
+      this.#changeQueue(queue, name, args, result.value);
+      if (job !== undefined) this.#changeJob(job, name, args, result.value);
+    }
+    return true;
+  }
+
+  #changeQueue(queue: StartChecker, name: string, args: Args, result: unknown): void {
+    const longWork = this.#longWork.get(queue) as LongWork;
+    if (name === "push" || name === "pushBulk") {
+      for (const [i, root] of rootsOf(args).entries()) this.#push(args.queue, root, [result].flat()[i] as Pushed);
+    } else if (name === "take") this.#take(queue, args, result as TakeAnswer);
+    else if (name === "ack" || name === "ackBulk") for (const ack of args.acks ?? [args]) this.#ack(ack);
+    else if (name === "leave") this.#leave(queue, args.taker);
+    else if (name === "pause") queue.pause(args.group ?? null, args.durationMs);
+    else if (name === "resume") queue.resume(args.group ?? null);
+    else if (name === "setGroupLimits") queue.setLimits(args.group ?? "", args.limits);
+    else if (name === "setLimits") {
+      queue.setLimits(null, args.limits);
+      longWork.changeLimits();
+    } else if (name === "drain" || name === "continueDrain") {
+      const answer = result as Drained | null;
+      if (name === "drain") longWork.beginDrain(answer?.id ?? "", args);
+      longWork.drain(answer?.id ?? args.id, this.#emitted, answer);
+    } else if (name === "retryAll") {
+      const answer = result as Retried;
+      this.#expect("order-kept", "retryAll", answer.retried, this.#retries.retryAll(args, answer, this.#emitted));
+    }
+  }
+
+  #changeJob(job: ModelJob, name: string, args: Args, result: unknown): void {
+    const steps = this.#steps;
+    const what = `${name}(${job.id})`;
+    if (name === "remove") this.#expect("flows-exact", what, result, steps.remove(job) > 0);
+    else if (name === "cancel") this.#expect("jobs-stop", what, result, steps.cancel(job));
+    else if (name === "changeDelay") {
+      const isChanged = job.state === "delayed" || (job.state === "waiting" && args.delayMs > 0);
+      if (isChanged) steps.enqueue(job, "rescheduled", args.delayMs);
+    } else if (name === "updateData") {
+      const isAllowed = args.token === undefined ? job.state !== "removed" : this.#isTaken(job, args);
+      this.#expect("jobs-exact", what, result, isAllowed);
+      if (!isAllowed || job.state === "removed") return;
+      job.options = { ...job.options, data: args.data };
+      steps.move(job, "updated", job.state);
+    } else if (["nack", "moveToDelayed", "progress"].includes(name) && this.#isTaken(job, args)) {
+      if (args.progress !== undefined) steps.move(job, "progress", "active");
+      if (name === "nack") this.#failAttempt(job, args);
+      if (name === "moveToDelayed") this.#postpone(job, args.delayMs);
+    }
+  }
+
+  /** Returns false if the timer or the lease concerns another queue. */
+  #fire(timer: string): boolean {
+    const [owner, id = ""] = timer.split("\0");
+    const queue = [...this.queues.values()].find(({ name }) => owner === name || owner?.replace(/^\w+ /, "") === name);
+    if (queue === undefined) return timer === "history";
+    const [longWork, job] = [this.#longWork.get(queue) as LongWork, this.jobs.get(id)];
+    const kind = owner?.slice(0, -queue.name.length).trim();
+    if (kind === "") this.#leave(queue, id);
+    else if (kind === "queue") longWork.wake(this.#emitted);
+    else if (kind === "drain") longWork.drain(id, this.#emitted);
+    else if (kind === "deduplication") this.#steps.identities.expire(id);
+    else if (kind === "job" && job?.state === "active") {
+      // The model does not know whether a stalled attempt counts. Other workloads check that.
+      if (this.#hasEmitted(job, "returned")) this.#giveBack(job);
+      else this.#failAttempt(job, { delayMs: 0, cause: "stalled" });
+    }
+    return true;
+  }
+
+  #push(queue: string, job: NewJob, pushed: Pushed): void {
+    const similar = this.#steps.identities.findSimilar(job);
+    const isReplaced = similar !== undefined && job.deduplication?.replace === true;
+    const expected = `${(similar ?? job).id} ${similar !== undefined && !isReplaced}`;
+    this.#expect("identity-exclusive", `the answer to job ${job.id}`, `${pushed.id} ${pushed.isDuplicate}`, expected);
+    if (similar === undefined) this.#steps.push(queue, job);
+    else if (isReplaced) this.#steps.replace(similar, job);
+  }
+
+  #take(queue: StartChecker, { taker: requester, first = 0, count = 1 }: TakeRequest, answer: TakeAnswer): void {
+    for (let i = 0; i < Math.min(count, answer.jobs.length + 1); i++) {
+      const [taker, assigned] = [`${requester} ${first + i}`, answer.jobs[i]];
+      // A client repeats its request if the answer was lost. The job of that answer might have been cancelled since.
+      const held = [...queue.jobs].find((job) => job.state === "active" && job.taker === taker);
+      const isEnded = held?.isCancelled && (assigned !== undefined || this.#hasEmitted(held, "failed"));
+      if (isEnded) this.#steps.finishCancelled(held);
+      if (assigned !== undefined && (isEnded || assigned.token !== held?.token)) this.#start(queue, taker, assigned);
+    }
+    queue.answer(requester, answer);
+  }
+
+  #start(queue: StartChecker, taker: string, { id, token, attempt, data }: AssignedJob): void {
+    const { report } = this.#context;
+    const job = this.jobs.get(id);
+    if (job?.state !== "waiting") {
+      const invariant = job?.state === "waiting-children" ? "flows-exact" : "queue-exact";
+      report(job?.isCancelled ? "jobs-stop" : invariant, `job ${id} starts, although it is ${job?.state}`);
+      return;
+    }
+    queue.start(job);
+    [job.taker, job.token] = [taker, token];
+    if (attempt > ++job.starts) report("jobs-exact", `job ${id} has attempt ${attempt} too early`);
+    this.#expect("jobs-exact", `the data of job ${id}`, data, job.options.data);
+    this.#steps.move(job, "started", "active");
+  }
+
+  #leave(queue: StartChecker, taker: string): void {
+    queue.leave(taker);
+    const job = [...queue.jobs].find((one) => one.state === "active" && one.taker === taker);
+    if (job !== undefined) this.#giveBack(job);
+  }
+
+  /** A job that is given back keeps its position. */
+  #giveBack(job: ModelJob): void {
+    if (job.isCancelled) this.#steps.finishCancelled(job);
+    else this.#steps.move(job, "returned", "waiting");
+  }
+
+  #postpone(job: ModelJob, delayMs: number): void {
+    if (job.isCancelled) this.#steps.finishCancelled(job);
+    else this.#steps.enqueue(job, "returned", delayMs);
+    // Even a job of a flow goes to the end, because it could otherwise keep all other jobs from starting.
+    if (delayMs === 0) job.position = this.#steps.nextOrder();
+  }
+
+  #ack(ack: Ack): void {
+    const { id, result, progress } = ack;
+    const job = this.jobs.get(id);
+    if (job === undefined || !this.#isTaken(job, ack)) return;
+    if (progress !== undefined) this.#steps.move(job, "progress", "active");
+    this.#steps.finish(job, { state: "completed", result: decodeData("result", result), bytes: result?.byteLength });
+  }
+
+  /** The machine says whether the attempt was the last, because the model does not know which attempts have counted. */
+  #failAttempt(job: ModelJob, { delayMs, isUnrecoverable, cause }: Failure): void {
+    const isFinal = isUnrecoverable === true || job.isOutdated;
+    if (job.isCancelled) this.#steps.finishCancelled(job);
+    else if (isFinal || this.#hasEmitted(job, "failed")) {
+      if (!isFinal && job.starts < (job.options.attempts ?? 1)) {
+        this.#context.report("jobs-exact", `job ${job.id} has failed after only ${job.starts} attempts`);
+      }
+      this.#steps.finish(job, { state: "failed" }, cause ?? "error");
+    } else this.#steps.enqueue(job, "attempt-failed", delayMs, cause ?? "error");
+  }
+
+  #isTaken(job: ModelJob, { token }: Pick<Ack, "token">): boolean {
+    return job.state === "active" && job.token === token;
+  }
+
+  #hasEmitted(job: ModelJob, type: LoggedTransition["type"]): boolean {
+    return this.#emitted.some((one) => one.id === job.id && one.type === type);
+  }
+
+  #compare(cause: string, machine: MachineReader): void {
+    const expected = this.#steps.expected.splice(0);
+    const changed = new Set([...expected, ...this.#emitted].map(({ id }) => id));
+    for (const { id, queue, state, isCancelled } of [...changed].flatMap((one) => this.jobs.get(one) ?? [])) {
+      const { job } = machine.query("job", { queue, id }) as JobAnswer;
+      // `Retention` checks whether a finished job is kept.
+      if (job?.data === undefined && (state === "completed" || state === "failed")) continue;
+      const what = `after ${cause}, the state of job ${id}`;
+      this.#expect(isCancelled ? "jobs-stop" : "flows-exact", what, job?.data ? job.state : "removed", state);
+    }
+    for (const [queue, longWork] of this.#longWork) {
+      const counts = machine.query("counts", { queue: queue.name }) as JobCounts;
+      for (const state of OPEN_STATES) {
+        const what = `after ${cause}, the number of ${state} jobs in ${queue.name}`;
+        this.#expect("flows-exact", what, counts[state], [...queue.jobs].filter((job) => job.state === state).length);
+      }
+      this.#steps.retention.check(queue.name, counts, machine);
+      longWork.update();
+      queue.check(machine);
+    }
+    for (const id of changed) {
+      const what = `after ${cause}, the list of events of job ${id}`;
+      this.#expect("job-events", what, `[${describe(this.#emitted, id)}]`, `[${describe(expected, id)}]`);
+    }
+  }
+
+  #expect(invariant: Invariant, what: string, actual: unknown, expected: unknown): void {
+    if (actual !== expected) this.#context.report(invariant, `${what} is ${actual} instead of ${expected}`);
+  }
+}
