@@ -191,7 +191,11 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     features: ["queue-schedules"],
     caughtBy: ["queue-exact"],
     edits: [
-      { file: "features/queue/machine/groups.ts", find: "(pause ?? staleAfter ?? waking)", replace: "(staleAfter ?? waking)" },
+      {
+        file: "features/queue/machine/groups.ts",
+        find: "(pause ?? staleAfter ?? waking)",
+        replace: "(staleAfter ?? waking)",
+      },
     ],
   },
   {

@@ -51,7 +51,13 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/caller/reader.ts", find: "serial: job.serial, isBrief: false", replace: "isBrief: false" }],
+    edits: [
+      {
+        file: "features/queue/caller/reader.ts",
+        find: "serial: job.serial, isBrief: false",
+        replace: "isBrief: false",
+      },
+    ],
   },
   {
     name: "too-many-jobs-kept",

@@ -116,7 +116,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: '    transition(queue, isUnstarted ?',
+        find: "    transition(queue, isUnstarted ?",
         replace: '    if (cause !== "stalled") transition(queue, isUnstarted ?',
       },
     ],

@@ -209,7 +209,11 @@ const isQueueFeature = (name: string): boolean => name.startsWith("queue");
 function pickQueueSizes({ prng }: WorkloadContext, features: readonly string[]): QueueSizes {
   if (!features.some(isQueueFeature)) return REAL_SIZES;
   const hasOnlyModel = features.length === 1 && ["queue-flows", "queue-groups"].includes(features[0] ?? "");
-  return { ...REAL_SIZES, batchSize: prng.pick(BATCH_SIZES), ...(hasOnlyModel && { historyBytes: prng.pick(HISTORY_BYTES) }) };
+  return {
+    ...REAL_SIZES,
+    batchSize: prng.pick(BATCH_SIZES),
+    ...(hasOnlyModel && { historyBytes: prng.pick(HISTORY_BYTES) }),
+  };
 }
 
 type SelectionContext = Pick<WorkloadContext, "features" | "prng" | "profile" | "isUpgrade">;

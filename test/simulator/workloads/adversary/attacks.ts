@@ -115,7 +115,15 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ ...PAGE, id: "a", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, durationMs: TTL_MS },
     ...{ jobs: [{ id: "b", data: BYTES, delayMs: 0 }], progress: BYTES, state: "waiting", cursor: null },
     ...{ rows: [{ id: "b", data: BYTES, delayMs: 0, maxItems: 3, maxBytes: 1_000, receipt: "a" }] },
-    ...{ round: 0, receipts: ["a"], serial: 1, states: ["waiting"], range: null, group: "a", limits: { concurrency: 1 } },
+    ...{
+      round: 0,
+      receipts: ["a"],
+      serial: 1,
+      states: ["waiting"],
+      range: null,
+      group: "a",
+      limits: { concurrency: 1 },
+    },
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
     ...{
       taker: "a",

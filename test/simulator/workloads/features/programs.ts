@@ -53,14 +53,22 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
  *
  * @param others the machines of the workloads, or another definition of the bank.
  */
-export const createProgram = (keyValueStore: ReplicaMachine, others: readonly AnyMachine[] = [], sizes = REAL_SIZES): ReplicaMachine =>
+export const createProgram = (
+  keyValueStore: ReplicaMachine,
+  others: readonly AnyMachine[] = [],
+  sizes = REAL_SIZES,
+): ReplicaMachine =>
   new Machines(keyValueStore, [...createFeatures(sizes), ...(hasBank(others) ? [] : [bank]), ...others]);
 
 /**
  * Returns the state machines of an older release. If the workload uses the bank, only the bank has an older version.
  * Otherwise the release lacks most machines.
  */
-export function createOldProgram(keyValueStore: ReplicaMachine, others: readonly AnyMachine[], sizes: QueueSizes): ReplicaMachine {
+export function createOldProgram(
+  keyValueStore: ReplicaMachine,
+  others: readonly AnyMachine[],
+  sizes: QueueSizes,
+): ReplicaMachine {
   const complete = [...createFeatures(sizes), ...others].filter(({ name }) => name !== bank.name);
   const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
   return new Machines(keyValueStore, machines);

@@ -76,9 +76,13 @@ const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.qu
 const pickDelay = (prng: Prng, chance: number): number => (prng.chance(chance) ? prng.between(0, MAX_DELAY_MS) : 0);
 
 function pickRetention(prng: Prng): Pick<ChildJob, "removeOnComplete" | "removeOnFail"> {
-  const pick = (chance: number, usual: boolean) => (prng.chance(chance) ? usual : RETENTIONS[prng.below(RETENTIONS.length)]);
+  const pick = (chance: number, usual: boolean) =>
+    prng.chance(chance) ? usual : RETENTIONS[prng.below(RETENTIONS.length)];
   const [removeOnComplete, removeOnFail] = [pick(0.4, true), pick(0.4, false)];
-  return { ...(removeOnComplete !== undefined && { removeOnComplete }), ...(removeOnFail !== undefined && { removeOnFail }) };
+  return {
+    ...(removeOnComplete !== undefined && { removeOnComplete }),
+    ...(removeOnFail !== undefined && { removeOnFail }),
+  };
 }
 
 /** Selects one group, or the whole queue. */
@@ -156,6 +160,8 @@ class GroupWorkload implements FeatureWorkload {
       // Also removes completed jobs that are not kept, because their results would stay for a minute.
       if (state === "removed" && outcome?.state === "completed") await getQueue(worker, queue).remove(id);
     }
+    // The result of a drain would wait for a minute for its client.
+    for (const drain of this.#model.drains) await worker.client.machine(queues).continueDrain(drain);
     // Events carry results too, so this replaces all changes that the cluster keeps.
     const other = getQueue(worker, "other changes");
     await Promise.all(Array.from({ length: MAX_CHANGES }, () => other.push(null)));
@@ -237,6 +243,7 @@ class GroupWorkload implements FeatureWorkload {
       ...{ ordered: prng.chance(this.#orderedShare), priority: prng.pick([0, 0, 1]) },
       ...{ attempts: prng.pick([1, 1, 2, 3]), backoff: pickDelay(prng, 0.5) },
       ...pickRetention(prng),
+      ...(prng.chance(0.2) && { maxRunMs: MAX_RUN_MS / 5 }),
       children: Array.from({ length: hasChildren ? 1 + prng.below(MAX_CHILDREN) : 0 }, createChild),
     };
   }
@@ -266,7 +273,11 @@ class GroupWorkload implements FeatureWorkload {
     const { prng, sleep } = worker;
     const identity = prng.pick(IDENTITIES);
     for (let i = 0; i < SIMILAR_JOBS && this.#model.openJobs < MAX_OPEN_JOBS + SIMILAR_JOBS; i++) {
-      const { id: _, data, ...job }: BulkJob<unknown> = this.#createJob(prng, "replace" in identity.deduplication ? 2 : 1);
+      const {
+        id: _,
+        data,
+        ...job
+      }: BulkJob<unknown> = this.#createJob(prng, "replace" in identity.deduplication ? 2 : 1);
       await getQueue(worker, this.#mix.queues[0]).push(data, { ...job, ...identity });
       await sleep(prng.between(0, MAX_RUN_MS / 3));
     }
@@ -286,7 +297,9 @@ class GroupWorkload implements FeatureWorkload {
     const { prng, client } = worker;
     const selection = { ...pickGroup(prng, 0.6), states: prng.pick(DRAINED_STATES) };
     // A client that sends only the first command is like a client that dies.
-    await (prng.chance(0.5) ? queue.drain(selection) : client.machine(queues).drain({ ...selection, queue: queue.name }));
+    await (prng.chance(0.5)
+      ? queue.drain(selection)
+      : client.machine(queues).drain({ ...selection, queue: queue.name }));
   }
 
   #setLimits(prng: Prng, queue: Queue<unknown>): Promise<void> {

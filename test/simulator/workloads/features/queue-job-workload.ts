@@ -1,10 +1,13 @@
 /** Clients that follow single jobs from `push` to their end. Each operation uses a new queue. */
 
 import { type Job, type JobInfo, type Queue, UnrecoverableError } from "../../../../src/client.ts";
+import { MAX_BULK_SIZE } from "../../../../src/features/queue/machine/arguments.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { checkManyResults } from "./many-results.ts";
 import { checkSlowWorker } from "./slow-worker.ts";
+import { checkStoppedJobs } from "./stopped-jobs.ts";
 
 const OPTIONS = { visibilityTimeoutMs: 2_000 };
 const WAIT_MS = 3_000;
@@ -12,6 +15,8 @@ const ABANDONED_MS = 200;
 /** The outcome of a job that was removed is kept for a minute. */
 const KEPT_MS = 60_000;
 const KEEP = { count: 2, ageMs: 500 };
+/** Low, because the checks of 500 jobs take long. */
+const BULK_SHARE = 0.03;
 
 type Operation = (worker: Worker, queue: Queue<number>, name: string) => Promise<void>;
 
@@ -52,6 +57,27 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
     };
     await watch.next().then(check, reportIfKept);
     await queue.remove("a");
+  };
+
+  /** Checks that a failed job with `removeOnFail: false` stays when a new job takes its id. */
+  const keepUnderUsedId: Operation = async (worker, queue) => {
+    await queue.push(1, { id: "a", removeOnFail: false });
+    await queue.cancel("a");
+    await queue.push(2, { id: "a", removeOnFail: worker.prng.pick([true, KEEP]) });
+    await queue.cancel("a");
+    const failed = await queue.getJobs({ state: "failed" });
+    if (!failed.some(({ data }) => data === 1)) context.report("jobs-kept", "a new job has deleted a kept job");
+    await queue.drain({ states: ["failed"] });
+  };
+
+  /** Calls `push` while `pushBulk` still sends commands. Most jobs are duplicates, which keeps the state small. */
+  const pushAfterBulk: Operation = async (_worker, queue) => {
+    const jobs = [...Array.from({ length: MAX_BULK_SIZE }, () => ({ data: 1, id: "a" })), { data: 2 }];
+    await Promise.all([queue.pushBulk(jobs), queue.push(3)]);
+    context.count("pushesContinued");
+    const order = (await queue.getJobs({ state: "waiting" })).map(({ data }) => data).join();
+    if (order !== "1,2,3") context.report("order-kept", `the jobs of pushBulk and push have the order ${order}`);
+    await queue.drain();
   };
 
   const keepSome: Operation = async (worker, queue, name) => {
@@ -129,10 +155,13 @@ export const createQueueJobWorkload: CreateFeatureWorkload = (context) => {
   return {
     work: (worker) => {
       const name = `jobs ${++created}`;
-      const operations = [useIdAgain, keepSome, debounce, throttle, postponeAndFail, abandon, failForGood];
-      return worker.prng.pick(operations)(worker, worker.client.queue<number>(name, OPTIONS), name);
+      const usual = [useIdAgain, keepUnderUsedId, keepSome, debounce, throttle, postponeAndFail, abandon, failForGood];
+      const operation = worker.prng.chance(BULK_SHARE) ? pushAfterBulk : worker.prng.pick(usual);
+      return operation(worker, worker.client.queue<number>(name, OPTIONS), name);
     },
-    finish: (worker) => checkSlowWorker(context, worker),
+    finish: async (worker) => {
+      for (const check of [checkSlowWorker, checkStoppedJobs, checkManyResults]) await check(context, worker);
+    },
     findUnreleased: async ({ client }) => {
       for (const name of expiring) {
         if ((await client.queue(name).getJobCounts()).completed > 0) return `the jobs of ${name} have not expired`;

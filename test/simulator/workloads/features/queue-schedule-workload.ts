@@ -3,6 +3,7 @@
 import type { Job, Queue } from "../../../../src/client.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
+import { checkSchedules } from "./queue-model/schedule-checker.ts";
 
 const SHARED = "scheduled";
 const EVERY_TWO_SECONDS = { cron: "*/2 * * * * *", timeZone: "Europe/Berlin" };
@@ -13,6 +14,7 @@ const VISIBILITY_TIMEOUT_MS = 500;
 const MAX_WAIT_MS = 1_000;
 const PRIORITIES = [0, 1, 5];
 const JOBS = 3;
+const SHORT_INTERVAL_MS = 50;
 /**
  * The order of jobs is checked only within this time. Later, a job might have expired on its way to the client, and be
  * taken again.
@@ -22,7 +24,9 @@ const MAX_ORDERED_MS = 5_000;
 /** The id of a scheduled job ends with its time. */
 const getTimeMs = ({ id }: Job<unknown>): number => Number(/\d+$/.exec(id)?.[0]);
 
-export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report }) => {
+export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
+  const { log, report } = context;
+  checkSchedules(context);
   /** The times of the shared schedule whose jobs are done. */
   const acknowledged = new Set<number>();
   /** The queues that might have a schedule. */
@@ -76,6 +80,21 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
     }
   };
 
+  /** Runs jobs that take longer than the interval of their schedule, until the schedule has ended. */
+  const runBounded = async ({ client, prng, sleep }: Worker): Promise<void> => {
+    const name = `bounded ${++created}`;
+    const queue = client.queue(name);
+    scheduled.add(name);
+    const startAt = Math.ceil(log.latestTimeMs + prng.between(0, 4 * SHORT_INTERVAL_MS));
+    const end = prng.chance(0.5) ? { limit: 2 } : { endAt: startAt + SHORT_INTERVAL_MS };
+    const options = { everyMs: SHORT_INTERVAL_MS, missed: prng.pick(["all", "last"] as const), startAt, ...end };
+    await queue.schedule("tick", null, options);
+    await using _running = queue.work(() => sleep(2 * SHORT_INTERVAL_MS), { concurrency: 2, onError: () => {} });
+    await sleep(MAX_WAIT_MS / 2);
+    await queue.schedule("tick", null, options); // This must not restart the count.
+    await sleep(MAX_WAIT_MS / 4);
+  };
+
   /**
    * Checks that a paused queue gives out no job. After `resume`, it has to give out the jobs by priority and then by
    * age.
@@ -108,7 +127,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = ({ log, report
   };
 
   return {
-    work: (worker) => worker.prng.pick([useShared, useShared, catchUp, pause])(worker),
+    work: (worker) => worker.prng.pick([useShared, useShared, catchUp, runBounded, pause])(worker),
     findUnreleased: async ({ client }) => {
       for (const name of scheduled) await client.queue(name).unschedule("tick");
       scheduled.clear();

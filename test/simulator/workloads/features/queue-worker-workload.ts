@@ -157,7 +157,8 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
     const job = jobs.get(event.id);
     const isLast = event.attempt === OPTIONS.maxAttempts;
     const isWrong = event.type === "failed" ? !isLast : event.type === "attempt-failed" && isLast;
-    if (job === undefined || (event.type === "completed" && job.token === 0) || isWrong) report(event.id, `has the event ${JSON.stringify(event)}`);
+    if (job === undefined || (event.type === "completed" && job.token === 0) || isWrong)
+      report(event.id, `has the event ${JSON.stringify(event)}`);
     else if (event.type === "completed") job.isDone = true;
   };
 

@@ -68,7 +68,14 @@ export class ModelJobs {
   replace(job: ModelJob, newer: NewJob): void {
     const { id, group, ordered, mayOverlap, priority } = job.options;
     const before = ordered ? undefined : priority;
-    job.options = { ...newer, id, group, ordered, mayOverlap, ...((ordered || newer.ordered) && { priority: undefined }) };
+    job.options = {
+      ...newer,
+      id,
+      group,
+      ordered,
+      mayOverlap,
+      ...((ordered || newer.ordered) && { priority: undefined }),
+    };
     [job.starts, job.isOutdated] = [0, false];
     if (job.state === "waiting" && before === job.options.priority) this.move(job, "replaced", "waiting");
     else this.enqueue(job, "replaced", newer.delayMs);

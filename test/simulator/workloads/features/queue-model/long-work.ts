@@ -28,6 +28,8 @@ interface DueJob {
 }
 
 export class LongWork {
+  /** The ids of the drains whose clients have not got their results. */
+  readonly unanswered = new Set<string>();
   readonly #context: FeatureContext;
   readonly #jobs: ModelJobs;
   readonly #queue: StartChecker;
@@ -51,6 +53,8 @@ export class LongWork {
   drain(id: string, emitted: readonly LoggedTransition[], answer?: Drained | null): void {
     const { report, count } = this.#context;
     const drain = this.#drains.get(id);
+    if (answer?.isDone === false) this.unanswered.add(id);
+    else if (answer !== undefined) this.unanswered.delete(id);
     if (drain === undefined || answer === null) return;
     const { queue, states, group, lastOrder } = drain;
     const isSelected = (job: ModelJob): boolean =>

@@ -10,7 +10,7 @@ import type { BulkEntry, NewJob } from "../../../../../src/features/queue/machin
 import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
 import type { Retried, RetryAllRequest } from "../../../../../src/features/queue/machine/retry.ts";
 import type { TakeAnswer, TakeRequest } from "../../../../../src/features/queue/machine/take.ts";
-import type { Ack, AssignedJob, Failure, JobLimits } from "../../../../../src/features/queue/records.ts";
+import type { Ack, AssignedJob, Failure, JobLimits, OfJob } from "../../../../../src/features/queue/records.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
@@ -74,6 +74,13 @@ export class QueueModel {
   /** The number of jobs that have not finished. */
   get openJobs(): number {
     return [...this.queues.values()].reduce((sum, { jobs }) => sum + jobs.size, 0);
+  }
+
+  /** The drains whose clients have not got their results. */
+  get drains(): OfJob[] {
+    return [...this.#longWork].flatMap(([{ name }, { unanswered }]) =>
+      [...unanswered].map((id) => ({ queue: name, id })),
+    );
   }
 
   /** Returns false if the command concerns another queue. */

@@ -108,7 +108,8 @@ export class StartChecker {
     if (earlier !== undefined) report("group-order", `${what}, although job ${earlier.id} is ${earlier.state}`);
     const next = this.#nextJobOf(group) ?? job;
     if (next !== job) {
-      const invariant = priorityOf(next) < priorityOf(job) ? "group-order" : isInFlow(next) ? "flows-first" : "order-kept";
+      const invariant =
+        priorityOf(next) < priorityOf(job) ? "group-order" : isInFlow(next) ? "flows-first" : "order-kept";
       report(invariant, `${what} before job ${next.id}`);
     }
     this.#checkTurn(job, what);
@@ -225,7 +226,9 @@ export class StartChecker {
 
   /** Returns the jobs that could start now, if no limit or pause held them back. */
   #readyJobs(): ModelJob[] {
-    return [...this.jobs].filter((job) => job.state === "waiting" && !this.#findEarlier(job) && !this.#findSimilar(job));
+    return [...this.jobs].filter(
+      (job) => job.state === "waiting" && !this.#findEarlier(job) && !this.#findSimilar(job),
+    );
   }
 
   #findStartable(): ModelJob | undefined {
@@ -236,7 +239,8 @@ export class StartChecker {
   #updateTurns(): void {
     const groups = [...new Set(this.#readyJobs().map(groupOf))].filter((group) => this.#mustHaveRoom(group));
     for (const group of this.#passedBy.keys()) if (!groups.includes(group)) this.#passedBy.delete(group);
-    for (const group of groups) if (!this.#passedBy.has(group)) this.#passedBy.set(group, { groups: new Set(), ofFlows: 0 });
+    for (const group of groups)
+      if (!this.#passedBy.has(group)) this.#passedBy.set(group, { groups: new Set(), ofFlows: 0 });
   }
 }
 

@@ -1,0 +1,30 @@
+/** Checks the jobs that schedules add: they stay within the schedule's bounds, and neither overlap nor pile up. */
+
+import type { ScheduleRequest } from "../../../../../src/features/queue/machine/schedules.ts";
+import type { FeatureContext } from "../feature.ts";
+
+/** Each queue must have at most one schedule, without `mayOverlap`. A schedule with a `limit` must never change. */
+export function checkSchedules({ transitions, report }: FeatureContext): void {
+  /** By the name of the queue. */
+  const schedules = new Map<string, ScheduleRequest>();
+  const added = new Map<string, number>();
+  const unfinished = new Map<string, string>();
+  transitions.on((event, emitted) => {
+    if (event.type === "command" && event.name === "schedule" && event.result.type === "done") {
+      const request = event.args as ScheduleRequest;
+      if (event.result.value === null) schedules.set(request.queue, request);
+    }
+    for (const { queue, type, id, to } of emitted.filter(({ id }) => id.startsWith("schedule:"))) {
+      if (to === null || to === "completed" || to === "failed") unfinished.delete(queue);
+      if (type !== "added") continue;
+      const { startAt = 0, endAt = Number.MAX_VALUE, limit = Number.MAX_VALUE } = schedules.get(queue) ?? {};
+      const [timeMs, count] = [Number(/\d+$/.exec(id)?.[0]), 1 + (added.get(queue) ?? 0)];
+      if (timeMs < startAt || timeMs > endAt || count > limit) {
+        report("schedule-exact", `${id} is job ${count} of ${JSON.stringify(schedules.get(queue))}`);
+      }
+      if (unfinished.has(queue)) report("identity-exclusive", `${id} is added before ${unfinished.get(queue)} ends`);
+      added.set(queue, count);
+      unfinished.set(queue, id);
+    }
+  });
+}
