@@ -10,7 +10,9 @@ import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { FLOW_MUTANTS } from "./flow-mutants.ts";
 import { GROUP_MUTANTS } from "./group-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
+import { JOB_LIFE_MUTANTS } from "./job-life-mutants.ts";
 import { JOB_MUTANTS } from "./job-mutants.ts";
+import { JOB_ORDER_MUTANTS } from "./job-order-mutants.ts";
 import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
@@ -48,6 +50,8 @@ export const MUTANTS: readonly Mutant[] = [
   ...LEASE_MUTANTS,
   ...FEATURE_MUTANTS,
   ...JOB_MUTANTS,
+  ...JOB_LIFE_MUTANTS,
+  ...JOB_ORDER_MUTANTS,
   ...GROUP_MUTANTS,
   ...FLOW_MUTANTS,
   ...RESTORE_MUTANTS,

@@ -8,12 +8,12 @@ import type { JobState } from "../../../../../src/features/queue/records.ts";
 import { joinNames } from "../../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { ModelJobs } from "./jobs.ts";
-import { groupOf, isInFlow, type ModelJob, OPEN_STATES } from "./model-job.ts";
+import { groupOf, isInFlow, isOpen, type ModelJob, OPEN_STATES } from "./model-job.ts";
 import type { StartChecker } from "./start-checker.ts";
 import type { LoggedTransition } from "./transition-log.ts";
 
 interface Drain extends DrainRequest {
-  /** Jobs with a larger order were added after the drain began. */
+  /** Jobs with a larger order were added, or have finished, after the drain began. */
   readonly lastOrder: number;
   removed: number;
   isDone: boolean;
@@ -60,7 +60,7 @@ export class LongWork {
     const isSelected = (job: ModelJob): boolean =>
       job.queue === queue &&
       states.includes(job.state as JobState) &&
-      job.order < lastOrder &&
+      (isOpen(job) ? job.order : (job.end?.order ?? 0)) < lastOrder &&
       (group ?? groupOf(job)) === groupOf(job);
     if (!drain.isDone) {
       for (const job of emitted.flatMap(({ type, id }) => (type === "removed" && this.#jobs.byId.get(id)) || [])) {
