@@ -13,21 +13,39 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "The failure of a parent has an event.",
     ...FLOWS,
     caughtBy: ["job-events"],
-    edits: [{ file: "features/queue/machine/transition.ts", find: "  queue.transitions.push(", replace: "  if (job.cause !== \"child\") queue.transitions.push(" }],
+    edits: [
+      {
+        file: "features/queue/machine/transition.ts",
+        find: "  queue.transitions.push(",
+        replace: '  if (job.cause !== "child") queue.transitions.push(',
+      },
+    ],
   },
   {
     name: "stall-reported-as-error",
     rule: "The event of a failure has its cause.",
     ...GROUPS,
     caughtBy: ["job-events"],
-    edits: [{ file: "features/queue/machine/transition.ts", find: "cause: job.cause }", replace: "cause: job.cause === \"stalled\" ? undefined : job.cause }" }],
+    edits: [
+      {
+        file: "features/queue/machine/transition.ts",
+        find: "cause: job.cause }",
+        replace: 'cause: job.cause === "stalled" ? undefined : job.cause }',
+      },
+    ],
   },
   {
     name: "subscriber-hides-gap",
     rule: "A subscriber of a queue learns that it has missed events.",
     ...FLOWS,
     caughtBy: ["job-events"],
-    edits: [{ file: "features/queue/caller/subscription.ts", find: "    callListener(this.#listeners.onGap, undefined);\n", replace: "" }],
+    edits: [
+      {
+        file: "features/queue/caller/subscription.ts",
+        find: "    callListener(this.#listeners.onGap, undefined);\n",
+        replace: "",
+      },
+    ],
   },
   {
     name: "event-overtakes-large-result",
@@ -41,28 +59,52 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "An event has the result of its job, also if the result is large.",
     ...FLOWS,
     caughtBy: ["job-events"],
-    edits: [{ file: "features/queue/caller/subscription.ts", find: "details.isLarge ? this.#readValue", replace: "false ? this.#readValue" }],
+    edits: [
+      {
+        file: "features/queue/caller/subscription.ts",
+        find: "details.isLarge ? this.#readValue",
+        replace: "false ? this.#readValue",
+      },
+    ],
   },
   {
     name: "kept-jobs-give-way",
     rule: "A lack of memory deletes no job that the program has asked to keep.",
     ...FLOWS,
     caughtBy: ["jobs-kept"],
-    edits: [{ file: "features/queue/machine/history.ts", find: "job.data === undefined || keepOf(job, job.state) === undefined;", replace: "true;" }],
+    edits: [
+      {
+        file: "features/queue/machine/history.ts",
+        find: "job.data === undefined || keepOf(job, job.state) === undefined;",
+        replace: "true;",
+      },
+    ],
   },
   {
     name: "kept-jobs-share-limits",
     rule: "The retention of a job does not delete jobs with another retention.",
     ...FLOWS,
     caughtBy: ["jobs-kept"],
-    edits: [{ file: "features/queue/machine/history.ts", find: "`${job.state} ${keep.count} ${keep.ageMs}`", replace: "`${job.state} kept`" }],
+    edits: [
+      {
+        file: "features/queue/machine/history.ts",
+        find: "keep === undefined ? job.state :",
+        replace: 'keep === undefined ? job.state : job.state + " kept" ||',
+      },
+    ],
   },
   {
     name: "reused-id-deletes-kept-job",
     rule: "A job that the program has asked to keep stays when a new job takes its id.",
     ...JOBS,
     caughtBy: ["jobs-kept"],
-    edits: [{ file: "features/queue/machine/history.ts", find: "      this.#kept.put(queue, earlier);", replace: "      this.#kept.put(queue, job);\n      this.delete(queue, job, context);" }],
+    edits: [
+      {
+        file: "features/queue/machine/history.ts",
+        find: "      this.#kept.put(queue, earlier);",
+        replace: "      this.#kept.put(queue, job);\n      this.delete(queue, job, context);",
+      },
+    ],
   },
   {
     name: "cancel-spares-descendants",
@@ -76,35 +118,61 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "A job that was cancelled while it ran gets no further attempt.",
     ...FLOWS,
     caughtBy: ["jobs-stop"],
-    edits: [{ file: "features/queue/machine/attempts.ts", find: "  if (active.taken.isCancelled) {", replace: "  if (false) {" }],
+    edits: [
+      {
+        file: "features/queue/machine/attempts.ts",
+        find: "  if (active.taken.isCancelled) {",
+        replace: "  if (false) {",
+      },
+    ],
   },
   {
     name: "similar-jobs-overlap",
     rule: "A job waits for an earlier job with its deduplication id.",
     ...GROUPS,
     caughtBy: ["identity-exclusive"],
-    edits: [{ file: "features/queue/machine/state.ts", find: "return mayOverlap !== true &&", replace: "return false &&" }],
+    edits: [
+      { file: "features/queue/machine/state.ts", find: "return mayOverlap !== true &&", replace: "return false &&" },
+    ],
   },
   {
     name: "debounced-jobs-pile-up",
     rule: "A debounced job replaces the job that waits behind a started job.",
     ...GROUPS,
     caughtBy: ["identity-exclusive"],
-    edits: [{ file: "features/queue/machine/deduplication.ts", find: "latest.taken !== undefined ||", replace: "latest.taken !== undefined || latest.isBehind ||" }],
+    edits: [
+      {
+        file: "features/queue/machine/deduplication.ts",
+        find: "latest.taken !== undefined ||",
+        replace: "latest.taken !== undefined || latest.isBehind ||",
+      },
+    ],
   },
   {
     name: "debounce-keeps-old-data",
     rule: "A debounced job runs with the newest data.",
     ...GROUPS,
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine/deduplication.ts", find: "NOT_STARTED), data, options", replace: "NOT_STARTED), options" }],
+    edits: [
+      {
+        file: "features/queue/machine/deduplication.ts",
+        find: "NOT_STARTED), data, options",
+        replace: "NOT_STARTED), options",
+      },
+    ],
   },
   {
     name: "scheduled-jobs-pile-up",
     rule: "A schedule adds no job before its previous job has finished.",
     ...SCHEDULES,
     caughtBy: ["identity-exclusive"],
-    edits: [{ file: "features/queue/machine/schedules.ts", find: "previous !== undefined && options.mayOverlap !== true", replace: "false" }],
+    edits: [
+      {
+        file: "features/queue/machine/schedules.ts",
+        find: "previous !== undefined && options.mayOverlap !== true",
+        replace: "false",
+      },
+    ],
   },
   {
     name: "schedule-ignores-limit",

@@ -12,14 +12,22 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     rule: "No job starts while several commands end delays.",
     ...GROUPS,
     caughtBy: ["order-kept"],
-    edits: [{ file: "features/queue/machine/groups.ts", find: "(pause ?? staleAfter ?? waking)", replace: "(pause ?? staleAfter)" }],
+    edits: [
+      {
+        file: "features/queue/machine/groups.ts",
+        find: "(pause ?? staleAfter ?? waking)",
+        replace: "(pause ?? staleAfter)",
+      },
+    ],
   },
   {
     name: "due-jobs-lose-their-places",
     rule: "A new job does not overtake jobs whose delays end in several commands.",
     ...GROUPS,
     caughtBy: ["order-kept"],
-    edits: [{ file: "features/queue/machine/wake.ts", find: "reserved === undefined || isInFlow(job) ?", replace: "true ?" }],
+    edits: [
+      { file: "features/queue/machine/wake.ts", find: "reserved === undefined || isInFlow(job) ?", replace: "true ?" },
+    ],
   },
   {
     name: "job-starts-during-drain",
@@ -33,7 +41,9 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     rule: "The cluster finishes a drain whose client has died.",
     ...GROUPS,
     caughtBy: ["order-kept"],
-    edits: [{ file: "features/queue/machine/drain.ts", find: "isDone ? RESULT_KEPT_MS : 0", replace: "RESULT_KEPT_MS" }],
+    edits: [
+      { file: "features/queue/machine/drain.ts", find: "isDone ? RESULT_KEPT_MS : 0", replace: "RESULT_KEPT_MS" },
+    ],
   },
   {
     name: "drain-removes-later-jobs",
@@ -47,55 +57,99 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     rule: "No job starts until all groups have the new default limits.",
     ...GROUPS,
     caughtBy: ["queue-limits"],
-    edits: [{ file: "features/queue/machine/groups.ts", find: "(pause ?? staleAfter ?? waking)", replace: "(pause ?? waking)" }],
+    edits: [
+      {
+        file: "features/queue/machine/groups.ts",
+        find: "(pause ?? staleAfter ?? waking)",
+        replace: "(pause ?? waking)",
+      },
+    ],
   },
   {
     name: "retry-all-stops-early",
     rule: "`retryAll` continues after its first command.",
     ...FLOWS,
     caughtBy: ["order-kept"],
-    edits: [{ file: "features/queue/machine/retry.ts", find: "return { retried, next: { after, last } };", replace: "return { retried, next: null };" }],
+    edits: [
+      {
+        file: "features/queue/machine/retry.ts",
+        find: "return { retried, next: { after, last } };",
+        replace: "return { retried, next: null };",
+      },
+    ],
   },
   {
     name: "push-overtakes-bulk",
     rule: "A call of `push` waits for the commands of an earlier `pushBulk`.",
     ...JOBS,
     caughtBy: ["order-kept"],
-    edits: [{ file: "features/queue/caller/call-order.ts", find: "if (waiting === undefined) return call();", replace: "if (true) return call();" }],
+    edits: [
+      {
+        file: "features/queue/caller/call-order.ts",
+        find: "if (waiting === undefined) return call();",
+        replace: "if (true) return call();",
+      },
+    ],
   },
   {
     name: "returned-job-goes-last",
     rule: "A job that is given back returns to its position.",
     ...GROUPS,
     caughtBy: ["order-kept"],
-    edits: [{ file: "features/queue/machine/attempts.ts", find: "{ ...withoutAttempt(job), taken: undefined }", replace: "enqueued(withoutAttempt(job), 0, context)" }],
+    edits: [
+      {
+        file: "features/queue/machine/attempts.ts",
+        find: "{ ...withoutAttempt(job), taken: undefined }",
+        replace: "enqueued(withoutAttempt(job), 0, context)",
+      },
+    ],
   },
   {
     name: "pause-shortens-pause",
     rule: "A short pause does not end a longer pause.",
     ...GROUPS,
     caughtBy: ["queue-limits"],
-    edits: [{ file: "features/queue/machine/manage.ts", find: "old !== null && old.untilMs >= pause.untilMs", replace: "false" }],
+    edits: [
+      {
+        file: "features/queue/machine/manage.ts",
+        find: "old !== null && old.untilMs >= pause.untilMs",
+        replace: "false",
+      },
+    ],
   },
   {
     name: "paused-group-never-wakes",
     rule: "The pause of a group ends after its `durationMs`.",
     ...GROUPS,
     caughtBy: ["jobs-start", "resources-released"],
-    edits: [{ file: "features/queue/machine/groups.ts", find: "Math.min(expiryMs, pause.untilMs)", replace: "expiryMs" }],
+    edits: [
+      { file: "features/queue/machine/groups.ts", find: "Math.min(expiryMs, pause.untilMs)", replace: "expiryMs" },
+    ],
   },
   {
     name: "flow-loses-its-place",
     rule: "A parent that is ready goes before the jobs of later flows in its group.",
     ...FLOWS,
     caughtBy: ["flows-first"],
-    edits: [{ file: "features/queue/machine/steps.ts", find: "isInFlow(job) ? positionOf(job) : context", replace: "false ? positionOf(job) : context" }],
+    edits: [
+      {
+        file: "features/queue/machine/steps.ts",
+        find: "isInFlow(job) ? positionOf(job) : context",
+        replace: "false ? positionOf(job) : context",
+      },
+    ],
   },
   {
     name: "flows-ignore-full-memory",
     rule: "While the results of children fill the memory, the oldest flow goes first.",
     ...FLOWS,
     caughtBy: ["flows-first"],
-    edits: [{ file: "features/queue/machine/groups.ts", find: "state.childResultBytes <= context.historyBytes", replace: "true" }],
+    edits: [
+      {
+        file: "features/queue/machine/groups.ts",
+        find: "state.childResultBytes <= context.historyBytes",
+        replace: "true",
+      },
+    ],
   },
 ];
