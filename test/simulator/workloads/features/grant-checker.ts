@@ -60,6 +60,11 @@ export class GrantChecker {
     if (!grant.signal.aborted) {
       this.#context.report("mutual-exclusion", `${worker.name} releases ${grant.name}, but its signal has not fired`);
     }
+    this.ended(worker, grant);
+  }
+
+  /** Records that the program no longer uses a grant. The signal of a job does not fire if the program ends the job. */
+  ended(worker: Worker, grant: ObservedGrant): void {
     this.#grantsOf(worker).delete(grant);
   }
 

@@ -48,12 +48,12 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
     // A client that ignores its signal might acknowledge a job that another client has taken in the meantime.
     if (job.signal.aborted) await sleep(prng.between(0, MAX_LATE_MS));
     const choice = prng.next();
+    if (choice >= ACKNOWLEDGED_SHARE + RETURNED_SHARE) return;
+    grants.ended(worker, grant);
     if (choice < ACKNOWLEDGED_SHARE) await job.ack();
-    else if (choice < ACKNOWLEDGED_SHARE + RETURNED_SHARE) {
+    else {
       const delay = { delayMs: prng.between(0, MAX_DELAY_MS) };
-      const returned = prng.chance(0.3) ? job.moveToDelayed(delay) : job.nack(prng.chance(0.5) ? {} : delay);
-      grants.released(worker, grant);
-      await returned;
+      await (prng.chance(0.3) ? job.moveToDelayed(delay) : job.nack(prng.chance(0.5) ? {} : delay));
     }
   };
 
