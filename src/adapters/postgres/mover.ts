@@ -19,6 +19,7 @@ import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/http.ts";
 import { warn } from "../../platform/runtime/warning.ts";
+import { isTraceparent } from "../../transport/protocol/entry.ts";
 import { FIRST_COMMIT_DELAY_MS, type OutboxPage, type OutboxRow, type OutboxTable, type RowMark } from "./outbox.ts";
 
 /** The pause after the table had nothing to move. It doubles each time that happens again. */
@@ -302,7 +303,7 @@ function toOutboxJob({ receipt, queue, id, data: stored, options: json, ageMs }:
   const owner = "the column `options`";
   const options: RowOptions = JSON.parse(json);
   checkOptions(owner, options, ROW_OPTIONS);
-  const { maxItems = DEFAULT_MAX_ITEMS, maxBytes = DEFAULT_MAX_BYTES, delayMs = 0 } = options;
+  const { maxItems = DEFAULT_MAX_ITEMS, maxBytes = DEFAULT_MAX_BYTES, delayMs = 0, traceparent = "" } = options;
   const isShort = typeof stored === "string" && stored.length <= MAX_TEXT_LENGTH;
   const data = isShort || stored instanceof Uint8Array ? stored : encodeValue(stored ?? undefined);
   decodeData("data", data);
@@ -314,5 +315,5 @@ function toOutboxJob({ receipt, queue, id, data: stored, options: json, ageMs }:
     ...(descendants && { descendants }),
   };
   checkForOutbox({ queue, maxItems, maxBytes }, job);
-  return { ...job, receipt, maxItems, maxBytes };
+  return { ...job, receipt, maxItems, maxBytes, ...(isTraceparent(traceparent) && { traceparent }) };
 }

@@ -74,13 +74,13 @@ export class OutboxTable implements Outbox {
     this.#connection = connection;
   }
 
-  async add(transaction: unknown, { queue, ...limits }: PushTarget, jobs: readonly NewJob[]): Promise<void> {
+  async add(transaction: unknown, { queue, ...shared }: PushTarget, jobs: readonly NewJob[]): Promise<void> {
     const execute = executeIn(transaction);
     const rows = jobs.map(({ id, data, descendants, ...others }) => {
       const options = { ...others, descendants: descendants && encodeBase64(encodeValue(descendants)) };
       const json = typeof data === "string" ? data : decodeValue(data);
       const columns = typeof json === "object" ? { encoded: encodeBase64(data as Uint8Array) } : { data: json };
-      return { queue: queue.toWellFormed(), id, ...columns, options: JSON.stringify({ ...options, ...limits }) };
+      return { queue: queue.toWellFormed(), id, ...columns, options: JSON.stringify({ ...options, ...shared }) };
     });
     const text = `
       INSERT INTO ${this.name} (queue, id, data, encoded, options)

@@ -16,7 +16,7 @@ import type { OpenJobs } from "./worker/open-jobs.ts";
  */
 export interface Outbox {
   /** Inserts jobs. @throws ConclaveError `INVALID_ARGUMENT`, `DATABASE_REJECTED`; the errors of the driver */
-  add(transaction: object, target: PushTarget, jobs: readonly NewJob[]): Promise<void>;
+  add(transaction: object, target: PushTarget & Pick<NewJob, "traceparent">, jobs: readonly NewJob[]): Promise<void>;
 }
 
 export interface QueueClientOptions {

@@ -167,6 +167,8 @@ export interface RowOptions
     Pick<QueueOptions, "maxItems" | "maxBytes"> {
   /** `NewJob.descendants`, encoded with `encodeValue` and then as Base64, because JSON can't hold their binary data. */
   readonly descendants?: string;
+  /** The W3C trace context of the call that has added the job. */
+  readonly traceparent?: string;
 }
 
 export const ROW_OPTIONS: OptionTypes<RowOptions> = {
@@ -174,6 +176,7 @@ export const ROW_OPTIONS: OptionTypes<RowOptions> = {
   maxItems: "number?",
   maxBytes: "number?",
   descendants: "string?",
+  traceparent: "string?",
 };
 
 /** Options of `pushBulk`. */

@@ -11,6 +11,7 @@ import { type ChildJob, connect, join, type Queue, type StorageOptions } from ".
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { encodeBase64 } from "../../../src/platform/runtime/http.ts";
+import { tracing } from "../../../src/platform/runtime/tracing.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
@@ -307,6 +308,27 @@ slow("the options of a job and the defaults of its queue apply, and a delay coun
   await whenLeft("");
   const { name, priority, state } = (await queue.getJob(7)) ?? {};
   assert.equal([name, priority, state, await waitingIn(queue)], ["mail", 5, "delayed", ["a", "d", "due"]]);
+});
+
+slow("the jobs of a flow keep the trace context of their push, and the priority of the parent", async () => {
+  const { client, transact } = await start();
+  const queue = client.queue("mails");
+  const traceparent = `00-${"a".repeat(32)}-${"b".repeat(16)}-01`;
+  const stopTracing = tracing.command.subscribe("start", (command) => Object.assign(command, { traceparent }));
+  const options = {
+    id: "parent",
+    priority: 3,
+    maxRunMs: 60_000,
+    mayOverlap: true,
+    children: [{ id: "child", data: 0 }],
+  };
+  await transact((transaction) => queue.push(1, { ...options, transaction }).finally(stopTracing));
+  assert.is((await queue.getJob("child"))?.priority, 3);
+  const seen: unknown[] = [];
+  closers.push(async () => stopListening());
+  const stopListening = tracing.job.subscribe("start", (job) => seen.push(job.traceparent));
+  for (let i = 0; i < 2; i++) await (await queue.take()).ack();
+  assert.equal(seen, [traceparent, traceparent]);
 });
 
 slow("result waits for a job that is still in the table, also if an earlier one had its id", async () => {

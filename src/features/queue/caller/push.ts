@@ -7,6 +7,7 @@ import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { sleep } from "../../../platform/runtime/abort.ts";
+import { type TraceContexts, tracing } from "../../../platform/runtime/tracing.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
@@ -158,7 +159,16 @@ export class Pusher {
       throw invalidArgument("With `transaction`, duplicates are found only after the commit. Leave `onDuplicate` out.");
     }
     for (const job of batches.flat()) checkForOutbox(this.#target, job);
-    for (const batch of batches) await outbox.add(transaction, this.#target, batch);
+    const trace: TraceContexts["conclave.command"] = {
+      machine: "queues",
+      name: "push",
+      keys: [this.#target.queue],
+      attempts: 1,
+    };
+    await tracing.command.trace(trace, async () => {
+      for (const batch of batches)
+        await outbox.add(transaction, { ...this.#target, traceparent: trace.traceparent }, batch);
+    });
   }
 
   /** Checks and encodes all jobs, and splits them into batches. Yields to the event loop between batches. */

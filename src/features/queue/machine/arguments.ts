@@ -124,6 +124,7 @@ const LIMITS = {
   concurrency: v.nullish(COUNT),
   rateLimit: v.nullish(fields({ max: POSITIVE, durationMs: integer(1, MAX_RATE_DURATION_MS) })),
 };
+const TRACEPARENT = text(55);
 const RECEIPT = text(36);
 const JOB = { queue: NAME, id: matching<string>(isJobId, NAME_RULE) };
 const JOB_REQUEST = args({
@@ -147,7 +148,10 @@ export const QUEUE_ARGS = {
   pushFromOutbox: args({
     queue: NAME,
     round: COUNT,
-    rows: list(fields({ ...NEW_JOB, ...BOUNDS, receipt: RECEIPT }), MAX_BULK_SIZE),
+    rows: list(
+      fields({ ...NEW_JOB, ...BOUNDS, receipt: RECEIPT, traceparent: v.optional(TRACEPARENT) }),
+      MAX_BULK_SIZE,
+    ),
   }),
   refuseCommand: args({ queue: NAME, reason: REASON }),
   refuseQuery: args({ queue: NAME, reason: REASON }),

@@ -32,6 +32,8 @@ export interface NewJob extends SentJob {
   readonly deduplication?: DeduplicationOptions | undefined;
   /** All other jobs of this job's flow, as a flat list in which each job comes after its parent. */
   readonly descendants?: readonly Descendant[] | undefined;
+  /** For a job from the outbox, whose command does not belong to the trace of the caller. */
+  readonly traceparent?: string | undefined;
 }
 
 /** A job of `pushBulk`. */
@@ -119,10 +121,10 @@ function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, add:
   return result;
 }
 
-function toAddedJob(job: SentJob, options: StoredOptions, context: Context, deduplicationId?: string): AddedJob {
+function toAddedJob(job: NewJob, options: StoredOptions, context: Context, deduplicationId?: string): AddedJob {
   const { id, data, delayMs } = job;
   checkBytes("data", data);
-  return { id, data, delayMs, options, deduplicationId, traceparent: context.traceparent };
+  return { id, data, delayMs, options, deduplicationId, traceparent: job.traceparent ?? context.traceparent };
 }
 
 function pushEntry(queue: QueueState, entry: BulkEntry, context: Context): Pushed[] {
@@ -164,7 +166,11 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
       const { queue: name, id, isOptional } = child;
       const of = openQueue(queue.state, name, context);
       const link = { queue: queue.name, id: job.id, key, index, isOptional };
-      const added = toAddedJob(child, of.optionsOf(child, context.loggedAt), context);
+      const added = toAddedJob(
+        { ...child, traceparent: root.traceparent },
+        of.optionsOf(child, context.loggedAt),
+        context,
+      );
       withinBounds(of, child, () => add(of, added, at, link));
       return { queue: name, id, name: child.name, isOptional };
     });
