@@ -54,9 +54,13 @@ export function checkBytes(name: string, bytes: unknown): void {
   if (!(bytes instanceof Uint8Array)) throw invalidArgument(`The ${name} must be a Uint8Array.`);
 }
 
+const KEPT_JOBS =
+  ' Finished jobs that `removeOnComplete` or `removeOnFail` keeps count too, and `drain({ states: ["completed", "failed"] })` deletes them.';
+
 /** The error of a command for which the quota has no room. */
 export function quotaExceeded({ machine, name }: QuotaOwner): ConclaveError {
   const message = `The quota of the cluster has no room for more data of ${describeOwner({ machine, name })}.`;
   const details = { machine, name };
-  return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${QUOTA_REMEDY}`, { details });
+  const remedy = QUOTA_REMEDY + (machine === "queues" ? KEPT_JOBS : "");
+  return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${remedy}`, { details });
 }

@@ -1,6 +1,6 @@
 /**
- * The context of a running command. Collects its changes, timers and attachments, which take effect only if the command
- * succeeds.
+ * The context of a running command. Collects its changes, warnings, timers and attachments, which take effect only if
+ * the command succeeds.
  */
 
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
@@ -8,6 +8,7 @@ import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
 import type { Quota } from "../quota.ts";
+import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 
 interface CommandTimer extends TimerOptions {
@@ -29,6 +30,7 @@ export class CommandEffects implements CommandContext {
   readonly revision: number;
   /** The changes that the command has emitted. The key of each is its topic. */
   readonly emitted: { readonly key: string; readonly bytes: Uint8Array }[] = [];
+  readonly warnings: MachineWarning[] = [];
   /** The timers that the command has set, by id. Null clears the timer. */
   readonly timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
@@ -68,6 +70,10 @@ export class CommandEffects implements CommandContext {
   emit(change: unknown, topic = ""): void {
     if (typeof topic !== "string" || !topic.isWellFormed()) throw new TypeError("a topic must be a valid string");
     this.emitted.push({ key: topic, bytes: this.#encode(change) });
+  }
+
+  warn(warning: MachineWarning): void {
+    this.warnings.push(warning);
   }
 
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void {

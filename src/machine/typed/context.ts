@@ -1,6 +1,7 @@
 /** The contexts that commands and queries receive. */
 
 import type { TimerOptions } from "../machine.ts";
+import type { MachineWarning } from "../warnings.ts";
 
 /** The third argument of every command: time, changes, timers and leases. It is the same on every replica. */
 export interface CommandContext<Change = unknown> {
@@ -28,6 +29,8 @@ export interface CommandContext<Change = unknown> {
   readonly revision: number;
   /** Reports a change to the subscribers of `topic`, and to the subscribers of all topics, if the command succeeds. */
   emit(change: Change, topic?: string): void;
+  /** Lets the leader report a problem that no caller learns of, if the command succeeds. The state does not change. */
+  warn(warning: MachineWarning): void;
   /**
    * Runs a command of this machine once, after `delayMs`. Replaces a timer with the same id. Changes of the leader,
    * restarts and downtime do not extend the delay. If the timer's command throws, it is not repeated.

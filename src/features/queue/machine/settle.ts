@@ -1,7 +1,8 @@
 /**
  * The work that ends every command. A command calls `openQueue` for each queue that it changes. Afterwards, `settle`
  * emits the transitions of the queue's jobs, notifies the takers, which are the requests that wait for jobs, updates the
- * queue's timer, and deletes the queue if it is empty. The code of the commands therefore does none of this.
+ * queue's timer, and deletes the queue if it is empty. It also warns of failures that no worker sees. The code of the
+ * commands therefore does none of this.
  */
 
 import { availableJobs } from "./groups.ts";
@@ -41,6 +42,8 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(com
         const result = run(state, args, context);
         state.history.makeRoom(state.history.bytes - historyBytes, context);
         for (const [queue, availableBefore] of state.opened) settle(queue, availableBefore, context);
+        for (const [queue, count] of state.history.evictions)
+          context.warn({ type: "failed-jobs-evicted", queue, count });
         return result;
       } finally {
         for (const queue of state.opened.keys()) queue.transitions.length = 0;
@@ -57,6 +60,7 @@ function settle(queue: QueueState, availableBefore: number, context: Context): v
     const transitions = queue.transitions.slice(i, i + MAX_TRANSITIONS);
     context.emit({ type: "transitions", queue: name, at: context.loggedAt, transitions }, name);
   }
+  warnOfFailures(queue, context);
   const available = availableJobs(queue, context);
   // Notifies only if there are new jobs, or more jobs than the notified takers want. Otherwise a taker that has just
   // got its share of a burst would be notified again, and take jobs from the shares of other takers.
@@ -68,6 +72,16 @@ function settle(queue: QueueState, availableBefore: number, context: Context): v
     else context.setTimer(`queue ${name}`, Math.max(0, timerMs - context.elapsedMs), "wake", { queue: name });
   }
   if (isEmpty(queue)) state.queueRows.delete(name, "");
+}
+
+/** Warns of the jobs that have failed for good without a worker. A worker reports the other failures itself. */
+function warnOfFailures({ name, transitions }: QueueState, context: Context): void {
+  for (const transition of transitions) {
+    if (transition[0] !== "failed") continue;
+    const [, job, , , , , , { cause, reason = "" } = {}] = transition;
+    if (cause === "stalled" || cause === "child")
+      context.warn({ type: "jobs-failed", queue: name, count: 1, job, reason });
+  }
 }
 
 /**

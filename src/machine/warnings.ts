@@ -1,0 +1,40 @@
+/**
+ * The warnings that a command hands to its node, because no caller learns of the problem. They are not part of the
+ * replicated state. `server/machine-warnings.ts` turns them into events.
+ */
+
+import { shorten } from "../platform/errors.ts";
+
+/** A warning about `count` jobs. `queue` is "" if the jobs belong to several queues. */
+export type MachineWarning =
+  /**
+   * Jobs have failed for good, and no worker has seen that: their worker has died, or one of their children has failed.
+   * `job` and `reason` are those of the most recent job.
+   */
+  | {
+      readonly type: "jobs-failed";
+      readonly queue: string;
+      readonly count: number;
+      readonly job: string;
+      readonly reason: string;
+    }
+  /** Failed jobs without the option `removeOnFail` were deleted early, because their history was full. */
+  | { readonly type: "failed-jobs-evicted"; readonly queue: string; readonly count: number };
+
+const MAX_REASON_LENGTH = 300;
+
+/** Returns the text of a warning, for logs and process warnings. */
+export function describeWarning(warning: MachineWarning): string {
+  const { count } = warning;
+  const queue = warning.queue === "" ? "further queues" : `the queue "${warning.queue}"`;
+  if (warning.type === "failed-jobs-evicted") {
+    return (
+      `${count === 1 ? `1 failed job of ${queue} was` : `${count} failed jobs of ${queue} were`} deleted early, ` +
+      "because the history of finished jobs is full. To keep failed jobs, add them with the option `removeOnFail`."
+    );
+  }
+  const job = `"${warning.job}"`;
+  const reason = shorten(warning.reason, MAX_REASON_LENGTH);
+  if (count === 1) return `Job ${job} of ${queue} has failed for good: ${reason}`;
+  return `${count} more jobs of ${queue} have failed for good. The most recent is ${job}: ${reason}`;
+}
