@@ -53,7 +53,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 
   query<K extends keyof Q & string>(name: K, args: ArgsOf<Q[K]>): ResultOf<Q[K]> {
     const call = encodeCall(this.#definition, { type: "query", name, args });
-    return resultIn(this.#machines.query(call)) as ResultOf<Q[K]>;
+    return resultIn(this.#machines.query(call, { elapsedMs: this.nowMs, nowMs: this.nowMs })) as ResultOf<Q[K]>;
   }
 
   /** The value of each metric, by its name and the values of its labels. */

@@ -15,7 +15,8 @@ export type JobState = (typeof JOB_STATES)[number];
  * - `child`: one of its children has failed.
  * - `cancelled`: a client has called `cancel`.
  */
-export type FailureCause = "error" | "timeout" | "stalled" | "child" | "cancelled";
+export type FailureCause = (typeof FAILURE_CAUSES)[number];
+export const FAILURE_CAUSES = ["error", "timeout", "stalled", "child", "cancelled"] as const;
 
 /** The delay before the next attempt of a job that has failed. */
 export interface Backoff {

@@ -70,6 +70,8 @@ export interface CommandContext<Change = unknown> {
 
 /** The third argument of every query. */
 export interface QueryContext {
+  /** The present time on the scale of `elapsedMs`. Use it only for display, because it differs between nodes. */
+  readonly nowMs: number;
   /** The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** The revision of the latest change. Subscribe from `revision + 1` to receive all later changes. */

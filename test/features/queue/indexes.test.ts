@@ -2,6 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import { type AssignedJob, JOB_STATES } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
@@ -9,8 +10,16 @@ import { LIMITS, TestQueues } from "./test-queues.ts";
 
 const test = suite("queue: indexes");
 
-/** The piece of a snapshot with the tables of a new machine. */
-const NO_ROWS = JSON.stringify(JSON.parse(new TestQueues().content)[0][2]);
+/** Returns the size of all tables. Every row adds to it, except for further rows of the statistics. */
+function tableBytesOf(machine: TestQueues): number {
+  const loader = queues.state().load();
+  loader.add(Buffer.from(JSON.parse(machine.content)[0][2], "hex"));
+  return loader.finish().bytes;
+}
+
+const emptied = new TestQueues();
+emptied.push("a");
+emptied.command("remove", { queue: "q", id: "a" });
 
 const id = fc.constantFrom(..."abcdefgh");
 const group = fc.constantFrom("x", "y");
@@ -126,7 +135,10 @@ test("a machine that restarts after each command equals one that does not, and b
       machine.runAll();
       machine.advance(15 * 24 * 3_600_000);
       assert.equal([machine.query("list", { queue: "", after: "", limit: 9 }).items, machine.timers], [[], 0]);
-      assert.ok(machine.content.includes(NO_ROWS), "no row is left");
+      assert.ok(
+        tableBytesOf(machine) <= tableBytesOf(emptied) && tableBytesOf(emptied) < 400,
+        "only statistics are left",
+      );
     }),
     { numRuns: runs(50) },
   );

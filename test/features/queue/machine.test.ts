@@ -374,38 +374,4 @@ test("a failed job has the reason of its last failure", () => {
   );
 });
 
-test("the metrics count the jobs of all queues by state, and say since when the oldest one waits", () => {
-  const machine = new TestQueues();
-  const metrics = () => {
-    const { conclave_queue_oldest_waiting_job_timestamp_seconds: oldest, ...counts } = machine.metrics;
-    return { oldest, counts: Object.values(counts) };
-  };
-  assert.equal(Object.keys(machine.metrics), [
-    "conclave_queue_jobs waiting",
-    "conclave_queue_jobs delayed",
-    "conclave_queue_jobs waiting-children",
-    "conclave_queue_jobs active",
-    "conclave_queue_jobs completed",
-    "conclave_queue_jobs failed",
-  ]);
-  machine.timeMs = 1_000;
-  machine.push("a", 0, "other");
-  machine.push("a");
-  machine.timeMs = 2_000;
-  machine.push("b");
-  machine.push("c", 500);
-  assert.equal(metrics(), { oldest: 1, counts: [3, 1, 0, 0, 0, 0] });
-  machine.take("t1");
-  machine.take("t2", true, "other");
-  assert.equal(metrics(), { oldest: 2, counts: [1, 1, 0, 2, 0, 0] });
-  machine.timeMs = 3_000;
-  machine.giveBack("t1");
-  assert.is(metrics().oldest, 1, "a job that was returned has waited before");
-  machine.nack(machine.takeReady("t3"));
-  assert.is(metrics().oldest, 2, "a job that has failed waits from then on");
-  machine.takeReady("t4");
-  machine.nack(machine.takeReady("t5"));
-  assert.equal(metrics(), { oldest: undefined, counts: [0, 1, 0, 2, 0, 1] });
-});
-
 test.run();

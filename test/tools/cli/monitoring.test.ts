@@ -84,6 +84,9 @@ const LAST = "conclave_server_last_index";
 const COMMITTED = "conclave_server_proposals_committed_total";
 const APPLIED = "conclave_server_proposals_applied_total";
 const BACKUP = "conclave_backup_last_success_timestamp_seconds";
+const DONE = 'conclave_queue_completed_jobs_total{queue="mails",';
+const FAILED = 'conclave_queue_failed_jobs_total{queue="mails",cause="error",';
+const EVICTED = 'conclave_queue_evicted_jobs_total{queue="mails",';
 const both = (values: string): readonly [string, string] => [values, values];
 
 /** The time of Prometheus starts at 0. */
@@ -143,6 +146,36 @@ const SITUATIONS: readonly Situation[] = [
     at: "15m",
     firing: '{alertname="ConclaveSecondCluster",instance="n1"}',
   },
+  {
+    name: "a queue in which a quarter of the jobs fail, beside a busier queue",
+    series: { [DONE]: both("0+30x20"), [FAILED]: both("0+10x20"), [DONE.replace("mails", "news")]: both("0+9000x20") },
+    at: "15m",
+    firing: '{alertname="ConclaveJobsFailing",queue="mails"}',
+  },
+  {
+    name: "a queue in which few jobs fail, and many are cancelled",
+    series: {
+      [DONE]: both("0+100x20"),
+      [FAILED]: both("0+1x20"),
+      [FAILED.replace("error", "cancelled")]: both("0+50x20"),
+    },
+    at: "15m",
+  },
+  {
+    name: "failed jobs that are evicted",
+    series: { [EVICTED]: both("0x9 703x10") },
+    at: "15m",
+    firing: '{alertname="ConclaveFailedJobsEvicted",queue="mails"}',
+  },
+  {
+    name: "a node that replays old failures and evictions after its restart",
+    series: {
+      [DONE]: both("9x20"),
+      [FAILED]: ["703x20", "703x5 700 703x14"],
+      [EVICTED]: ["703x20", "703x5 700 703x14"],
+    },
+    at: "15m",
+  },
 ];
 
 const hasPromtool = spawnSync("promtool", ["--version"]).status === 0;
@@ -175,23 +208,30 @@ withPromtool("each alert fires for a node with the problem, and for no other", (
   });
 });
 
-withPromtool("lag, stalled commits and missing backups raise their alerts, and similar situations raise none", () => {
-  const tests = SITUATIONS.map(({ name, series, at, firing }) => ({
-    name,
-    interval: "1m",
-    input_series: Object.entries({ ...series, conclave_server_is_leader: ["1x900", "0x900"] }).flatMap(
-      ([metric, all]) => all.map((values, i) => ({ series: `${metric}{job="conclave",instance="n${i + 1}"}`, values })),
-    ),
-    promql_expr_test: [
-      {
-        expr: 'count by (alertname, instance) (ALERTS{alertstate="firing"})',
-        eval_time: at,
-        exp_samples: firing === undefined ? [] : [{ labels: firing, value: 1 }],
-      },
-    ],
-  }));
-  promtool(["test", "rules"], { rule_files: [ALERTS], tests });
-});
+withPromtool(
+  "lag, stalled commits, missing backups and failing jobs raise their alerts, and similar situations raise none",
+  () => {
+    const tests = SITUATIONS.map(({ name, series, at, firing }) => ({
+      name,
+      interval: "1m",
+      input_series: Object.entries({ ...series, conclave_server_is_leader: ["1x900", "0x900"] }).flatMap(
+        ([metric, all]) =>
+          all.map((values, i) => ({
+            series: `${metric}${metric.includes("{") ? "" : "{"}job="conclave",instance="n${i + 1}"}`,
+            values,
+          })),
+      ),
+      promql_expr_test: [
+        {
+          expr: 'count by (alertname, instance, queue) (ALERTS{alertstate="firing"})',
+          eval_time: at,
+          exp_samples: firing === undefined ? [] : [{ labels: firing, value: 1 }],
+        },
+      ],
+    }));
+    promtool(["test", "rules"], { rule_files: [ALERTS], tests });
+  },
+);
 
 withPromtool("a critical alert fires if no node answers", () => {
   promtool(["test", "rules"], {

@@ -215,6 +215,7 @@ export const QUEUE_ARGS = {
   counts: args({ queue: NAME }),
   summary: args({ queue: NAME }),
   list: args({ queue: PREFIX, ...PAGE }),
+  overview: args({ limit: integer(1, 100) }),
   limits: args({ queue: NAME }),
   groups: args({ queue: NAME, prefix: v.optional(PREFIX), ...PAGE }),
   children: args({ ...JOB, serial: COUNT, first: COUNT }),

@@ -16,8 +16,10 @@ import { deduplicationExpired } from "./deduplication.ts";
 import { drainCommands } from "./drain.ts";
 import { availableJobs } from "./groups.ts";
 import { manageCommands } from "./manage.ts";
+import { metricsOf } from "./metrics.ts";
+import { overview } from "./overview.ts";
 import { producerCommands } from "./producers.ts";
-import { metricsOf, queueQueries } from "./queries.ts";
+import { queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
 import { retryCommands } from "./retry.ts";
 import { scheduleCommands } from "./schedules.ts";
@@ -76,5 +78,5 @@ export const queues = defineMachine({
     /** Needs no code of its own, because `settling` makes room in the history after every command. */
     historyFull(): void {},
   }),
-  queries: { ...queueQueries, refuseQuery: refuse },
+  queries: { ...queueQueries, overview, refuseQuery: refuse },
 });

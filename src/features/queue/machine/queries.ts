@@ -1,7 +1,6 @@
-/** The queries of the queue machine, and its metrics. */
+/** The queries of the queue machine. */
 
 import type { QueryContext } from "../../../machine/typed/definition.ts";
-import type { Metric } from "../../../platform/codec/prometheus.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
 import {
   byteLengthOf,
@@ -58,6 +57,8 @@ export interface QueueSummary extends QueueStatus {
   readonly groups: number;
   /** The number of its schedules. */
   readonly schedules: number;
+  /** The time since which the oldest waiting job has been due, in milliseconds since 1970. Null if no job waits. */
+  readonly oldestWaitingAt: number | null;
 }
 
 /** A job as clients get it. */
@@ -280,7 +281,7 @@ export function* jobsAfter(
   }
 }
 
-function* namesOf({ queues, history }: State): Generator<string> {
+export function* namesOf({ queues, history }: State): Generator<string> {
   yield* queues.keys();
   for (const name of history.queues()) if (!queues.has(name)) yield name;
 }
@@ -299,13 +300,14 @@ const toPauseStatus = (pause: Pause | null): PauseStatus => ({
   resumesAt: pause !== null && Number.isFinite(pause.untilAt) ? pause.untilAt : null,
 });
 
-const summaryOf = (state: State, name: string): QueueSummary => ({
+export const summaryOf = (state: State, name: string): QueueSummary => ({
   name,
   ...statusOf(state, name),
   counts: countsOf(state, name),
   limits: limitsOfQueue(state.queues.get(name)),
   groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),
   schedules: state.schedules.countOf(name),
+  oldestWaitingAt: oldestWaitingAt(state.queues.get(name)),
 });
 
 function limitsOfQueue(queue: QueueState | undefined): QueueLimits {
@@ -313,7 +315,7 @@ function limitsOfQueue(queue: QueueState | undefined): QueueLimits {
   return group === undefined ? limits : { ...limits, group };
 }
 
-function countsOf({ queues, history }: State, name: string): JobCounts {
+export function countsOf({ queues, history }: State, name: string): JobCounts {
   const lists = queues.get(name)?.lists;
   const countOf = (state: JobState): number =>
     (state === "completed" || state === "failed" ? history.listOf(name, state) : lists?.[state])?.size ?? 0;
@@ -324,9 +326,11 @@ function countsOf({ queues, history }: State, name: string): JobCounts {
  * Returns the time since which the oldest waiting job of a queue has been due. Only the first job of each priority in
  * each group can be the oldest. The search is bounded, so it starts with the groups that have had jobs the longest.
  */
-function oldestWaitingAt({ counts, lists: { waiting } }: QueueState): number {
+export function oldestWaitingAt(queue: QueueState | undefined): number | null {
+  if (queue === undefined || queue.lists.waiting.size === 0) return null;
+  const { waiting } = queue.lists;
   let [oldestAt, visits] = [Number.POSITIVE_INFINITY, 0];
-  for (const [group, { waiting: count }] of counts) {
+  for (const [group, { waiting: count }] of queue.counts) {
     for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined; ) {
       oldestAt = Math.min(oldestAt, createdAtOf(job) + (job.dueAfterMs ?? 0));
       if (++visits === MAX_METRIC_VISITS) return oldestAt;
@@ -334,34 +338,4 @@ function oldestWaitingAt({ counts, lists: { waiting } }: QueueState): number {
     }
   }
   return oldestAt;
-}
-
-/**
- * Returns the metrics of all queues together. A label for each queue is not possible, because the number of queues is
- * unbounded.
- */
-export function metricsOf(state: State): Metric[] {
-  const totals = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, completed: 0, failed: 0 };
-  for (const name of namesOf(state)) {
-    const counts = countsOf(state, name);
-    for (const each of JOB_STATES) totals[each] += counts[each];
-  }
-  let oldestMs = Number.POSITIVE_INFINITY;
-  for (const queue of state.queues.values()) {
-    if (queue.lists.waiting.size > 0) oldestMs = Math.min(oldestMs, oldestWaitingAt(queue));
-  }
-  return [
-    {
-      name: "conclave_queue_jobs",
-      type: "gauge",
-      help: "Jobs in all queues of the cluster, by state. Completed and failed jobs count while they are kept.",
-      samples: Object.entries(totals).map(([state, value]) => ({ labels: { state }, value })),
-    },
-    {
-      name: "conclave_queue_oldest_waiting_job_timestamp_seconds",
-      type: "gauge",
-      help: "The time at which the oldest waiting job became due, in seconds since 1970.",
-      samples: totals.waiting === 0 ? [] : [{ value: oldestMs / 1_000 }],
-    },
-  ];
 }

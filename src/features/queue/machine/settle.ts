@@ -1,8 +1,8 @@
 /**
  * The work that ends every command. A command calls `openQueue` for each queue that it changes. Afterwards, `settle`
  * emits the transitions of the queue's jobs, notifies the takers, which are the requests that wait for jobs, updates the
- * queue's timer, and deletes the queue if it is empty. It also warns of failures that no worker sees. The code of the
- * commands therefore does none of this.
+ * queue's timer, and deletes the queue if it is empty. It also updates the statistics, and warns of failures that no
+ * worker sees. The code of the commands therefore does none of this.
  */
 
 import { availableJobs } from "./groups.ts";
@@ -42,8 +42,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(com
         const result = run(state, args, context);
         state.history.makeRoom(state.history.bytes - historyBytes, context);
         for (const [queue, availableBefore] of state.opened) settle(queue, availableBefore, context);
-        for (const [queue, count] of state.history.evictions)
-          context.warn({ type: "failed-jobs-evicted", queue, count });
+        reportEvictions(state, context);
         return result;
       } finally {
         for (const queue of state.opened.keys()) queue.transitions.length = 0;
@@ -72,6 +71,17 @@ function settle(queue: QueueState, availableBefore: number, context: Context): v
     else context.setTimer(`queue ${name}`, Math.max(0, timerMs - context.elapsedMs), "wake", { queue: name });
   }
   if (isEmpty(queue)) state.queueRows.delete(name, "");
+  if (queue.transitions.length > 0 || state.queues.has(name)) {
+    state.statistics.count(name, queue.transitions, 0, context.elapsedMs, state.queues);
+  }
+}
+
+/** Reports the failed jobs that the history has deleted early. The command need not have opened their queues. */
+function reportEvictions({ history, statistics, queues }: State, context: Context): void {
+  for (const [queue, count] of history.evictions) {
+    statistics.count(queue, [], count, context.elapsedMs, queues);
+    context.warn({ type: "failed-jobs-evicted", queue, count });
+  }
 }
 
 /** Warns of the jobs that have failed for good without a worker. A worker reports the other failures itself. */

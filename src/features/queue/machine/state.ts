@@ -29,6 +29,7 @@ import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
 import { type Cursor, compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
 import { type JobSettings, newJobFormat, parseOptions, sizeOfJob, sizeOfOptions, toOptionsText } from "./job-rows.ts";
 import type { Starts } from "./limits.ts";
+import { Statistics } from "./statistics.ts";
 
 export type Context = CommandContext<QueueChange>;
 
@@ -202,6 +203,7 @@ export class State extends Tables {
    */
   readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isExempt: true });
   readonly history = new JobHistory(this);
+  readonly statistics = new Statistics(this);
   /**
    * The time of each schedule's most recent job. It outlasts the schedule, so that recreating a schedule repeats no
    * job.

@@ -146,6 +146,28 @@ groups:
           runbook: >-
             The event `quota-exceeded` in the log names the data: delete some of it, or restart the nodes one by one with more memory.
 
+      # All nodes export the same counters of jobs. These two use `delta` of the highest value, because `increase` would
+      # take a node that replays its log for a reset of the counter.
+      - alert: ConclaveJobsFailing
+        expr: |
+          delta((max by (job, queue) (sum without (cause) (conclave_queue_failed_jobs_total{cause!="cancelled"})))[15m:1m])
+            > 0.05 * clamp_min(delta((max by (job, queue) (conclave_queue_completed_jobs_total))[15m:1m]), 0)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize }} jobs of the queue {{ $labels.queue }} have failed for good in 15 minutes"
+          runbook: >-
+            In `npx --no-install conclave client`, `jobs QUEUE failed` shows the reasons. Fix the cause, and type `retry-jobs QUEUE`.
+
+      - alert: ConclaveFailedJobsEvicted
+        expr: delta((max by (job, queue) (conclave_queue_evicted_jobs_total))[15m:1m]) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize }} failed jobs of the queue {{ $labels.queue }} were deleted early"
+          runbook: >-
+            The history of finished jobs is full. To keep failed jobs, add them with the option `removeOnFail`.
+
       - alert: ConclaveStateDiverged
         expr: conclave_server_state_diverged == 1
         labels: { severity: critical }

@@ -115,8 +115,20 @@ const SAMPLES: Samples = {
   unrecognized: { type: "unrecognized", by: "n2" },
   removed: { type: "removed" },
   "jobs-failed": [
-    { type: "jobs-failed", queue: "mail", count: 1, job: "order-7", reason: "its worker has died, or was silent for `visibilityTimeoutMs`" },
-    { type: "jobs-failed", queue: "mail", count: 40, job: "order-57", reason: "its worker has died, or was silent for `visibilityTimeoutMs`" },
+    {
+      type: "jobs-failed",
+      queue: "mail",
+      count: 1,
+      job: "order-7",
+      reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
+    },
+    {
+      type: "jobs-failed",
+      queue: "mail",
+      count: 40,
+      job: "order-57",
+      reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
+    },
   ],
   "failed-jobs-evicted": { type: "failed-jobs-evicted", queue: "mail", count: 703 },
   "quota-changed": { type: "quota-changed", quotaBytes: 2 ** 30 },

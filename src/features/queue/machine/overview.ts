@@ -1,0 +1,83 @@
+/** The query for the first view of the live page: the queues that matter most, with their recent jobs. */
+
+import type { QueryContext } from "../../../machine/typed/definition.ts";
+import { compareTexts } from "./job-list.ts";
+import { countsOf, namesOf, type QueueSummary, summaryOf } from "./queries.ts";
+import type { State } from "./state.ts";
+import { type Ends, OTHER_QUEUES, SCALES, type StatisticsRow, seriesOf } from "./statistics.ts";
+
+/** The series of a row of the statistics, see `SCALES`. */
+export type Activity = Readonly<Record<keyof typeof SCALES, readonly Ends[]>>;
+
+export interface QueueOverview extends QueueSummary {
+  /** Null if the queue has no statistics of its own. */
+  readonly activity: Activity | null;
+  /** The most recent failed job, if it is still kept and was not cancelled. */
+  readonly lastFailure: { readonly id: string; readonly reason: string; readonly finishedAt: number } | null;
+}
+
+export interface QueuesOverview {
+  /** The queues that need attention come first. */
+  readonly queues: readonly QueueOverview[];
+  /** The number of all queues, and of the failed jobs that they keep. */
+  readonly queueCount: number;
+  readonly failedCount: number;
+  /** The sums of the series `recent`, for each row of the statistics. */
+  readonly recent: readonly { readonly name: string; readonly ends: Ends }[];
+  /** The activity of the queues without statistics of their own; null if there have never been such queues. */
+  readonly others: Activity | null;
+}
+
+const RECENT_MS = SCALES.recent.stepMs * SCALES.recent.steps;
+
+export const sumOf = (series: readonly Ends[]): Ends =>
+  series.reduce<Ends>((sum, ends) => [sum[0] + ends[0], sum[1] + ends[1], sum[2] + ends[2]], [0, 0, 0]);
+
+/** Returns true if jobs of a queue could start, but no worker takes jobs from it. */
+export const lacksWorker = ({ counts, idleWorkers, isPaused }: QueueSummary): boolean =>
+  counts.waiting > 0 && counts.active === 0 && idleWorkers === 0 && !isPaused;
+
+export function overview(state: State, { limit }: { readonly limit: number }, { nowMs }: QueryContext): QueuesOverview {
+  const { statistics } = state;
+  const recent = new Map(Array.from(statistics.rows(), (row) => [row.id, sumOf(seriesOf(row, "recent", nowMs))]));
+  // A queue that keeps no jobs exists only in the statistics between its jobs.
+  const names = new Set(namesOf(state));
+  for (const row of statistics.rows()) {
+    if (row.id !== OTHER_QUEUES && sumOf(seriesOf(row, "hour", nowMs)).some((count) => count > 0)) names.add(row.id);
+  }
+  const labelOf = (name: string): string => (name === OTHER_QUEUES ? "" : name); // That row is not the queue's own.
+  // The names decide within a rank, so that the queues do not change their places with every job.
+  const ranked = Array.from(names, (name) => ({ name, rank: rankOf(state, name, recent.get(labelOf(name)), nowMs) }));
+  ranked.sort((a, b) => a.rank - b.rank || compareTexts(a.name, b.name));
+  const queues = ranked.slice(0, limit).map(({ name }): QueueOverview => {
+    const job = lastFailureOf(state, name);
+    const lastFailure = job && { id: job.id, reason: job.reason ?? "", finishedAt: job.finishedAt };
+    return { ...summaryOf(state, name), activity: activityOf(statistics.get(labelOf(name)), nowMs), lastFailure };
+  });
+  return {
+    queues,
+    queueCount: names.size,
+    failedCount: ranked.reduce((sum, { name }) => sum + (state.history.listOf(name, "failed")?.size ?? 0), 0),
+    recent: Array.from(recent, ([name, ends]) => ({ name, ends })),
+    others: activityOf(statistics.get(OTHER_QUEUES), nowMs),
+  };
+}
+
+/** Returns a low number for a queue that needs attention. @param ends the queue's recent ends, if it has statistics */
+function rankOf(state: State, name: string, ends: Ends | undefined, nowMs: number): number {
+  const [completed, failed, retried] = ends ?? [0, 0, 0];
+  const job = lastFailureOf(state, name);
+  if (failed > 0 || (job !== null && nowMs - job.sinceMs < RECENT_MS)) return 0;
+  if (retried > 0) return 1;
+  const { waiting, active } = countsOf(state, name);
+  if (waiting > 0 && completed === 0 && active === 0) return 2;
+  return waiting + active + completed > 0 || job !== null ? 3 : 4;
+}
+
+function lastFailureOf({ history }: State, name: string) {
+  const job = history.listOf(name, "failed")?.first;
+  return job === undefined || job.cause === "cancelled" ? null : job;
+}
+
+const activityOf = (row: StatisticsRow | undefined, nowMs: number): Activity | null =>
+  row === undefined ? null : { recent: seriesOf(row, "recent", nowMs), hour: seriesOf(row, "hour", nowMs) };

@@ -1,0 +1,119 @@
+/** The statistics of queues, and the metrics and the overview that follow from them. */
+
+import * as assert from "uvu/assert";
+import { sumOf } from "../../../src/features/queue/machine/overview.ts";
+import { JOB_STATES } from "../../../src/features/queue/records.ts";
+import { suite } from "../../support/suite.ts";
+import { TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
+
+const test = suite("queue: statistics");
+const HOUR_MS = 3_600_000;
+const REMOVED = { removeOnComplete: { count: 0 }, removeOnFail: { count: 0 } };
+
+const metricsOf = (machine: TestQueues, name: string): unknown[] =>
+  Object.entries(machine.metrics).flatMap(([key, value]) => (key.startsWith(`conclave_queue_${name}`) ? [value] : []));
+
+function complete(machine: TestQueues, count: number): void {
+  for (let i = 0; i < count; i++) machine.pushWith(`${machine.nowMs} ${i}`, REMOVED);
+  machine.runAll();
+}
+
+test("the metrics count the jobs of each queue by state, and say since when the oldest one waits", () => {
+  const machine = new TestQueues();
+  const metrics = (queue = "q") => ({
+    oldest: machine.metrics[`conclave_queue_oldest_waiting_job_timestamp_seconds ${queue}`],
+    counts: JOB_STATES.map((state) => machine.metrics[`conclave_queue_jobs ${queue} ${state}`]),
+  });
+  assert.equal(machine.metrics, {});
+  machine.timeMs = 1_000;
+  machine.push("a", 0, "other");
+  machine.push("a");
+  machine.timeMs = 2_000;
+  machine.push("b");
+  machine.push("c", 500);
+  assert.equal(metrics(), { oldest: 1, counts: [2, 1, 0, 0, 0, 0] });
+  machine.take("t1");
+  assert.equal(metrics(), { oldest: 2, counts: [1, 1, 0, 1, 0, 0] });
+  assert.equal(metrics("other"), { oldest: 1, counts: [1, 0, 0, 0, 0, 0] });
+  machine.timeMs = 3_000;
+  machine.giveBack("t1");
+  assert.is(metrics().oldest, 1, "a job that was returned has waited before");
+  machine.nack(machine.takeReady("t3"));
+  assert.is(metrics().oldest, 2, "a job that has failed waits from then on");
+  machine.takeReady("t4");
+  machine.nack(machine.takeReady("t5"));
+  assert.equal(metrics(), { oldest: undefined, counts: [0, 1, 0, 1, 0, 1] });
+  machine.command("pause", { queue: "q" });
+  assert.equal(metricsOf(machine, "paused"), [0, 1]);
+});
+
+test("the counters have each end by its cause, also of jobs that are not kept, and survive a restart", async () => {
+  const machine = new TestQueues();
+  complete(machine, 3);
+  machine.pushWith("fails", REMOVED);
+  for (const taker of ["1", "2"]) machine.nack(machine.takeReady(taker));
+  machine.pushWith("stalls", REMOVED);
+  for (const taker of ["3", "4"]) {
+    machine.extend(machine.takeReady(taker));
+    machine.advance(VISIBILITY_TIMEOUT_MS);
+  }
+  machine.push("cancelled");
+  machine.command("cancel", { queue: "q", id: "cancelled" });
+  await machine.restart();
+  assert.equal(
+    ["completed_jobs", "failed_jobs", "retried_attempts"].map((name) => metricsOf(machine, name)),
+    [[3], [1, 0, 1, 0, 1], [2]],
+  );
+  assert.equal(machine.query("overview", { limit: 1 }).recent, [{ name: "q", ends: [3, 2, 2] }]);
+});
+
+test("failed jobs that give way to the jobs of another queue are counted for their own queue", () => {
+  const machine = new TestQueues();
+  machine.pushWith("a", { attempts: 1 });
+  machine.nack(machine.takeReady("1"));
+  machine.quota = { ...machine.quota, room: { historyBytes: 0, cacheBytes: 0 } };
+  machine.push("b", 0, "other");
+  assert.equal(metricsOf(machine, "evicted"), [1, 0]);
+});
+
+test("the series have each job in the step in which it has ended, and move on without commands", () => {
+  const machine = new TestQueues();
+  const completed = (scale: "recent" | "hour") =>
+    machine.query("overview", { limit: 1 }).queues[0]?.activity?.[scale].map(([count]) => count) ?? [];
+  complete(machine, 2);
+  machine.advance(20_000);
+  complete(machine, 3);
+  complete(machine, 1);
+  assert.equal(completed("recent"), [...new Array(27).fill(0), 2, 0, 4]);
+  machine.advance(280_000);
+  assert.equal(completed("recent"), [0, 4, ...new Array(28).fill(0)]);
+  complete(machine, 1);
+  assert.equal(completed("hour"), [...new Array(54).fill(0), 6, 0, 0, 0, 0, 1]);
+  machine.advance(1_000 * HOUR_MS);
+  assert.equal(completed("hour"), [], "the queue is no longer listed");
+  complete(machine, 1);
+  assert.equal(completed("hour"), [...new Array(59).fill(0), 1]);
+});
+
+test("100 queues have a label, the others share one, and only an empty and idle queue gives its label up", () => {
+  const machine = new TestQueues();
+  for (let i = 0; i < 150; i++) machine.push("a", 0, `q${i}`);
+  machine.push("a", 0, "(other)");
+  machine.pushWith("a", { attempts: 1 });
+  machine.nack(machine.takeReady("1"));
+  const waiting = (queue: string) => machine.metrics[`conclave_queue_jobs ${queue} waiting`];
+  assert.equal([metricsOf(machine, "paused").length, waiting("q99"), waiting("(other)")], [101, 1, 51]);
+  const { queues, queueCount, others } = machine.query("overview", { limit: 3 });
+  assert.equal([queues.map(({ name }) => name), queueCount], [["q", "(other)", "q0"], 152]);
+  assert.equal([queues[0]?.activity, sumOf(others?.recent ?? [])], [null, [0, 1, 0]]);
+
+  machine.command("remove", { queue: "q7", id: "a" });
+  machine.advance(HOUR_MS / 2);
+  machine.push("b", 0, "q120");
+  assert.equal([waiting("q7"), waiting("q120")], [0, undefined]);
+  machine.advance(HOUR_MS / 2);
+  for (const queue of ["q120", "q121"]) machine.push("c", 0, queue);
+  assert.equal([waiting("q7"), waiting("q8"), waiting("q120"), waiting("q121")], [undefined, 1, 3, undefined]);
+});
+
+test.run();
