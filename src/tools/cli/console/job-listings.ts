@@ -2,7 +2,7 @@
 
 import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts";
 import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
-import type { JobState, WaitingFor } from "../../../features/queue/records.ts";
+import type { FailureCause, JobState, WaitingFor } from "../../../features/queue/records.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
 import type { Button, Cell, Row, Table } from "../../../transport/protocol/listing.ts";
@@ -63,8 +63,8 @@ const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
   worker: "it needs its turn and a free worker",
   delay: "its delay or back-off has not ended",
   children: "not all of its children have finished",
-  "earlier-job": "an earlier ordered job has not finished",
-  resume: "the queue is paused",
+  "earlier-job": "an earlier job of its ordered group, schedule or deduplication id has not finished",
+  resume: "the queue or its group is paused",
   "group-concurrency": "its group is at its concurrency limit",
   "group-rate-limit": "its group is at its rate limit",
   "queue-concurrency": "the queue is at its concurrency limit",
@@ -75,17 +75,38 @@ const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
 function waitText({ waitingFor }: Pick<FlowNode, "waitingFor">, summary?: QueueSummary): string {
   if (waitingFor === null) return NOTHING;
   const hasNoWorker = summary?.idleWorkers === 0 && summary.counts.active === 0;
+  if (waitingFor === "resume" && summary !== undefined) return `${summary.isPaused ? "the queue" : "its group"} is paused`;
   return waitingFor === "worker" && hasNoWorker ? "no worker takes jobs from the queue" : WAITS_BECAUSE[waitingFor];
 }
 
-function jobButtons(queue: string, { id, state, parent, children }: JobInfo<unknown>): Button[] {
+const CAUSES: Readonly<Record<FailureCause, string>> = {
+  error: "its function has thrown an error, or has called nack",
+  timeout: "it has run for longer than maxRunMs",
+  stalled: "its worker has died, or was silent",
+  child: "one of its children has failed",
+  cancelled: "a client has cancelled it",
+};
+
+/** Returns the attempts that have started, such as "2 of 5". The limit is not known while only a worker has it. */
+function attemptsText({ state, attemptsMade, maxAttempts }: JobInfo<unknown>): string {
+  const started = attemptsMade + Number(state === "active");
+  return maxAttempts === null ? `${started}` : `${started} of ${maxAttempts}`;
+}
+
+const CANCELLING = "cancelled, its worker has not stopped it yet";
+
+function jobButtons(queue: string, { id, state, parent, children, isCancelling }: JobInfo<unknown>): Button[] {
   const button = (label: string, name: string, consequence: string): Button => {
     return { label, question: `${label} job ${id} of ${queue}?`, consequence, command: commandOf(name, [queue, id]) };
   };
   const isInFlow = (parent ?? children) !== null;
   const retry = `It runs again, with all of its attempts.${children === null ? "" : " Children that have made it fail run first."}`;
   const remove = `It is deleted. ${isInFlow ? `${FLOW_CONSEQUENCE} ` : ""}This can't be undone.`;
+  const stop = state === "active" ? "Its worker aborts the job's signal. " : "";
+  const cancel = `${stop}It ends as failed, without another attempt.${isInFlow ? " Its unfinished children are cancelled too, and a parent that needs it fails." : ""}`;
+  const canCancel = state !== "failed" && state !== "completed" && !isCancelling;
   return [
+    ...(canCancel ? [{ ...button("Cancel", "cancel-job", cancel), label: "Cancel job" }] : []),
     ...(state === "failed" ? [button("Retry", "retry-job", retry)] : []),
     ...(state === "delayed" ? [button("Promote", "promote-job", "Its delay ends now.")] : []),
     ...(state === "active" ? [] : [button("Remove", "remove-job", remove)]),
@@ -121,15 +142,17 @@ function jobTable(
   const [time, field] = TIMES[state];
   const last = state === "active" ? "progress" : state === "completed" ? "result" : "reason";
   const rows = jobs.map((job) => {
-    const { id, name, group, attemptsMade, data, failedReason } = job;
+    const { id, name, group, data, failedReason, failureCause, isCancelling } = job;
     const cells = [
       { text: id, link: commandOf("job", [queue, id]) },
       textOf(name || NOTHING),
       groupCell(queue, group),
-      attemptsMade,
+      attemptsText(job),
       agoText(job[field] ?? job.createdAt, context),
       state === "waiting" ? waitText(job, summary) : NOTHING,
+      isCancelling ? { text: CANCELLING, isBad: true } : NOTHING,
       data === undefined ? "…" : textOf(data),
+      (state === "failed" && failureCause) || NOTHING,
       last === "reason" ? reasonCell(failedReason) : dataText(job[last]),
     ];
     return row(cells, jobButtons(queue, job));
@@ -138,8 +161,8 @@ function jobTable(
     state === "waiting-children"
       ? "Jobs that wait for children"
       : `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
-  const columns = ["id", "name", "group", "attempts", time, "waits because", "data", last];
-  return withoutEmpty(["group", "waits because"], { title, columns, rows });
+  const columns = ["id", "name", "group", "attempts", time, "waits because", "note", "data", "cause", last];
+  return withoutEmpty(["group", "waits because", "note", "cause"], { title, columns, rows });
 }
 
 const jobs = listingCommand({
@@ -165,7 +188,7 @@ const jobs = listingCommand({
     const byId = text === undefined || after !== undefined ? null : await queue.getJob(text, { signal });
     const isMatch = byId !== null && byId.name !== text && (group === undefined || group === byId.group);
     const filter = { ...(text && { name: text }), ...(group !== undefined && { group }), ...(after && { after }) };
-    const tables = [queueTable(summary), ...(ofGroup ? [groupTable("Group", name, [ofGroup])] : [])];
+    const tables = [queueTable(summary, context), ...(ofGroup ? [groupTable("Group", name, [ofGroup], context)] : [])];
     const result = { jobs: [] as JobInfo<unknown>[], more: false };
     for (const state of states) {
       const request = { state, limit: limit + 1, isBrief: true, signal, ...filter };
@@ -224,10 +247,11 @@ const job = listingCommand({
       queueRow(queue),
       row(["name", found.name || NOTHING]),
       ...field("group", group, () => groupCell(queue, group)),
-      row(["state", { text: state, isBad: state === "failed" }]),
+      row(["state", found.isCancelling ? { text: `${state}: ${CANCELLING}`, isBad: true } : { text: state, isBad: state === "failed" }]),
       ...field("waits because", waitingFor, () => waitText(found, summary)),
       ...field("flow", flowText || null, (text) => ({ text, link: commandOf("flow", [queue, id]) })),
-      row(["attempts", found.attemptsMade]),
+      row(["attempts", attemptsText(found)]),
+      ...field("cause", found.failureCause, (cause) => `${cause}: ${CAUSES[cause]}`),
       row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
       ...stacktrace.map((text) => row(["stack", { text, hasLines: true }])),
       row(["priority", found.priority]),

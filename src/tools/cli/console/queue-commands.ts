@@ -1,28 +1,28 @@
-/** Commands that retry and remove jobs, and empty, pause and limit queues. */
+/** Commands that retry, cancel and remove jobs, and empty, pause and limit queues. */
 
 import type { JobLimits, JobRateLimit } from "../../../features/queue/records.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
 import { type ConsoleCommand, type ConsoleContext, parseInteger } from "./command.ts";
 import { completeJob, parseState } from "./job-listings.ts";
+import { timeText } from "./listing.ts";
 import {
   completeQueue,
   GROUP_OPTION,
   isUnused,
   limitsText,
   nameOfJobs,
+  OPEN_STATES,
   readGroup,
   readQueue,
   STATES,
 } from "./queue-listings.ts";
 
-/** How many jobs are retried at the same time. */
-const BATCH = 200;
 const REMOVABLE_STATES = STATES.filter((state) => state !== "active");
 
 const jobsText = (count: number): string => `${count} ${count === 1 ? "job" : "jobs"}`;
 
-interface JobChange extends Pick<ConsoleCommand, "name" | "help" | "complete"> {
+interface JobChange extends Pick<ConsoleCommand, "name" | "aliases" | "help" | "complete"> {
   /** The word for the result, such as "removed". */
   readonly done: string;
   /** Says which jobs the command can change. */
@@ -50,7 +50,7 @@ const retryJob = jobCommand({
   help: "run a failed job again, with all of its attempts",
   complete: completeJob(["failed"]),
   done: "retried",
-  rule: "Only failed jobs are retried.",
+  rule: "Only failed jobs are retried, and only if no newer job has their deduplication id.",
   change: (queue, id, { client, signal }) => client.queue(queue).retry(id, { signal }),
 });
 
@@ -65,25 +65,12 @@ const retryJobs: ConsoleCommand = {
     const jobs = client.queue(queue);
     const [name, group] = [options.get("--name"), options.get("--group")];
     const filter = { ...(name !== undefined && { name }), ...(group !== undefined && { group }) };
-    const request = { limit: Number.POSITIVE_INFINITY, isBrief: true, signal, ...filter };
-    // All failed jobs are listed first, so that a job that fails again is not retried twice. `getJobs` returns the
-    // newest job first, so the list is reversed.
-    const ids = (await jobs.getJobs({ state: "failed", ...request })).map(({ id }) => id).reverse();
-    let [retried, skipped] = [0, 0];
-    for (let i = 0; i < ids.length; i += BATCH) {
-      const results = await Promise.allSettled(ids.slice(i, i + BATCH).map((id) => jobs.retry(id, { signal })));
-      retried += results.filter((one) => one.status === "fulfilled" && one.value).length;
-      const errors = results.flatMap((one) => (one.status === "rejected" ? [one.reason] : []));
-      const error = errors.find((one) => !hasCode(one, "JOB_NOT_FOUND"));
-      skipped += errors.length;
-      if (error === undefined) continue;
-      if (!(error instanceof ConclaveError)) throw error;
-      throw new ConclaveError(error.code, `Stopped after ${retried} of ${ids.length} jobs. ${error.message}`);
-    }
-    const rest =
-      skipped === 0 ? "" : `, but not ${jobsText(skipped)} whose flow has a job that was removed or is no longer kept`;
+    const { failed } = await jobs.getJobCounts({ signal });
+    const retried = await jobs.retryAll({ ...filter, signal });
+    const hasSkipped = (name ?? group) === undefined && retried < failed;
+    const rest = hasSkipped ? ", but no jobs that were cancelled or replaced, or whose flow has lost a job" : "";
     print(onOneLine(`retried ${jobsText(retried)} of ${nameOfJobs(queue, group)}${rest}`));
-    return { queue, retried, skipped };
+    return { queue, retried };
   },
 };
 
@@ -96,12 +83,22 @@ const promoteJob = jobCommand({
   change: (queue, id, { client, signal }) => client.queue(queue).promote(id, { signal }),
 });
 
+const cancelJob = jobCommand({
+  name: "cancel-job",
+  aliases: ["cancel"],
+  help: "stop a job and its children, also while they run; they end as failed",
+  complete: completeJob(OPEN_STATES),
+  done: "cancelled",
+  rule: "Only unfinished jobs are cancelled.",
+  change: (queue, id, { client, signal }) => client.queue(queue).cancel(id, { signal }),
+});
+
 const removeJob = jobCommand({
   name: "remove-job",
   help: "delete a job that is not active",
   complete: completeJob(REMOVABLE_STATES),
   done: "removed",
-  rule: "A job can't be removed while a worker has it, or while it is the next one of a schedule.",
+  rule: `A job can't be removed while a worker has it, or while it is the next one of a schedule. "cancel-job" stops it.`,
   change: (queue, id, { client, signal }) => client.queue(queue).remove(id, { signal }),
 });
 
@@ -196,16 +193,28 @@ const limitQueue: ConsoleCommand = {
 
 const pauseCommand = (method: "pause" | "resume", help: string): ConsoleCommand => ({
   name: `${method}-queue`,
-  usage: `${method}-queue QUEUE`,
+  usage: `${method}-queue QUEUE [--group ID]${method === "pause" ? " [--for MS]" : ""}`,
   help,
   words: [1, 1],
+  options: { ...GROUP_OPTION, ...(method === "pause" && { "--for": "milliseconds" }) },
   complete: completeQueue,
-  run: async ({ words: [queue = ""] }, context) => {
+  run: async ({ words: [queue = ""], options }, context) => {
     const { client, signal, print } = context;
-    await client.queue(queue)[method]({ signal });
-    const warning = isUnused(await readQueue(queue, context)) ? ", which has no jobs and no workers" : "";
-    print(onOneLine(`${method}d ${queue}${warning}`));
-    return { queue, isPaused: method === "pause" };
+    const [group, time] = [options.get("--group"), options.get("--for")];
+    await client.queue(queue)[method]({
+      ...(group !== undefined && { group }),
+      ...(time !== undefined && { durationMs: parseInteger(time, "--for") }),
+      signal,
+    });
+    const summary = await readQueue(queue, context);
+    // Shows the stored end, because a call never shortens a pause.
+    const { resumesAt = null } = (group === undefined ? summary : await readGroup(queue, group, context)) ?? {};
+    const end = resumesAt === null ? "" : ` until ${timeText(resumesAt, context)}`;
+    const warning = isUnused(summary)
+      ? `${group === undefined ? ", which" : ". The queue"} has no jobs and no workers`
+      : "";
+    print(onOneLine(`${method}d ${nameOfJobs(queue, group)}${end}${warning}`));
+    return { queue, group, isPaused: method === "pause", resumesAt };
   },
 });
 
@@ -213,10 +222,11 @@ export const QUEUE_COMMANDS: readonly ConsoleCommand[] = [
   retryJob,
   retryJobs,
   promoteJob,
+  cancelJob,
   removeJob,
   drainQueue,
   removeSchedule,
   limitQueue,
-  pauseCommand("pause", "give workers no further jobs of a queue; jobs can still be added"),
-  pauseCommand("resume", "give workers the jobs of a paused queue again"),
+  pauseCommand("pause", "give workers no further jobs of a queue or a group; jobs can still be added"),
+  pauseCommand("resume", "give workers the jobs of a paused queue or group again"),
 ];

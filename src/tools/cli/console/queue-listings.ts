@@ -1,11 +1,13 @@
 /** Commands that show queues, with their groups, limits and schedules. */
 
 import { queues } from "../../../features/queue/machine/machine.ts";
-import type { GroupInfo, QueueSummary } from "../../../features/queue/machine/queries.ts";
+import type { GroupInfo, PauseStatus, QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { JobState, QueueLimits } from "../../../features/queue/records.ts";
+import { duration } from "../../../platform/duration.ts";
 import type { Button, Cell, CommandWords, Table } from "../../../transport/protocol/listing.ts";
 import type { Arguments, ConsoleContext } from "./command.ts";
 import {
+  agoText,
   commandOf,
   type ListingCommand,
   limitOf,
@@ -20,7 +22,7 @@ import {
 } from "./listing.ts";
 import { byteSize } from "./text.ts";
 
-const OPEN_STATES = ["active", "waiting", "delayed", "waiting-children"] as const;
+export const OPEN_STATES = ["active", "waiting", "delayed", "waiting-children"] as const;
 /** The most urgent first. */
 export const STATES: readonly JobState[] = ["failed", ...OPEN_STATES, "completed"];
 export const GROUP_OPTION = { "--group": "the id of a group" } as const;
@@ -88,6 +90,8 @@ function emptyButtons(queue: string, counts: GroupInfo["counts"], group?: string
 export const FLOW_CONSEQUENCE =
   "In a flow, the children that have not started are deleted too, and a parent that needs a deleted job fails.";
 
+const RETRY_CONSEQUENCE = "Each of them runs again, with all of its attempts, unless it was cancelled.";
+
 /** Returns the buttons for all failed jobs of a queue or of a group. */
 export function failedButtons(queue: string, group: string | undefined): Button[] {
   const [jobs, options] = [`all failed jobs of ${nameOfJobs(queue, group)}`, { "--group": group }];
@@ -95,7 +99,7 @@ export function failedButtons(queue: string, group: string | undefined): Button[
     {
       label: "Retry all",
       question: `Retry ${jobs}?`,
-      consequence: "Each of them runs again, with all of its attempts.",
+      consequence: RETRY_CONSEQUENCE,
       command: commandOf("retry-jobs", [queue], options),
     },
     {
@@ -107,60 +111,82 @@ export function failedButtons(queue: string, group: string | undefined): Button[
   ];
 }
 
-function pauseButton(queue: string, isPaused: boolean): Button {
-  const [label, consequence] = isPaused
+export function pauseButton(queue: string, isPaused: boolean, group?: string): Button {
+  const [verb, consequence] = isPaused
     ? ["Resume", "Workers get its jobs again."]
     : ["Pause", "Workers finish their jobs, and get no others until you resume it. Jobs can still be added."];
-  const command = commandOf(isPaused ? "resume-queue" : "pause-queue", [queue]);
-  return { label, question: `${label} the queue ${queue}?`, consequence, command };
+  return {
+    label: group === undefined ? verb : `${verb} group`,
+    question: `${verb} ${group === undefined ? `the queue ${queue}` : nameOfJobs(queue, group)}?`,
+    consequence,
+    command: commandOf(isPaused ? "resume-queue" : "pause-queue", [queue], { "--group": group }),
+  };
 }
 
-function queuesTable(items: readonly QueueSummary[]): Table {
-  const rows = items.map(({ name, counts, groups, schedules, idleWorkers, bytes, isPaused }) => {
+/** Returns the button that retries the failed jobs of a queue, if there are any. */
+export function retryButtons({ name, counts: { failed } }: QueueSummary): Button[] {
+  const button = {
+    label: "Retry failed",
+    question: `Retry all failed jobs of ${name}?`,
+    consequence: `${RETRY_CONSEQUENCE} There are ${failed} now.`,
+    command: commandOf("retry-jobs", [name]),
+  };
+  return failed === 0 ? [] : [button];
+}
+
+const pauseCell = ({ isPaused, resumesAt }: PauseStatus, otherwise: string, context: ConsoleContext): Cell =>
+  isPaused
+    ? { text: resumesAt === null ? "yes" : `resumes ${agoText(resumesAt, context)}`, isBad: true }
+    : { text: otherwise };
+
+/** Returns how long the oldest waiting job has been due, by the clock of this host. */
+export function longestWaitText({ oldestWaitingAt }: QueueSummary, { clock }: ConsoleContext): string {
+  if (oldestWaitingAt === null) return NOTHING;
+  const ms = clock.timeMs() - oldestWaitingAt;
+  return ms < 1_000 ? "< 1 s" : duration(ms);
+}
+
+function queuesTable(items: readonly QueueSummary[], context: ConsoleContext): Table {
+  const rows = items.map((summary) => {
+    const { name, counts, groups, schedules, idleWorkers, bytes, isPaused } = summary;
     const cells = [
       { text: name, link: commandOf("jobs", [name]) },
       ...STATES.map((state) => countCell(counts[state], commandOf("jobs", [name, state]), state === "failed")),
+      longestWaitText(summary, context),
       countCell(groups, commandOf("groups", [name])),
       countCell(schedules, commandOf("schedules", [name])),
       byteSize(bytes),
       idleWorkers,
-      isPaused ? { text: "yes", isBad: true } : "no",
+      pauseCell(summary, "no", context),
     ];
-    const retryAll: Button = {
-      label: "Retry failed",
-      question: `Retry all failed jobs of ${name}?`,
-      consequence: `Each of them runs again, with all of its attempts. There are ${counts.failed} now.`,
-      command: commandOf("retry-jobs", [name]),
-    };
-    return row(cells, [
-      ...(counts.failed > 0 ? [retryAll] : []),
-      ...emptyButtons(name, counts),
-      pauseButton(name, isPaused),
-    ]);
+    return row(cells, [...retryButtons(summary), ...emptyButtons(name, counts), pauseButton(name, isPaused)]);
   });
-  const columns = ["queue", ...STATES, "groups", "schedules", "size", "idle workers", "paused"];
-  return withoutEmpty(["waiting-children", "groups", "schedules"], { title: "Queues", columns, rows });
+  const columns = ["queue", ...STATES, "longest wait", "groups", "schedules", "size", "idle workers", "paused"];
+  return withoutEmpty(["waiting-children", "longest wait", "groups", "schedules"], { title: "Queues", columns, rows });
 }
 
 /** Returns the table of one queue, with its limits. */
-export function queueTable(summary: QueueSummary): Table {
+export function queueTable(summary: QueueSummary, context: ConsoleContext): Table {
   const limits = limitsText(summary.limits);
-  return { ...queuesTable([summary]), title: "Queue", note: limits === "" ? undefined : `Limits: ${limits}.` };
+  const note = limits === "" ? undefined : `Limits: ${limits}.`;
+  return { ...queuesTable([summary], context), title: "Queue", note };
 }
 
-export function groupTable(title: string, queue: string, groups: readonly GroupInfo[]): Table {
-  const rows = groups.map(({ id, counts, limits, limitedBy }) => {
+export function groupTable(title: string, queue: string, groups: readonly GroupInfo[], context: ConsoleContext): Table {
+  const rows = groups.map((group) => {
+    const { id, counts, limits, limitedBy, isPaused } = group;
     const jobsIn = (...state: JobState[]) => commandOf("jobs", [queue, ...state], { "--group": id });
     const cells = [
       { text: id, link: jobsIn() },
       ...OPEN_STATES.map((state) => countCell(counts[state], jobsIn(state))),
       limitsText(limits) || NOTHING,
       limitedBy === null ? NOTHING : limitedBy === "concurrency" ? "its concurrency" : "its rate limit",
+      pauseCell(group, NOTHING, context),
     ];
-    return row(cells, emptyButtons(queue, counts, id));
+    return row(cells, [...emptyButtons(queue, counts, id), pauseButton(queue, isPaused, id)]);
   });
-  const columns = ["group", ...OPEN_STATES, "limits", "limited by"];
-  return withoutEmpty(["waiting-children"], { title, columns, rows });
+  const columns = ["group", ...OPEN_STATES, "limits", "limited by", "paused"];
+  return withoutEmpty(["waiting-children", "paused"], { title, columns, rows });
 }
 
 const list = listingCommand({
@@ -173,7 +199,7 @@ const list = listingCommand({
   read: async (args, context) => {
     const { items, more, next, search } = await readQueues(args, context);
     const note = items.length === 0 ? "No queues." : undefined;
-    return { tables: [{ ...queuesTable(items), note, next }], search, result: { queues: items, more } };
+    return { tables: [{ ...queuesTable(items, context), note, next }], search, result: { queues: items, more } };
   },
 });
 
@@ -198,9 +224,9 @@ const groups = listingCommand({
     const rest = { "--limit": options.get("--limit"), "--after": listed.at(-1)?.id };
     const next = more ? commandOf("groups", words, rest) : undefined;
     const none = prefix === "" ? "No groups." : `No groups start with "${prefix}".`;
-    const table = { ...groupTable("Groups", name, listed), note: page.length === 0 ? none : undefined, next };
+    const table = { ...groupTable("Groups", name, listed, context), note: page.length === 0 ? none : undefined, next };
     const search = { label: "Start of the id of a group", text: prefix, command: ["groups", "--", name, null] };
-    const tables = [queueTable(await readQueue(name, context)), table];
+    const tables = [queueTable(await readQueue(name, context), context), table];
     return { tables, search, result: { groups: listed, more } };
   },
 });
@@ -214,7 +240,7 @@ const schedules = listingCommand({
   read: async ({ words: [name = ""] }, context) => {
     const found = await context.client.queue(name).schedules({ signal: context.signal });
     const sorted = found.toSorted((a, b) => (a.id < b.id ? -1 : 1));
-    const rows = sorted.map(({ id, cron, timeZone, everyMs, nextAt }) => {
+    const rows = sorted.map(({ id, cron, timeZone, everyMs, nextAt, hasEnded, count, limit }) => {
       const remove: Button = {
         label: "Remove",
         question: `Remove the schedule ${id} of ${name}?`,
@@ -222,11 +248,13 @@ const schedules = listingCommand({
         command: commandOf("remove-schedule", [name, id]),
       };
       const times = everyMs === undefined ? `${cron} (${timeZone})` : `every ${periodText(everyMs)}`;
-      return row([id, times, nextAt === null ? "after its last job has started" : timeText(nextAt, context)], [remove]);
+      const noTime = hasEnded ? "none, the schedule has ended" : "after its last job has started";
+      const added = limit === undefined ? NOTHING : `${count} of ${limit}`;
+      return row([id, times, nextAt === null ? noTime : timeText(nextAt, context), added], [remove]);
     });
     const note = rows.length === 0 ? "No schedules." : undefined;
-    const table = { title: "Schedules", columns: ["schedule", "times", "next job"], rows, note };
-    return { tables: [queueTable(await readQueue(name, context)), table], result: { schedules: sorted } };
+    const table = withoutEmpty(["jobs"], { title: "Schedules", columns: ["schedule", "times", "next job", "jobs"], rows, note });
+    return { tables: [queueTable(await readQueue(name, context), context), table], result: { schedules: sorted } };
   },
 });
 

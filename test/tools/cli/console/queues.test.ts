@@ -11,7 +11,7 @@ import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
 
 const test = virtualSuite("console: queues");
-const QUEUE_COLUMNS = "queue | failed | active | waiting | delayed | completed | size | idle workers | paused";
+const QUEUE_COLUMNS = "queue | failed | active | waiting | delayed | completed | longest wait | size | idle workers | paused";
 const FOR_WORKER = "it needs its turn and a free worker";
 const NO_WORKER = "no worker takes jobs from the queue";
 
@@ -33,15 +33,15 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
     await mails.push("d", { id: "dan" });
     await mails.push("e", { id: "eve", delayMs: 65_000 });
     await sleep(5_000);
-    const summary = [QUEUE_COLUMNS, "mails | 1 | 1 | 1 | 1 | 1 | 0.0 KiB | 0 | no"];
+    const summary = [QUEUE_COLUMNS, "mails | 1 | 1 | 1 | 1 | 1 | 5 s | 0.0 KiB | 0 | no"];
     assert.equal(await run("queues"), summary);
     assert.equal(
       (await run("jobs mails")).filter((line) => line !== "" && !line.endsWith(" jobs")),
       [
         ...["Queue", ...summary],
-        "id | name | attempts | finished | data | reason",
-        "ann | welcome | 1 | 5 s ago | { to: 'ann' } | no mailbox",
-        ...["id | name | attempts | started | data | progress", "cem | – | 0 | 5 s ago | c | 40"],
+        "id | name | attempts | finished | data | cause | reason",
+        "ann | welcome | 1 of 1 | 5 s ago | { to: 'ann' } | error | no mailbox",
+        ...["id | name | attempts | started | data | progress", "cem | – | 1 of 5 | 5 s ago | c | 40"],
         ...[
           "id | name | attempts | created | waits because | data | reason",
           `dan | – | 0 | 5 s ago | ${FOR_WORKER} | d | –`,
@@ -53,7 +53,8 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
     assert.equal(
       (await run("job mails ann")).map((line) => line.replace(/\S+Z /, "")),
       [
-        ...["queue | mails", "name | welcome", "state | failed", "attempts | 1", "reason | no mailbox", "priority | 0"],
+        ...["queue | mails", "name | welcome", "state | failed", "attempts | 1 of 1"],
+        ...["cause | error: its function has thrown an error, or has called nack", "reason | no mailbox", "priority | 0"],
         ...["created | (5 s ago)", "started | (5 s ago)", "finished | (5 s ago)"],
         ...["progress | –", "result | –", "data | { to: 'ann' }"],
       ],
@@ -87,7 +88,7 @@ test("jobs are retried, promoted and removed, and an error says why one is not",
     assert.equal(await complete("jobs mails f"), ["failed "]);
     assert.equal(await run("retry-job mails ann"), ["retried job ann of mails"]);
     assert.equal(await run("retry-job mails ann"), [
-      'INVALID_ARGUMENT Job "ann" is waiting. Only failed jobs are retried.',
+      'INVALID_ARGUMENT Job "ann" is waiting. Only failed jobs are retried, and only if no newer job has their deduplication id.',
     ]);
     await mails.take();
     assert.match((await run("remove-job mails ann"))[0] ?? "", /^INVALID_ARGUMENT Job "ann" is active\./);
@@ -105,6 +106,37 @@ test("jobs are retried, promoted and removed, and an error says why one is not",
     assert.equal([await run("pause-queue mails"), (await mails.status()).isPaused], [["paused mails"], true]);
     assert.equal([await run("resume-queue mails"), (await mails.status()).isPaused], [["resumed mails"], false]);
     assert.equal(await run("pause-queue mials"), ["paused mials, which has no jobs and no workers"]);
+  }));
+
+test("cancel-job stops waiting and active jobs, and retry-jobs leaves them failed", () =>
+  withPrompt(async ({ client, run, complete }) => {
+    const mails = client.queue("mails");
+    await mails.pushBulk(["hangs", "waits"].map((id) => ({ data: "", id })));
+    const active = await mails.take();
+    assert.equal(await complete("cancel-job mails "), ["hangs ", "waits "]);
+    assert.equal(await run("cancel-job mails waits"), ["cancelled job waits of mails"]);
+    assert.ok((await run("job mails waits")).includes("cause | cancelled: a client has cancelled it"));
+    assert.equal(await run("cancel mails waits"), [
+      'INVALID_ARGUMENT Job "waits" is failed. Only unfinished jobs are cancelled.',
+    ]);
+    assert.equal(await run("cancel-job mails hangs"), ["cancelled job hangs of mails"]);
+    assert.ok((await run("job mails hangs")).includes("state | active: cancelled, its worker has not stopped it yet"));
+    await active.nack();
+    assert.match((await run("retry-jobs mails"))[0] ?? "", "retried 0 jobs of mails, but no jobs that were cancelled");
+    assert.is((await mails.getJobCounts()).failed, 2);
+  }));
+
+test("a queue or a group is paused for a time, and the lists say when it resumes", () =>
+  withPrompt(async ({ client, run }) => {
+    await client.queue("mails").push("", { group: "a" });
+    assert.match((await run("pause-queue mails --for 30000"))[0] ?? "", /^paused mails until \S+Z \(in 30 s\)$/);
+    assert.equal(await run("pause-queue mails --group a"), ["paused the group a of mails"]);
+    await sleep(10_000);
+    const lines = await run("groups mails");
+    assert.match(lines[2] ?? "", /\| resumes in 20 s$/);
+    assert.is(lines.at(-1), "a | 0 | 1 | 0 | – | – | yes");
+    assert.equal(await run("resume-queue mails --group a"), ["resumed the group a of mails"]);
+    assert.is((await client.queue("mails").take()).group, "a");
   }));
 
 test("retry-jobs retries each failed job once, the oldest first, although they fail again", () =>
@@ -127,7 +159,8 @@ test("job says why a job is not running", () =>
     const why = async (id: string) =>
       (await run(`job mails ${id}`)).find((line) => line.startsWith("waits because"))?.split(" | ")[1];
     await mails.pushBulk(["first", "second"].map((id) => ({ data: "", id, group: "a", ordered: true })));
-    assert.equal([await why("first"), await why("second")], [NO_WORKER, "an earlier ordered job has not finished"]);
+    assert.equal(await why("first"), NO_WORKER);
+    assert.match((await why("second")) ?? "", /^an earlier job of its ordered group, .* has not finished$/);
     const rateLimit = { max: 1, durationMs: 60_000 };
     await mails.setLimits({ rateLimit, group: { rateLimit } });
     await mails.take();
@@ -146,6 +179,8 @@ test("job says why a job is not running", () =>
       await mails.setLimits(limits);
       assert.is(await why("third"), reason);
     }
+    await mails.pause({ group: "a" });
+    assert.is(await why("third"), "its group is paused");
     await mails.pause();
     assert.is(await why("third"), "the queue is paused");
   }));
@@ -170,8 +205,8 @@ test("groups lists the groups of a queue with their limits in pages, and jobs li
     await mails.take();
     assert.equal(await run("groups mails --limit 2"), [
       "Queue",
-      "queue | failed | active | waiting | delayed | completed | groups | size | idle workers | paused",
-      "mails | 0 | 1 | 5 | 0 | 0 | 5 | 0.0 KiB | 0 | no",
+      "queue | failed | active | waiting | delayed | completed | longest wait | groups | size | idle workers | paused",
+      "mails | 0 | 1 | 5 | 0 | 0 | < 1 s | 5 | 0.0 KiB | 0 | no",
       "Limits: 9 at a time; each group: 1 at a time, 5 per 1 min.",
       "",
       "Groups",
@@ -241,6 +276,10 @@ test("schedules lists the schedules of a queue, and remove-schedule deletes one"
     const [bounces, news = ""] = (await run("schedules mails")).slice(-2);
     assert.is(bounces, "bounces | every 2 s | after its last job has started");
     assert.match(news, /^news \| 0 9 1 1 \* \(Asia\/Tokyo\) \| \d+-01-01T00:00:00.000Z \(in /);
+    await mails.schedule("once", "", { everyMs: 1_000, limit: 1 });
+    await using _worker = mails.work(() => {});
+    await sleep(3_000);
+    assert.is((await run("schedules mails")).at(-1), "once | every 1 s | none, the schedule has ended | 1 of 1");
     assert.equal(await complete("remove-schedule mails n"), ["news "]);
     assert.equal(await run("remove-schedule mails news"), ["removed schedule news of mails"]);
     assert.equal(await run("remove-schedule mails news"), ['INVALID_ARGUMENT "mails" has no schedule "news".']);
@@ -304,7 +343,7 @@ test("retry-jobs goes on after a parent whose child was removed, and can be limi
     await fail(mails, ["ann"]);
     assert.equal(await run("retry-jobs mails --group a"), ["retried 0 jobs of the group a of mails"]);
     assert.equal(await run("retry-jobs mails"), [
-      "retried 1 job of mails, but not 1 job whose flow has a job that was removed or is no longer kept",
+      "retried 1 job of mails, but no jobs that were cancelled or replaced, or whose flow has lost a job",
     ]);
   }));
 
@@ -355,6 +394,7 @@ test("a secret that may only read lists queues and jobs, and can't change them",
       "retry-job a/1 ann",
       "retry-jobs a/1",
       "remove-job a/1 ann",
+      "cancel-job a/1 ann",
       "pause-queue a/1",
       "drain-queue a/1",
       "limit-queue a/1 --rate none",
