@@ -1,9 +1,13 @@
-/** `npm run screenshots [election | tutorial]`: takes the pictures of the guides. */
+/** `npm run screenshots [election | tutorial | overview]`: takes the pictures of the guides. */
 
-import { writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import * as os from "node:os";
 import * as path from "node:path";
+import { setTimeout } from "node:timers/promises";
 import { stripVTControlCharacters } from "node:util";
 import { chromium, type Page } from "playwright-core";
+import { join, realEnvironment } from "../../src/index.ts";
+import { serveLivePage } from "../../src/tools/cli/page/server.ts";
 import { closeTerminals } from "../../test/end-to-end/terminal.ts";
 import { followTutorial } from "../../test/end-to-end/tutorial.ts";
 import { RecordedRun } from "../../test/simulator/command/recorded-run.ts";
@@ -14,6 +18,8 @@ import { encodePalettePng } from "./palette-png.ts";
 const FOLDER = path.join(import.meta.dirname, "..", "..", "src", "guides", "images");
 const SIZE = { width: 1280, height: 860 };
 const TUTORIAL_SIZE = { width: 1280, height: 634 };
+const OVERVIEW_SIZE = { width: 1280, height: 750 };
+const OVERVIEW_SECONDS = 280;
 const NODES = 5;
 const MAX_SEED = 500;
 
@@ -79,11 +85,45 @@ async function takeTutorial(): Promise<void> {
   console.log(stripVTControlCharacters(screen.replace(/[^\n]*\[J/g, "")));
 }
 
+/** The picture of the overview shows a real program. It runs for almost five minutes, which fills the charts. */
+async function takeOverview(): Promise<void> {
+  Object.assign(realEnvironment, { processName: "web-1, pid 4711, server.js" });
+  const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
+  const { client } = await join({ oneHost: true, dataDir, thread: false });
+  const mails = client.queue<boolean>("mails", { maxAttempts: 1 });
+  const thumbnails = client.queue("thumbnails");
+  const reports = client.queue("reports");
+  const bounce = () => Promise.reject(new Error("The mail server answered 503 Service Unavailable"));
+  mails.work(({ data: fails }) => fails && bounce(), { onError() {} });
+  thumbnails.work(() => setTimeout(800 + 1_400 * Math.random()), { concurrency: 4 });
+  reports.work(() => {});
+  await reports.schedule("sales", null, { everyMs: 60_000 });
+  await client.lock("invoices");
+  for (let second = 0; second < OVERVIEW_SECONDS; second++) {
+    const length = Math.round(3 + 2 * Math.sin(second / 25));
+    await mails.pushBulk(Array.from({ length }, () => ({ data: second > 100 && Math.random() < 0.39 })));
+    await thumbnails.pushBulk(Array.from({ length: second < 200 ? 1 + (length % 2) : 4 }, () => ({ data: null })));
+    await setTimeout(1_000);
+  }
+  const urls = (await client.cluster.members()).map(({ url }) => url);
+  const page = await browser.newPage({ viewport: SIZE, timezoneId: "UTC" });
+  await page.goto((await serveLivePage({ client, urls, supervisor: null })).url);
+  await page.getByRole("heading", { level: 1, name: "have failed" }).waitFor();
+  await page.getByRole("link", { name: "invoices" }).waitFor();
+  await save(page, "overview.png", OVERVIEW_SIZE);
+  rmSync(dataDir, { recursive: true });
+}
+
 const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--disable-dev-shm-usage"] });
 const [, , only] = process.argv;
 try {
-  if (only !== "tutorial") await takeElection();
-  if (only !== "election") await takeTutorial();
+  for (const [name, take] of Object.entries({
+    election: takeElection,
+    tutorial: takeTutorial,
+    overview: takeOverview,
+  })) {
+    if (only === undefined || only === name) await take();
+  }
 } finally {
   await closeTerminals();
   await browser.close();

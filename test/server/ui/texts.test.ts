@@ -10,7 +10,12 @@ import { momentAt } from "../../../src/server/ui/browser/moment.ts";
 import { Playback } from "../../../src/server/ui/browser/playback.ts";
 import { describe } from "../../../src/server/ui/browser/sentences.ts";
 import { shellWord } from "../../../src/server/ui/browser/text.ts";
-import { verdictOf } from "../../../src/server/ui/browser/verdict.ts";
+import {
+  type Verdict,
+  verdictOf,
+  withApplication,
+  withoutApplication,
+} from "../../../src/server/ui/browser/verdict.ts";
 import { suite } from "../../support/suite.ts";
 import {
   clusterWithElection,
@@ -265,6 +270,25 @@ test("of an election with many votes, live playback shows only the last 30 secon
 test("a name in a command that users copy is one word for the shell", () => {
   assert.equal(["n1", "ws://10.0.0.1:7101"].map(shellWord), ["n1", "ws://10.0.0.1:7101"]);
   assert.equal(["n1; reboot", "$(id)'"].map(shellWord), ["'n1; reboot'", "'$(id)'\\'''"]);
+});
+
+test("the headline is healthy only if the jobs are known to run well, and a problem of the cluster comes first", () => {
+  const healthy = { level: "ok", title: "Healthy.", details: "It leads.", advice: null } as const;
+  const degraded = { ...healthy, level: "warn", title: "It works, but n2 is down." } as const;
+  const calm = { trouble: null, queues: [], queueCount: 1, failedCount: 2, others: null, period: "hour" };
+  const trouble = { title: "Jobs fail.", details: "Many.", link: { text: "Show", command: ["queues"] } };
+  const textOf = ({ level, title, details }: Verdict): string => `${level}: ${title} ${details}`;
+  assert.equal(
+    [null, "No answer.", calm, { ...calm, trouble }].map((state) => textOf(withApplication(healthy, state))),
+    [
+      "warn: Connecting … ",
+      "warn: The queues can't be read. No answer.",
+      "ok: Healthy. It leads. 2 jobs that have failed earlier are kept.",
+      "warn: Jobs fail. Many.",
+    ],
+  );
+  assert.is(textOf(withApplication(degraded, { ...calm, trouble })), `${textOf(degraded)} Jobs fail.`);
+  assert.equal([withoutApplication(healthy).title, withoutApplication(degraded)], ["The node works.", degraded]);
 });
 
 test.run();

@@ -5,7 +5,7 @@ import { element } from "./dom.ts";
 import type { Playback } from "./playback.ts";
 import type { Range } from "./timeline.ts";
 
-export const VIEWS = ["cluster", "data", "listing", "members"] as const;
+export const VIEWS = ["cluster", "overview", "data", "listing", "members"] as const;
 export type View = (typeof VIEWS)[number];
 
 /** The link at the top of the page to which each listing belongs. */
@@ -58,7 +58,7 @@ export function parseAddress(hash: string): Address {
   const [name = ""] = words;
   const tab = TABS.get(name);
   if (tab !== undefined) return { view: "listing", tab, command: words, atMs: null };
-  const view = name === "data" || name === "members" ? name : "cluster";
+  const view = name === "overview" || name === "data" || name === "members" ? name : "cluster";
   return { view, tab: view, command: null, atMs: view === "cluster" && Number(at) > 0 ? Number(at) : null };
 }
 

@@ -31,6 +31,7 @@ export function connectDialog(server: Server, present: () => Moment): (button: B
       setText("consequence", consequence);
       setText("failure", "");
       setText("confirm", label);
+      setText("cancel", label.startsWith("Cancel") ? "Go back" : "Cancel");
       confirm.disabled = false;
       dialog.showModal();
     });

@@ -14,6 +14,10 @@ const MAX_POLL_MS = 10_000;
  */
 const PAUSE_FACTOR = 5;
 
+/** Returns the pause after a request that has started at this `performance.now()`. */
+export const pauseAfter = (startMs: number): number =>
+  Math.min(Math.max(POLL_MS, PAUSE_FACTOR * (performance.now() - startMs)), MAX_POLL_MS);
+
 /**
  * Shows the listing that the address names, and polls it while `isActive` returns true.
  *
@@ -57,7 +61,7 @@ export function connectListing(
       element("tables").classList.toggle("stale", hasFailed);
       if (!hasFailed) draw(answer);
     }
-    timer = setTimeout(load, Math.min(Math.max(POLL_MS, PAUSE_FACTOR * (performance.now() - startMs)), MAX_POLL_MS));
+    timer = setTimeout(load, pauseAfter(startMs));
   };
   element("search").addEventListener("submit", (event) => {
     event.preventDefault();
@@ -75,35 +79,36 @@ export function connectListing(
   element("listing").hidden = false;
 }
 
-function drawTable(described: Table, press: (button: Button) => void): TemplateResult {
+export const drawButtons = (all: readonly Button[] | undefined, press: (button: Button) => void): TemplateResult[] =>
+  (all ?? []).map((one) => {
+    const button = html`<button type="button" @click="${() => press(one)}">${one.label}</button>`;
+    return keyed(JSON.stringify(one.command), button);
+  });
+
+export function drawTable(described: Table, press: (button: Button) => void): TemplateResult {
   const { title, columns, rows, buttons, note, next } = described;
-  const drawButtons = (all: readonly Button[] = []): TemplateResult[] =>
-    all.map((one) => {
-      const button = html`<button type="button" @click="${() => press(one)}">${one.label}</button>`;
-      return keyed(JSON.stringify(one.command), button);
-    });
   const body = rows.map(({ cells: [first, ...others], buttons }) => {
     return html`<tr>
       <th scope="row">${first && drawCell(first)}</th>
       ${others.map((cell) => html`<td>${drawCell(cell)}</td>`)}
-      <td class="actions">${drawButtons(buttons)}</td>
+      <td class="actions">${drawButtons(buttons, press)}</td>
     </tr>`;
   });
   const head = html`<thead><tr>${columns.map((column) => html`<th>${column}</th>`)}</tr></thead>`;
   const table = html`<table class="${columns.length > 0 ? "" : "fields"}">${head}<tbody>${body}</tbody></table>`;
   return html`<section>
-    <header><h2>${title}</h2>${drawButtons(buttons)}</header>
+    <header><h2>${title}</h2>${drawButtons(buttons, press)}</header>
     <div class="scroll">${rows.length > 0 ? table : nothing}</div>
     <p class="minor">${note} ${next === undefined ? nothing : drawLink("Next page", next)}</p>
   </section>`;
 }
 
-function drawCell({ text, link, isBad, hasLines, branch = "" }: Cell): TemplateResult {
+export function drawCell({ text, link, isBad, hasLines, branch = "" }: Cell): TemplateResult {
   const content = link === undefined ? text : drawLink(text, link);
   const span = html`<span class="${isBad === true ? "bad" : ""}">${hasLines ? html`<code>${content}</code>` : content}</span>`;
   if (branch === "") return span;
   return html`<div class="tree">${[...branch].map((char) => html`<i data-branch="${char}"></i>`)}${span}</div>`;
 }
 
-const drawLink = (text: string, command: CommandWords): TemplateResult =>
+export const drawLink = (text: string, command: CommandWords): TemplateResult =>
   html`<a href="${addressOf(command)}">${text}</a>`;

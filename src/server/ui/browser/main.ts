@@ -12,8 +12,9 @@ import { HISTORY_MS } from "./history.ts";
 import { drawLegend } from "./legend.ts";
 import { connectListing } from "./listing.ts";
 import { drawLog } from "./log.ts";
-import { drawMembers } from "./members.ts";
+import { drawMembers, drawProcesses } from "./members.ts";
 import { type Moment, momentAt } from "./moment.ts";
+import { Application } from "./overview.ts";
 import { Playback } from "./playback.ts";
 import { Recordings } from "./recordings.ts";
 import { drawRing } from "./ring.ts";
@@ -24,7 +25,7 @@ import { html, nothing, render } from "./template.ts";
 import { clock, duration, milliseconds } from "./text.ts";
 import { connectTheme } from "./theme.ts";
 import { drawTimeline, type Range } from "./timeline.ts";
-import { verdictOf } from "./verdict.ts";
+import { type Verdict, verdictOf, withApplication, withoutApplication } from "./verdict.ts";
 
 /** The live view is this far behind the present, so that the records of all nodes have arrived. */
 const DELAY_MS = 700;
@@ -36,18 +37,23 @@ const CHART_INTERVAL_MS = 250;
  * The playback rate that is assumed for drawing messages during a pause. It shows the messages of the preceding 10 ms.
  */
 const PAUSED_RATE = 0.02;
+const MAX_OVERVIEW_PROCESSES = 10;
 
 const pageUrl = location.href.replace(/\/?([?#].*)?$/, "/");
 const recordings = new Recordings(pageUrl);
 const server = new Server(pageUrl);
 const { history } = recordings;
 const playback = new Playback();
+const ask = connectDialog(server, () => momentAt(history, newest()));
+const application = new Application(server, ask);
 const reducedMotion = matchMedia("(prefers-reduced-motion: reduce)");
 
 const address = parseAddress(location.hash);
 let view: View = address.view;
 /** The moment that the address names. It is shown as soon as the history has arrived, and then becomes null. */
 let requestedMs = address.atMs;
+/** The address of the view with which the page opens. Null until the members and the server are known. */
+let home: string | null = null;
 let selected: string | null = null;
 /** A replay begins this long before the final loss of a leader in the recording. */
 const LEAD_IN_MS = 2_000;
@@ -89,9 +95,11 @@ function drawFrame(nowMs: number): void {
   const verdict = connectionVerdict(isConnecting ? "connecting" : connection, recordings.answeredMs);
   if (verdict !== null && isTextDue) drawVerdict(verdict);
   if (recordings.localUrl !== null) location.replace(recordings.localUrl + location.hash);
-  document.body.classList.toggle("empty", !recordings.isReady);
+  const isReady = recordings.isReady && server.isKnown;
+  document.body.classList.toggle("empty", !isReady);
   wasAway ||= verdict !== null;
-  if (!recordings.isReady) return;
+  if (!isReady) return;
+  if (home === null) chooseHome();
 
   if (isTextDue && version !== history.version) {
     version = history.version;
@@ -129,8 +137,16 @@ function drawFrame(nowMs: number): void {
   element("head").style.left = `${Math.min(Math.max(position, 0), 1) * 100}%`;
 }
 
+/** A single node has no elections to show, so its page opens with the application. The demo is about Raft. */
+function chooseHome(): void {
+  const isSingle = history.members.at(-1)?.members.length === 1 && server.access?.processes === null;
+  document.body.classList.toggle("single", isSingle);
+  home = isSingle ? "#overview" : "#cluster";
+  showView(parseAddress(location.hash));
+}
+
 function showDataOnly(): void {
-  document.body.className = "data-only";
+  document.body.className = "data-only has-data";
   drawVerdict(DATA_ONLY);
   setText("access", "");
   showView(parseAddress(location.hash));
@@ -154,8 +170,14 @@ function rangeAt(atMs: number, newestMs: number): Range {
 
 function drawCurrentVerdict(moment: Moment, newestMs: number): void {
   const isPast = !playback.isPresent(newestMs);
-  const past = isPast ? { newest: verdictOf(momentAt(history, newestMs)), agoMs: newestMs - moment.atMs } : null;
-  drawVerdict(verdictOf(moment, server.access?.processes), past, isReplay());
+  const past = isPast ? { newest: presentVerdict(momentAt(history, newestMs)), agoMs: newestMs - moment.atMs } : null;
+  drawVerdict(isPast ? verdictOf(moment, server.access?.processes) : presentVerdict(moment), past, isReplay());
+}
+
+function presentVerdict(moment: Moment): Verdict {
+  const cluster = verdictOf(moment, server.access?.processes);
+  if (server.access !== null) return withApplication(cluster, application.state);
+  return moment.nodes.length === 1 && !isReplay() ? withoutApplication(cluster) : cluster;
 }
 
 function drawText(moment: Moment, newestMs: number): void {
@@ -165,6 +187,10 @@ function drawText(moment: Moment, newestMs: number): void {
   const isAtNewest = playback.isPresent(newestMs);
   const { access } = server;
   if (view === "cluster") drawCluster(moment, isAtNewest);
+  if (view === "overview" && moment.hosting !== null) {
+    render(drawProcesses(moment.hosting, MAX_OVERVIEW_PROCESSES), element("overview-processes"));
+    element("overview-processes").hidden = false;
+  }
   if (view === "members") {
     const changes = sentences.filter((each) => each.isMembership && each.atMs <= atMs);
     drawMembers(history, moment, { changes, access });
@@ -208,8 +234,16 @@ function drawCluster(moment: Moment, isAtNewest: boolean): void {
   drawEvents(sentences, moment.atMs, isAtNewest);
 }
 
+/** Replaces an address that names no view, or a view that this page can't show. */
+function resolve(next: Address): Address {
+  if (isDataOnly()) return next.view === "cluster" || next.view === "members" ? parseAddress("#data") : next;
+  const isUnnamed = next.view === "cluster" && !location.hash.startsWith("#cluster");
+  const isMissing = next.view === "overview" && server.access === null;
+  return home !== null && (isUnnamed || isMissing) ? parseAddress(home) : next;
+}
+
 function showView(next: Address): void {
-  const shown = isDataOnly() && next.view !== "listing" ? parseAddress("#data") : next;
+  const shown = resolve(next);
   view = shown.view;
   textMs = 0;
   if (view !== "cluster") requestedMs = null;
@@ -260,9 +294,10 @@ document.addEventListener("visibilitychange", () => {
   wasAway = true;
   if (isVisible() && !isDataOnly()) recordings.resume();
 });
-const ask = connectDialog(server, () => momentAt(history, newest()));
 void server.start(isVisible).then(() => {
   if (server.access === null) return;
+  document.body.classList.add("has-data");
+  application.start(isVisible, () => isVisible() && view === "overview");
   connectData(server, () => isVisible() && view === "data");
   connectListing(server, isVisible, ask);
 });

@@ -68,8 +68,8 @@ export function drawMembers(history: History, moment: Moment, { changes, access 
   render(items.length === 0 ? none : items.reverse(), element("member-changes"));
 }
 
-function drawProcesses({ holder, processes, processCount }: Hosting): TemplateResult {
-  const rows = processes.map(
+export function drawProcesses({ holder, processes, processCount }: Hosting, limit?: number): TemplateResult {
+  const rows = processes.slice(0, limit).map(
     ({ name, connectedAt }) =>
       html`<tr>
         <th scope="row">${onOneLine(name)}</th>

@@ -1,6 +1,7 @@
 /** Draws the sentence at the top, and what is wrong if the page cannot see the cluster. */
 
 import { element, setText } from "./dom.ts";
+import { drawLink } from "./listing.ts";
 import { HEADLINE } from "./marks.ts";
 import type { Connection } from "./recordings.ts";
 import { html, nothing, render, type TemplateResult } from "./template.ts";
@@ -15,17 +16,19 @@ interface Past {
 
 /** @param isRecording true if the cluster is not running, so that even the newest state is in the past */
 export function drawVerdict(verdict: Verdict, past: Past | null = null, isRecording = false): void {
-  const { level, title, details, advice } = verdict;
+  const { level, title, details } = verdict;
   element("verdict").className = `verdict ${level}`;
   render(HEADLINE[level](), element("sign"));
   setText("when", isRecording ? "Recording" : past === null ? "" : "Replay");
   setText("title", title);
   setText("summary", details);
-  render(past === null ? drawAdvice(advice) : drawPast(past, isRecording), element("advice"));
+  render(past === null ? drawAdvice(verdict) : drawPast(past, isRecording), element("advice"));
 }
 
-const drawAdvice = (advice: Verdict["advice"]) =>
-  advice === null ? nothing : html`<b>${advice.text}</b><code>${advice.command}</code>`;
+function drawAdvice({ advice, link }: Verdict) {
+  if (link !== undefined) return html`<b class="link">${drawLink(link.text, link.command)}</b>`;
+  return advice === null ? nothing : html`<b>${advice.text}</b><code>${advice.command}</code>`;
+}
 
 const drawPast = ({ newest, agoMs }: Past, isRecording: boolean): TemplateResult =>
   html`<b class="${newest.level}">${isRecording ? "At the end" : "Right now"}: ${newest.title}</b>

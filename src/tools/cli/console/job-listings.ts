@@ -75,7 +75,8 @@ const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
 function waitText({ waitingFor }: Pick<FlowNode, "waitingFor">, summary?: QueueSummary): string {
   if (waitingFor === null) return NOTHING;
   const hasNoWorker = summary?.idleWorkers === 0 && summary.counts.active === 0;
-  if (waitingFor === "resume" && summary !== undefined) return `${summary.isPaused ? "the queue" : "its group"} is paused`;
+  if (waitingFor === "resume" && summary !== undefined)
+    return `${summary.isPaused ? "the queue" : "its group"} is paused`;
   return waitingFor === "worker" && hasNoWorker ? "no worker takes jobs from the queue" : WAITS_BECAUSE[waitingFor];
 }
 
@@ -247,7 +248,12 @@ const job = listingCommand({
       queueRow(queue),
       row(["name", found.name || NOTHING]),
       ...field("group", group, () => groupCell(queue, group)),
-      row(["state", found.isCancelling ? { text: `${state}: ${CANCELLING}`, isBad: true } : { text: state, isBad: state === "failed" }]),
+      row([
+        "state",
+        found.isCancelling
+          ? { text: `${state}: ${CANCELLING}`, isBad: true }
+          : { text: state, isBad: state === "failed" },
+      ]),
       ...field("waits because", waitingFor, () => waitText(found, summary)),
       ...field("flow", flowText || null, (text) => ({ text, link: commandOf("flow", [queue, id]) })),
       row(["attempts", attemptsText(found)]),

@@ -253,7 +253,12 @@ const schedules = listingCommand({
       return row([id, times, nextAt === null ? noTime : timeText(nextAt, context), added], [remove]);
     });
     const note = rows.length === 0 ? "No schedules." : undefined;
-    const table = withoutEmpty(["jobs"], { title: "Schedules", columns: ["schedule", "times", "next job", "jobs"], rows, note });
+    const table = withoutEmpty(["jobs"], {
+      title: "Schedules",
+      columns: ["schedule", "times", "next job", "jobs"],
+      rows,
+      note,
+    });
     return { tables: [queueTable(await readQueue(name, context), context), table], result: { schedules: sorted } };
   },
 });

@@ -11,7 +11,8 @@ import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
 
 const test = virtualSuite("console: queues");
-const QUEUE_COLUMNS = "queue | failed | active | waiting | delayed | completed | longest wait | size | idle workers | paused";
+const QUEUE_COLUMNS =
+  "queue | failed | active | waiting | delayed | completed | longest wait | size | idle workers | paused";
 const FOR_WORKER = "it needs its turn and a free worker";
 const NO_WORKER = "no worker takes jobs from the queue";
 
@@ -54,7 +55,11 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
       (await run("job mails ann")).map((line) => line.replace(/\S+Z /, "")),
       [
         ...["queue | mails", "name | welcome", "state | failed", "attempts | 1 of 1"],
-        ...["cause | error: its function has thrown an error, or has called nack", "reason | no mailbox", "priority | 0"],
+        ...[
+          "cause | error: its function has thrown an error, or has called nack",
+          "reason | no mailbox",
+          "priority | 0",
+        ],
         ...["created | (5 s ago)", "started | (5 s ago)", "finished | (5 s ago)"],
         ...["progress | –", "result | –", "data | { to: 'ann' }"],
       ],

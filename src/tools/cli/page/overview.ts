@@ -1,0 +1,128 @@
+/** Reads the overview of the queues for the live page, and decides whether their jobs run well. */
+
+import { queues } from "../../../features/queue/machine/machine.ts";
+import {
+  lacksWorker,
+  type QueueOverview,
+  type QueuesOverview,
+  sumOf,
+} from "../../../features/queue/machine/overview.ts";
+import { type Ends, OTHER_QUEUES } from "../../../features/queue/machine/statistics.ts";
+import type { Cell } from "../../../transport/protocol/listing.ts";
+import type { Overview, QueueRow, Trouble } from "../../../transport/protocol/overview.ts";
+import type { ConsoleContext } from "../console/command.ts";
+import { agoText, commandOf, textOf } from "../console/listing.ts";
+import { longestWaitText, pauseButton, retryButtons } from "../console/queue-listings.ts";
+
+const MAX_QUEUES = 12;
+const MAX_NAME_LENGTH = 40;
+const MAX_REASON_LENGTH = 200;
+const TIMEOUT = { timeoutMs: 2_000 };
+/** Failed attempts of jobs that are retried are normal, unless they are this share of all attempts. */
+const MAX_RETRIED_SHARE = 0.1;
+/** A queue can lack workers for this long, for example during a deployment. */
+const MAX_WAIT_FOR_WORKER_MS = 30_000;
+
+export async function readOverview(context: ConsoleContext): Promise<Overview> {
+  const found = await context.client.machine(queues).overview({ limit: MAX_QUEUES }, TIMEOUT);
+  const { queueCount, failedCount, others } = found;
+  // The charts have the finer scale as long as it shows all jobs of the last hour.
+  const hasOlderJobs = [others, ...found.queues.map(({ activity }) => activity)].some(
+    (activity) => activity !== null && totalOf(sumOf(activity.hour)) > totalOf(sumOf(activity.recent)),
+  );
+  const scale = hasOlderJobs ? "hour" : "recent";
+  return {
+    trouble: findFailures(found) ?? findMissingWorker(found, context),
+    queues: found.queues.map((queue) => ({ ...describeQueue(queue, context), chart: queue.activity?.[scale] ?? null })),
+    queueCount,
+    failedCount,
+    others: others !== null && totalOf(sumOf(others[scale])) > 0 ? others[scale] : null,
+    period: hasOlderJobs ? "hour" : "5 minutes",
+  };
+}
+
+const totalOf = ([completed, failed, retried]: Ends): number => completed + failed + retried;
+const numberText = (count: number): string => count.toLocaleString("en");
+const nameText = (name: string): string => textOf(name, MAX_NAME_LENGTH);
+const countText = (count: number, noun: string): string => `${numberText(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+function percentText(part: number, whole: number): string {
+  const percent = (100 * part) / whole;
+  return percent < 1 ? "Less than 1\u00a0%" : `${percent > 99 ? Math.floor(percent) : Math.round(percent)}\u00a0%`;
+}
+
+/** Describes the queue with the most failed jobs in the last five minutes, or else with the most failed attempts. */
+function findFailures({ recent }: QueuesOverview): Trouble | null {
+  const failing = recent
+    .filter(({ ends }) => ends[1] > 0 || ends[2] > MAX_RETRIED_SHARE * totalOf(ends))
+    .sort((a, b) => b.ends[1] - a.ends[1] || b.ends[2] - a.ends[2]);
+  const [worst] = failing;
+  if (worst === undefined) return null;
+  const { name, ends } = worst;
+  const [completed, failed, retried] = ends;
+  const isOther = name === OTHER_QUEUES;
+  const where = isOther ? "the queues without a chart" : nameText(name);
+  const more = failing.length === 1 ? "" : ` Jobs fail in ${countText(failing.length - 1, "more queue")}.`;
+  const all = { text: "Show the queues", command: commandOf("queues", []) };
+  if (failed === 0) {
+    return {
+      title: `${percentText(retried, totalOf(ends))} of the attempts in ${where} have failed.`,
+      details: `That is ${numberText(retried)} of ${numberText(totalOf(ends))} in the last 5 minutes. Their jobs are retried.${more}`,
+      link: isOther ? all : { text: "Show the jobs", command: commandOf("jobs", [name]) },
+    };
+  }
+  return {
+    title: `${percentText(failed, completed + failed)} of the jobs in ${where} have failed.`,
+    details: `That is ${numberText(failed)} of ${numberText(completed + failed)} in the last 5 minutes.${more}`,
+    link: isOther ? all : { text: "Show the failed jobs", command: commandOf("jobs", [name, "failed"]) },
+  };
+}
+
+function findMissingWorker({ queues: listed }: QueuesOverview, context: ConsoleContext): Trouble | null {
+  const sinceMs = context.clock.timeMs() - MAX_WAIT_FOR_WORKER_MS;
+  const queue = listed.find((one) => isUnattended(one) && (one.oldestWaitingAt ?? sinceMs) < sinceMs);
+  if (queue === undefined) return null;
+  return {
+    title: `No worker takes the jobs of ${nameText(queue.name)}.`,
+    details: `It has ${countText(queue.counts.waiting, "waiting job")}, and the longest wait is ${longestWaitText(queue, context)}.`,
+    link: { text: "Show the waiting jobs", command: commandOf("jobs", [queue.name, "waiting"]) },
+  };
+}
+
+/** A busy worker has no job for a moment between two jobs, so a queue that has just finished jobs has a worker. */
+const isUnattended = (queue: QueueOverview): boolean =>
+  lacksWorker(queue) && totalOf(sumOf(queue.activity?.recent.slice(-2) ?? [])) === 0;
+
+function describeStatus(queue: QueueOverview, context: ConsoleContext): Cell {
+  const { isPaused, resumesAt, counts, idleWorkers } = queue;
+  if (isPaused)
+    return { text: `paused${resumesAt === null ? "" : `, resumes ${agoText(resumesAt, context)}`}`, isBad: true };
+  if (isUnattended(queue)) return { text: "no worker", isBad: true };
+  if (counts.active > 0 || lacksWorker(queue)) return { text: "working" };
+  return { text: idleWorkers > 0 ? countText(idleWorkers, "idle worker") : "idle" };
+}
+
+function describeQueue(queue: QueueOverview, context: ConsoleContext): Omit<QueueRow, "chart"> {
+  const { name, counts, lastFailure, isPaused } = queue;
+  const figures = (["active", "waiting", "delayed", "failed"] as const).map((state) => {
+    const text = numberText(counts[state]);
+    const link = commandOf("jobs", [name, state]);
+    return { label: state, cell: counts[state] === 0 ? { text } : { text, link, isBad: state === "failed" } };
+  });
+  const parents = counts["waiting-children"];
+  const status = describeStatus(queue, context);
+  return {
+    name: { text: name, link: commandOf("jobs", [name]) },
+    status:
+      parents === 0 ? status : { ...status, text: `${status.text}, ${countText(parents, "job")} waiting for children` },
+    figures: [...figures, { label: "longest wait", cell: { text: longestWaitText(queue, context) } }],
+    lastFailure: lastFailure && {
+      reason: {
+        text: textOf(lastFailure.reason || "no reason was given", MAX_REASON_LENGTH),
+        link: commandOf("job", [name, lastFailure.id]),
+      },
+      ago: agoText(lastFailure.finishedAt, context),
+    },
+    buttons: [...retryButtons(queue), pauseButton(name, isPaused)],
+  };
+}
