@@ -94,6 +94,13 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "failed-jobs-vanish-silently",
+    rule: "Failed jobs that are deleted early cause a warning.",
+    ...FLOWS,
+    caughtBy: ["jobs-kept"],
+    edits: [{ file: "features/queue/machine/history.ts", find: 'if (id === "failed" &&', replace: "if (false &&" }],
+  },
+  {
     name: "reused-id-deletes-kept-job",
     rule: "A job that the program has asked to keep stays when a new job takes its id.",
     ...JOBS,
@@ -125,6 +132,39 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
         replace: "  if (false) {",
       },
     ],
+  },
+  {
+    name: "worker-misses-cancellation",
+    rule: "A worker learns at once that its job was cancelled.",
+    ...JOBS,
+    caughtBy: ["jobs-stop"],
+    edits: [
+      {
+        file: "features/queue/machine/manage.ts",
+        find: 'context.emit({ type: "cancel"',
+        replace: 'void ({ type: "cancel"',
+      },
+    ],
+  },
+  {
+    name: "hung-job-blocks-group",
+    rule: "A job ends after `maxRunMs`, also if its function ignores the signal.",
+    ...JOBS,
+    caughtBy: ["jobs-stop"],
+    edits: [
+      {
+        file: "features/queue/worker/taken-job.ts",
+        find: "  #abandon(): void {\n",
+        replace: "  #abandon(): void {\n    return;\n",
+      },
+    ],
+  },
+  {
+    name: "signal-aborts-after-success",
+    rule: "The signal of a job is not aborted if the job ends normally.",
+    ...JOBS,
+    caughtBy: ["jobs-stop"],
+    edits: [{ file: "features/queue/worker/taken-job.ts", find: 'if (end === "finished") return null;', replace: "" }],
   },
   {
     name: "similar-jobs-overlap",

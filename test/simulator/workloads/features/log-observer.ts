@@ -7,7 +7,7 @@ import type { Emission } from "../../../../src/client/machine-client.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/answers.ts";
 import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
-import type { ApplyContext, ReplicaMachine } from "../../../../src/machine/index.ts";
+import type { ApplyContext, MachineWarning, ReplicaMachine } from "../../../../src/machine/index.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import {
@@ -49,6 +49,8 @@ const ROUNDING_MS = 1;
 
 export class LogObserver {
   readonly timers: TimerChecker;
+  /** The warnings of all commands so far. */
+  readonly warnings: MachineWarning[] = [];
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
@@ -111,7 +113,7 @@ export class LogObserver {
       },
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
-        const result = machines.apply(command, this.#observeTimers(context));
+        const result = machines.apply(command, this.#observeEffects(context));
         this.#reportCommand(machines, command, result);
         this.#reportKeys(machines);
         return result;
@@ -120,7 +122,7 @@ export class LogObserver {
       trim: (room, getContext) =>
         machines.trim?.(room, (machine) => {
           const context = getContext(machine);
-          return this.#isNew(context) ? this.#observeTimers(context) : context;
+          return this.#isNew(context) ? this.#observeEffects(context) : context;
         }),
       fire: (id, data, context, kind) => {
         if (!this.#isNew(context)) {
@@ -130,7 +132,7 @@ export class LogObserver {
         if (kind !== "attachment") this.timers.fire(id);
         else if (!this.#attached.delete(id))
           this.#context.report("timer-safety", `${id} fires, although it is not attached`);
-        machines.fire?.(id, data, this.#observeTimers(context), kind);
+        machines.fire?.(id, data, this.#observeEffects(context), kind);
         this.#reportKeys(machines);
         const end = id.indexOf(":");
         const machine = id.slice(0, end);
@@ -150,9 +152,13 @@ export class LogObserver {
     return true;
   }
 
-  #observeTimers(context: ApplyContext): ApplyContext {
+  #observeEffects(context: ApplyContext): ApplyContext {
     return {
       ...context,
+      warn: (warning) => {
+        this.warnings.push(warning);
+        context.warn?.(warning);
+      },
       timers: {
         set: (id, delayMs, options) => {
           this.timers.set(id, delayMs, options?.monotonic === true);

@@ -175,7 +175,8 @@ class GroupWorkload implements FeatureWorkload {
       await Promise.all([queue.setLimits({}), ...GROUPS.map((group) => queue.setGroupLimits(group, {}))]);
     }
     // The timer of a queue might still apply the new limits.
-    while (this.#context.log.timers.delayOf(`queues:queue ${this.#mix.queues[0]}`) === 0) await worker.sleep(MAX_DELAY_MS);
+    while (this.#context.log.timers.delayOf(`queues:queue ${this.#mix.queues[0]}`) === 0)
+      await worker.sleep(MAX_DELAY_MS);
     const { items } = await worker.client.machine(queues).list({ queue: this.#mix.queues[0], after: "", limit: 10 });
     // A queue with idle workers is allowed to stay, because the lease of a killed worker might not have ended yet.
     const left = items.find(({ idleWorkers, groups }) => idleWorkers === 0 || groups > 0);

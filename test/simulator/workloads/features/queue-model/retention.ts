@@ -19,6 +19,8 @@ export class Retention {
   /** The finished jobs that are kept, in the order of their ends. */
   readonly jobs = new Set<ModelJob>();
   readonly #context: FeatureContext;
+  /** The failed jobs that were deleted because memory was short. */
+  readonly #evicted: ModelJob[] = [];
 
   constructor(context: FeatureContext) {
     this.#context = context;
@@ -40,10 +42,9 @@ export class Retention {
     this.jobs.delete(job);
   }
 
-  /** Follows the machine where it is allowed to drop jobs. Returns the number of failed jobs that it has dropped early. */
-  check(queue: string, counts: JobCounts, machine: MachineReader): number {
+  /** Called after each command. Follows the machine where it is allowed to drop jobs. */
+  check(queue: string, counts: JobCounts, machine: MachineReader): void {
     const { report, count, queueSizes } = this.#context;
-    let evicted = 0;
     for (const state of ["completed", "failed"] as const) {
       const kept = [...this.jobs].filter((job) => job.queue === queue && job.state === state);
       if (kept.length === counts[state]) continue;
@@ -57,11 +58,20 @@ export class Retention {
           report("jobs-kept", `the ${state} job ${job.id} is deleted in spite of ${JSON.stringify(keep)}`);
         }
         if (keep === undefined) count("jobsEvicted");
-        if (keep === undefined && state === "failed") evicted++;
+        if (keep === undefined && state === "failed") this.#evicted.push(job);
         this.#drop(job);
       }
     }
-    return evicted;
+    this.#checkWarnings(queue);
+  }
+
+  #checkWarnings(queue: string): void {
+    const { log, report } = this.#context;
+    const warnings = log.warnings.filter((one) => one.type === "failed-jobs-evicted" && one.queue === queue);
+    const reported = warnings.reduce((sum, { count }) => sum + count, 0);
+    const evicted = this.#evicted.filter((job) => job.queue === queue).length;
+    if (reported !== evicted)
+      report("jobs-kept", `${queue} has lost ${evicted} failed jobs, and warned of ${reported}`);
   }
 
   #isExpired(job: ModelJob): boolean {
