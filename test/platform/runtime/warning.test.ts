@@ -22,13 +22,23 @@ test("a flood of one kind of warning is cut off with a note, and hides no other 
   ]);
 });
 
+test("the next warning of a kind says how many were left out", () => {
+  const { time, lines, warn } = createLog();
+  for (let i = 0; i < 1_000; i++) warn("job-failed", `job ${i}`);
+  time.ms = 3_600_000;
+  warn("node-stopped", "stopped");
+  for (const text of ["next", "last"]) warn("job-failed", text);
+  const next = "next\n  Warnings of this kind that were left out since the previous one: 990.";
+  assert.equal(lines.slice(10), ["stopped", next, "last"]);
+});
+
 test("a failure that lasts is reported once in each minute, also after a flood of its kind", () => {
   const { time, lines, warn } = createLog();
   for (; time.ms < 180_000; time.ms += 1_000) {
     warn("actor-failed", "again");
     warn("actor-failed", `at ${time.ms}`);
   }
-  assert.equal([lines.length, lines.filter((line) => line === "again").length], [30, 3]);
+  assert.equal([lines.length, lines.filter((line) => line.startsWith("again")).length], [30, 3]);
 });
 
 test("text from a client can't forge a line of the log, control the terminal, or be long", () => {
