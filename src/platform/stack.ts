@@ -12,6 +12,7 @@ export const MAX_STACK_LENGTH = 2_000;
 const MAX_ERRORS = 8;
 /** The only properties that describe a thrown object besides its name and message. They hold no passwords. */
 const SAFE_FIELDS = ["code", "status", "statusCode", "statusText", "type", "reason", "error"];
+const UNKNOWN_OBJECT = "an object was thrown";
 const SEPARATOR = "\nCaused by: ";
 
 /** Returns the stacks of a thrown value, of its causes, and of the `errors` of an `AggregateError`. Never throws. */
@@ -28,10 +29,10 @@ export function formatStack(thrown: unknown): string {
  * message of the value, followed by the messages of its causes that add information. Never throws.
  */
 export function describeThrown(thrown: unknown): string {
-  const texts: string[] = [];
+  const texts = [describeValue(thrown)];
   for (const error of withCauses(thrown)) {
     const text = describeValue(error);
-    if (!texts.some((earlier) => earlier.includes(text))) texts.push(text);
+    if (text !== UNKNOWN_OBJECT && !texts.some((earlier) => earlier.includes(text))) texts.push(text);
   }
   return texts.join(": ").toWellFormed();
 }
@@ -39,18 +40,25 @@ export function describeThrown(thrown: unknown): string {
 function describeValue(value: unknown): string {
   if (typeof value === "string") return value || "an empty string was thrown";
   if (typeof value === "function") return "a function was thrown";
-  if (typeof value !== "object" || value === null) return `${messageOf(value)} was thrown`;
-  const [name, message, stack] = ["name", "message", "stack"].map((key) => read(value, key));
-  const hasMessage = typeof message === "string" && message !== "";
-  if (hasMessage && stack !== undefined) return message;
+  if (!isObject(value)) return `${messageOf(value)} was thrown`;
+  const message = readText(value, "message");
+  if (message !== "" && read(value, "stack") !== undefined) return message;
   const fields = SAFE_FIELDS.flatMap((key) => {
     const field = read(value, key);
     return typeof field === "string" || typeof field === "number" ? [`${key}: ${field}`] : [];
   });
-  const text = messageOf(value);
-  const ownText = text === "" || text.includes("[object ") ? "an object without a message was thrown" : text;
-  const title = hasMessage ? message : typeof name === "string" && name !== "" ? name : ownText;
+  const title = message || readText(value, "name") || toOwnText(value) || UNKNOWN_OBJECT;
   return fields.length === 0 ? title : `${title} (${fields.join(", ")})`;
+}
+
+/** Returns the result of an object's `toString`, or "" if that says nothing. */
+function toOwnText(value: object): string {
+  try {
+    const text = String(value);
+    return text.includes("[object ") ? "" : text;
+  } catch {
+    return "";
+  }
 }
 
 /** Returns a thrown value, its causes, and the `errors` of an `AggregateError`. */
@@ -61,7 +69,9 @@ function withCauses(thrown: unknown): Set<unknown> {
     const causes = Array.from({ length: typeof aggregated === "object" ? MAX_ERRORS : 0 }, (_, i) =>
       read(aggregated, i),
     );
-    for (const cause of [read(error, "cause"), ...causes]) {
+    // The bodies of many HTTP APIs have the form `{ error: { message } }`.
+    const nested = read(error, "stack") === undefined ? read(error, "error") : undefined;
+    for (const cause of [read(error, "cause"), isObject(nested) ? nested : undefined, ...causes]) {
       if (cause !== undefined && cause !== null && errors.size < MAX_ERRORS) errors.add(cause);
     }
   }
@@ -69,12 +79,12 @@ function withCauses(thrown: unknown): Set<unknown> {
 }
 
 function formatError(error: unknown, maxLength: number): string {
-  const [
-    name,
-    code,
-    message = typeof error === "object" && error !== null ? describeValue(error) : messageOf(error),
-    stack = "",
-  ] = ["name", "code", "message", "stack"].map((key) => {
+  const [name, code, message = isObject(error) ? describeValue(error) : messageOf(error), stack = ""] = [
+    "name",
+    "code",
+    "message",
+    "stack",
+  ].map((key) => {
     const value = read(error, key);
     return typeof value === "string" ? value : undefined;
   });
@@ -84,6 +94,13 @@ function formatError(error: unknown, maxLength: number): string {
   const start = stack.indexOf("\n    at ", stack.includes(message) ? stack.indexOf(message) + message.length : 0);
   const frames = start === -1 ? stack && `\n${stack}` : stack.slice(start);
   return shorten(shorten(title, Math.floor(maxLength / 2)) + frames, maxLength);
+}
+
+const isObject = (value: unknown): value is object => typeof value === "object" && value !== null;
+
+function readText(value: unknown, key: string): string {
+  const text = read(value, key);
+  return typeof text === "string" ? text : "";
 }
 
 /** Reads a property without throwing. A thrown value can be anything, even an object whose getters throw. */
