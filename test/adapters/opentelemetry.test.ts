@@ -14,9 +14,10 @@ import {
 } from "@opentelemetry/sdk-trace-base";
 import * as assert from "uvu/assert";
 import { recordSpans } from "../../src/adapters/opentelemetry.ts";
-import { defineActor, join } from "../../src/index.ts";
+import { defineActor, type Job, join } from "../../src/index.ts";
 import { tracing } from "../../src/platform/runtime/tracing.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
+import { whenAborted } from "../features/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
@@ -158,7 +159,45 @@ test("a job has a span from when it is taken until it is acknowledged", async ()
   const job = only(spans, "process mails");
   assert.is(job.kind, SpanKind.CONSUMER);
   assert.is(job.attributes["messaging.message.id"], "7");
-  assert.is(job.status.code, 0);
+  assert.equal([job.status.code, job.attributes["conclave.outcome"]], [0, "completed"]);
+});
+
+test("the span of a job has the outcome of its attempt, and an error unless the job has completed or was returned", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  afterTest(recordSpans({ context, trace }));
+  const queue = cluster.client.queue("outcomes", { visibilityTimeoutMs: 1_000 });
+  const ends: Record<string, (job: Job<unknown>) => unknown> = {
+    throw: () => Promise.reject(new Error("status 503")),
+    undefined: () => Promise.reject(),
+    nack: (job) => job.nack({ reason: "declined", isUnrecoverable: true }),
+    postpone: (job) => job.moveToDelayed({ delayMs: 60_000 }),
+    timeout: ({ signal }) => whenAborted(signal),
+    cancel: ({ id, signal }) => queue.cancel(id).then(() => whenAborted(signal)),
+  };
+  const find = () => exporter.getFinishedSpans().filter(({ name }) => name === "process outcomes");
+  const worker = queue.work((job) => ends[job.id]?.(job), { maxRunMs: 500, backoffMs: 60_000, onError() {} });
+  await queue.pushBulk(Object.keys(ends).map((id) => ({ id, data: null })));
+  await eventually("the spans of the worker", () => find().length === 6);
+  await worker.close();
+  await queue.push(null, { id: "forgotten" });
+  await queue.take();
+  await eventually("the span of the lost job", () => find().length === 7);
+  assert.equal(
+    find().map(({ attributes, status }) => [
+      attributes["conclave.outcome"],
+      status.code,
+      status.message?.split(".")[0],
+    ]),
+    [
+      ["attempt-failed", 2, "status 503"],
+      ["attempt-failed", 2, "undefined was thrown"],
+      ["failed", 2, "declined"],
+      ["returned", 0, undefined],
+      ["attempt-failed", 2, 'Job "timeout" was aborted after 500 ms'],
+      ["failed", 2, 'Job "cancel" was cancelled by a call of `queue'],
+      ["lost", 2, 'Job "forgotten" was not acknowledged in time'],
+    ],
+  );
 });
 
 test("a trace follows a job to its worker, and to what its function writes", async () => {

@@ -12,12 +12,13 @@ import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapter
 import { actors, stateMachine } from "./features/programs.ts";
 import { queueFlows, queueGroups, queueSchedules, queues } from "./features/queues.ts";
 import { expressRateLimit, fastifyRateLimit, rateLimiterFlexible, rateLimits } from "./features/rate-limits.ts";
+import { queueWorkers } from "./features/workers.ts";
 
 /** In the order of the table. */
 export const FEATURES: readonly Feature[] = [
   ...[keys, transactions, watches, expiry, counters, settings],
   ...[locks, elections, runSingleton, leases, registry, once, rateLimits],
-  ...[queues, queueGroups, queueFlows, queueSchedules],
+  ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers],
   ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
   ...[croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
   ...[redlock, socketIo, lockSpans, commandSpans],
@@ -36,7 +37,7 @@ export const POSTGRES: Backend = { title: "[PostgreSQL](use-postgresql.md)", lac
 export const ETCD: Backend = {
   title: "[etcd](use-etcd.md)",
   lacks: [
-    ...[queues, queueGroups, queueFlows, queueSchedules],
+    ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers],
     ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
     ...[socketIo, commandSpans],
   ],

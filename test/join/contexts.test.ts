@@ -61,6 +61,10 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
   "Client.runOnce(run)": (client, probe) => client.runOnce("once", probe),
   "ActorClient.subscribe(onMessage)": (client, probe) => client.actor(room, "1").subscribe(probe),
   "ActorClient.subscribe(onGap)": (client, onGap) => client.actor(room, "1").subscribe(ignore, { onGap }),
+  "Queue.work(backoff)": async (client, probe) => {
+    client.queue("retried").work(fail, { backoff: () => void probe(), onError: ignore });
+    await asStranger(() => client.queue("retried").push(1));
+  },
   "Queue.work(run)": (client, probe) => client.queue("mails").work(() => probe() ?? tenant.enterWith("last job")),
   "Queue.work(onError)": (client, onError) => client.queue("failing").work(fail, { onError }),
   "Queue.subscribe(onEvent)": (client, probe) => client.queue("mails").subscribe(probe),

@@ -212,4 +212,52 @@ test("`onError` gets `LOST` for a job whose function has ended too late", () =>
     assert.is(await codeOf(reported.then((error) => Promise.reject(error))), "LOST");
   }));
 
+test("a job can pause its worker: running jobs continue, and the promise resolves after them or on `resume`", () =>
+  withClients(async ([a]) => {
+    const queue = a.queue<string>("work");
+    await pushAll(queue, "1", "2", "3");
+    const calls = new Calls();
+    let paused: Promise<void> | undefined;
+    const run = (job: Job<string>): Promise<void> => {
+      paused ??= worker.pause();
+      return calls.run(job);
+    };
+    await using worker = queue.work(run, { concurrency: 2 });
+    await calls.when(1);
+    assert.is(await Promise.race([paused, sleep(100).then(() => "waits")]), "waits");
+    calls.endAll();
+    await paused;
+    const { completed, waiting } = await queue.getJobCounts();
+    assert.equal([calls.jobs.length, completed, waiting], [1, 1, 2]);
+    worker.resume();
+    await calls.when(3);
+    paused = worker.pause();
+    worker.resume();
+    await paused;
+    assert.ok(calls.jobs.every(({ attempt, signal }) => attempt === 1 && !signal.aborted));
+    calls.endAll();
+  }));
+
+test("the concurrency of a worker goes up and down while it runs, and while it is idle", () =>
+  withClients(async ([a]) => {
+    const queue = a.queue<string>("work");
+    const calls = new Calls();
+    await using worker = queue.work(calls.run, { concurrency: 5 });
+    const countActive = () => sleep(100).then(async () => (await queue.getJobCounts()).active);
+    assert.is(await countActive(), 0);
+    worker.setConcurrency(2);
+    await pushAll(queue, ..."1234567");
+    assert.is(await countActive(), 2);
+    worker.setConcurrency(4);
+    assert.is(await countActive(), 4);
+    worker.setConcurrency(1);
+    assert.is(await countActive(), 4);
+    calls.endAll();
+    assert.equal([await countActive(), calls.jobs.length], [1, 5]);
+    assert.throws(() => worker.setConcurrency(0), /concurrency/);
+    assert.is(worker.concurrency, 1);
+    void worker.pause();
+    calls.endAll();
+  }));
+
 test.run();

@@ -128,6 +128,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Job.ack(options)": (o) => job.ack(o),
     "Job.nack(options)": (o) => job.nack(o),
     "Leadership.proclaim(options)": async (o) => (await client.elect("proclaimed")).proclaim(1, o),
+    "Job.updateData(options)": (o) => job.updateData(1, o),
     "Job.extend(options)": (o) => job.extend(o),
     "Job.moveToDelayed(options)": (o) => job.moveToDelayed(o),
     "QueueWorker.close(options)": (o) => worker.close(o),

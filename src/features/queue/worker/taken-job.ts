@@ -86,11 +86,12 @@ export class TakenJob<T> implements Job<T> {
   #ending: Promise<boolean> | boolean | null = null;
 
   constructor(client: QueueClientOptions, taker: OfTaker, assigned: AssignedJob, request: TakeOptions & Delivery) {
-    const { id, serial, token } = assigned;
+    const { data, ...rest } = assigned;
+    const { id, serial, token } = rest;
     this.id = id;
     this.name = assigned.name ?? "";
     this.group = assigned.group ?? null;
-    [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, assigned.data);
+    [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, data);
     this.createdAt = assigned.createdAt;
     this.attempt = assigned.attempt;
     this.maxAttempts = assigned.maxAttempts ?? request.maxAttempts;
@@ -98,7 +99,7 @@ export class TakenJob<T> implements Job<T> {
     this.schedule = assigned.schedule;
     this.canRepeat = request.maxAttempts > 1;
     this.#client = client;
-    this.#assigned = assigned;
+    this.#assigned = rest;
     this.#maxRunMs = assigned.maxRunMs;
     const job = { queue: taker.queue, taker: taker.taker, id, serial, token };
     this.#hold = new Hold(client, job, request, () => this.#onHoldChange());
@@ -432,7 +433,7 @@ export class TakenJob<T> implements Job<T> {
       state = await this.#send((report, isBrief) => {
         const text = isBrief ? { reason: toBriefReason(reason) } : { reason: toReason(reason), stack };
         return this.#client.machine().nack({ ...report, ...failure, ...text }, options);
-      });
+      }, true);
       return state;
     } finally {
       this.#span?.end(state === null ? "lost" : state === "failed" ? "failed" : "attempt-failed", thrown.error, reason);
@@ -442,14 +443,16 @@ export class TakenJob<T> implements Job<T> {
   /**
    * Sends the command that ends the attempt, together with the latest progress. If the cluster has no memory for it,
    * sends the command again without the progress, and with `isBrief` set.
+   *
+   * @param hasBriefForm true if `isBrief` makes the command smaller
    */
-  async #send<R>(send: (report: Report, isBrief: boolean) => Promise<R>): Promise<R> {
+  async #send<R>(send: (report: Report, isBrief: boolean) => Promise<R>, hasBriefForm = false): Promise<R> {
     const { job } = this.#hold;
     const progress = this.#progress?.unstored;
     try {
       return await translateRejections(send(progress ? { ...job, progress } : { ...job }, false));
     } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      if (!hasCode(error, "QUOTA_EXCEEDED") || (progress === undefined && !hasBriefForm)) throw error;
       return translateRejections(send({ ...job }, true));
     }
   }

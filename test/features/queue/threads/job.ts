@@ -12,6 +12,8 @@ class BadAddress extends UnrecoverableError {
 
 let triggerCrash: (() => void) | undefined;
 
+let earlierSignal: AbortSignal | undefined;
+
 const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
   async echo({ id, name, data, attempt, progress }) {
     for (let step = 1; step <= 2_000; step++) void progress(step);
@@ -55,6 +57,25 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(data));
   },
   thread: () => threadId,
+  /** Ends as its data says. Its progress says whether the signal of the previous such job is aborted. */
+  async end(job) {
+    await job.progress(earlierSignal?.aborted === true);
+    earlierSignal = job.signal;
+    if (job.data === "throw") throw { status: 503, password: "secret" };
+    if (job.data === "ack" || job.data === "nack") await job[job.data]();
+    if (job.data === "dispose") await job[Symbol.asyncDispose]();
+  },
+  getter: () => Promise.reject(Object.defineProperty(new RangeError(), "message", { get: () => JSON.parse("") })),
+  async update(job) {
+    await job.updateData("updated");
+    return [job.data, job.createdAt, job.maxAttempts];
+  },
+  /** Computes until the signal is aborted, and returns with its code as the progress. */
+  stop({ signal, progress }) {
+    void progress("started");
+    while (!signal.aborted);
+    void progress(signal.reason.code);
+  },
 };
 
 export default (job: Job<unknown>): unknown => FUNCTIONS[job.name]?.(job);

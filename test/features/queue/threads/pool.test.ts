@@ -5,6 +5,7 @@ import { type Client, hasCode, type Job, type Queue } from "../../../../src/clie
 import { testCluster } from "../../../../src/tools/testing/index.ts";
 import { eventually } from "../../../support/network.ts";
 import { suite } from "../../../support/suite.ts";
+import { collectWarnings } from "../../../support/warnings.ts";
 
 const test = suite("queue: threads");
 
@@ -97,6 +98,67 @@ test("`close` with a timeout aborts the signals of threads that compute, and end
     assert.ok(errors.some((error) => /was stopped/.test(String(error))));
     assert.is((await queue.getJobCounts()).waiting, 2);
   }));
+
+test("in a thread, a job that has ended keeps its signal, and each failure has a reason and one report", () =>
+  withQueue(async ({ client, errors, onError }) => {
+    const queue = client.queue<unknown>("pdf", { maxAttempts: 1 });
+    const worker = queue.work(MODULE, { onError });
+    const reasons: unknown[] = [];
+    for (const end of ["return", "throw", "ack", "nack", "dispose", "return"]) {
+      const job = await run(queue, "end", end);
+      assert.is(job?.progress, false, `the signal before ${end}`);
+      if (job?.state === "failed") reasons.push(job.failedReason);
+    }
+    reasons.push((await run(queue, "getter"))?.failedReason);
+    const updated = await run(queue, "update");
+    assert.equal([updated?.data, updated?.result], ["updated", ["updated", updated?.createdAt, 1]]);
+    await worker.close();
+    assert.equal(reasons, [
+      "an object was thrown (status: 503)",
+      "`nack` was called without a reason",
+      "the job was disposed without a call of `ack`",
+      "RangeError",
+    ]);
+    assert.equal(
+      errors.map((error) => (error as Error).message),
+      reasons,
+    );
+  }));
+
+test("`maxRunMs` and `cancel` abort the signal of a thread that computes, and a thread that ignores it is replaced", () =>
+  withQueue(async ({ client, errors, onError }) => {
+    const warnings = collectWarnings("stopped");
+    const queue = client.queue<unknown>("stopped", { maxAttempts: 1 });
+    await using _worker = queue.work(MODULE, { onError });
+    const ids = await queue.pushBulk([
+      { name: "stop", data: null, maxRunMs: 50 },
+      { name: "ignore", data: 3_600_000, maxRunMs: 50 },
+      { name: "stop", data: null, id: "cancelled" },
+    ]);
+    await hasStarted(queue, "cancelled");
+    await queue.cancel("cancelled");
+    await queue.result("cancelled").catch(() => {});
+    const jobs = await Promise.all(ids.map((id) => queue.getJob(id)));
+    assert.equal(
+      jobs.map((job) => `${job?.failureCause} ${job?.progress}`),
+      ["timeout TIMEOUT", "timeout started", "cancelled ABORTED"],
+    );
+    assert.equal([errors.length, errors.every((error) => hasCode(error, "TIMEOUT"))], [2, true]);
+    assert.match(warnings.join(), "Its thread is stopped.");
+  }));
+
+test.slow("a worker starts more threads for a higher concurrency, and keeps one after it is lowered", () =>
+  withQueue(async ({ queue }) => {
+    await using worker = queue.work(MODULE);
+    worker.setConcurrency(2);
+    const ids = await queue.pushBulk([1, 2].map((data) => ({ name: "stop", data })));
+    for (const id of ids) await hasStarted(queue, id);
+    worker.setConcurrency(1);
+    for (const id of ids) await queue.cancel(id);
+    const later = await queue.pushBulk([1, 2, 3].map((data) => ({ name: "thread", data })));
+    assert.is(new Set(await Promise.all(later.map((id) => queue.result(id)))).size, 1);
+  }),
+);
 
 test.slow("a job is kept while its thread computes for longer than `visibilityTimeoutMs`", () =>
   withQueue(async ({ client }) => {

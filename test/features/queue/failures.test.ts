@@ -1,0 +1,155 @@
+/** Failures in workers: the stored reason, the reports, the back-off, and results without room. */
+
+import { runInNewContext } from "node:vm";
+import * as assert from "uvu/assert";
+import type { Job, Queue } from "../../../src/index.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { codeOf, eventually } from "../../support/network.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+import { collectWarnings } from "../../support/warnings.ts";
+
+const test = virtualSuite("queue: failures");
+
+const SMALL = { nodes: 1, config: { quotaBytes: 4 * 1024 * 1024 }, onEvent: () => {} };
+const LARGE_RESULT = "x".repeat(900_000);
+
+const fail = (): never => {
+  throw new Error("declined");
+};
+
+async function whenFinished<T>(queue: Queue<T>, id: string) {
+  await queue.result(id).catch(() => {});
+  return queue.getJob(id);
+}
+
+/** Uses up the memory quota, in a queue from which no worker takes jobs. */
+async function fill(queue: Queue<unknown>): Promise<void> {
+  for (const length of [500_000, 50_000, 5_000]) {
+    while ((await queue.push("x".repeat(length)).catch(() => null)) !== null);
+  }
+}
+
+test("the stored reason says what was thrown, and neither it nor the stack has other properties", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const refused = Object.assign(new AggregateError([new Error("connect ::1:80")]), { code: "ECONNREFUSED" });
+  const cases: readonly (readonly [thrown: unknown, reason: string])[] = [
+    [{ status: 503, headers: { authorization: "secret" }, password: "secret" }, "an object was thrown (status: 503)"],
+    [{ message: "no paper", code: 7 }, "no paper (code: 7)"],
+    [{ status: 429, error: { message: "slow down" } }, "an object was thrown (status: 429): slow down"],
+    [refused, "AggregateError (code: ECONNREFUSED): connect ::1:80"],
+    [new TypeError("fetch failed", { cause: new Error("not found") }), "fetch failed: not found"],
+    [new Error("not sent: timeout", { cause: new Error("timeout") }), "not sent: timeout"],
+    [new Error("invalid", { cause: { password: "secret" } }), "invalid"],
+    [runInNewContext('new RangeError("of another realm")'), "of another realm"],
+    [new RangeError(), "RangeError"],
+    ["text", "text"],
+    ["", "an empty string was thrown"],
+    [undefined, "undefined was thrown"],
+    [null, "null was thrown"],
+    [Symbol("s"), "Symbol(s) was thrown"],
+    [Object.create(null), "an object was thrown"],
+    [new Proxy({}, { get: fail, getPrototypeOf: fail }), "an object was thrown"],
+  ];
+  const queue = cluster.client.queue<number>("q", { maxAttempts: 1 });
+  await using _worker = queue.work(({ data }) => Promise.reject(cases[data]?.[0]), { onError() {} });
+  for (const [i, [, reason]] of cases.entries()) {
+    const job = await whenFinished(queue, await queue.push(i));
+    assert.is(job?.failedReason, reason);
+    assert.not.match(job?.stacktrace.join() ?? "", /secret|\[object/);
+  }
+});
+
+test("a final `nack` causes one warning, also with `take`, by disposal, and if the function throws afterwards", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const warnings = collectWarnings("nacked");
+  const queue = cluster.client.queue("nacked", { maxAttempts: 2 });
+  await queue.push(null, { id: "taken" });
+  await (await queue.take()).nack();
+  const job = await queue.take();
+  await Promise.all([job.nack(), job.nack()]);
+  await queue.push(null, { id: "disposed", attempts: 1 });
+  await (await queue.take())[Symbol.asyncDispose]();
+  const worker = queue.work((job) => job.nack({ reason: "declined", isUnrecoverable: true }).then(fail));
+  await whenFinished(queue, await queue.push(null, { id: "worked" }));
+  await worker.close();
+  assert.equal(warnings, [
+    'Queue "nacked": Job "taken" has failed in attempt 2: `nack` was called without a reason',
+    'Queue "nacked": Job "disposed" has failed in attempt 1: the job was disposed without a call of `ack`',
+    'Queue "nacked": Job "worked" has failed in attempt 1: declined',
+  ]);
+});
+
+test("a job gets its usual back-off if `backoff` returns undefined, and with a warning if `backoff` fails", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const warnings = collectWarnings("backoff");
+  const queue = cluster.client.queue<number>("backoff");
+  const answers = [() => 7_000, () => undefined, () => Number.NaN, fail, async () => fail()];
+  const startsMs = answers.map((): number[] => []);
+  const run = ({ data }: Job<number>): unknown => startsMs[data]?.push(performance.now()) === 1 && fail();
+  const backoff = (_: unknown, { data }: Job<number>) => answers[data]?.() as number;
+  await using _worker = queue.work(run, { backoff, backoffMs: 2_000 });
+  for (const id of await queue.pushBulk(answers.map((_, data) => ({ data })))) await queue.result(id);
+  assert.equal(
+    startsMs.map(([first = 0, second = 0]) => Math.round((second - first) / 1_000)),
+    [7, 2, 2, 2, 2],
+  );
+  assert.is(warnings.filter((text) => text.includes("`backoff` of a worker has failed")).length, 3);
+});
+
+test.virtual.slow(
+  "a child whose result has no room waits for memory without running again, but not for ever",
+  async () => {
+    await using cluster = await testCluster(SMALL);
+    const { client } = cluster;
+    const children = client.queue("children", { visibilityTimeoutMs: 5_000 });
+    const addFlow = (id: string) =>
+      client.queue("parents").push(null, { children: [{ id, queue: children, data: null, attempts: 1 }] });
+    await addFlow("too late");
+    await fill(client.queue("other"));
+    const runs: string[] = [];
+    await using worker = children.work(({ id }) => runs.push(id) && LARGE_RESULT, { onError() {} });
+    assert.match((await whenFinished(children, "too late"))?.failedReason ?? "", "quota");
+    await worker.pause();
+    await client.queue("other").drain();
+    await addFlow("in time");
+    await fill(client.queue("other"));
+    worker.resume();
+    await sleep(3_000);
+    assert.is((await children.getJob("in time"))?.state, "active");
+    await client.queue("other").drain();
+    const parent = await client.queue("parents").take();
+    assert.ok((await parent.getChildrenValues())[0] === LARGE_RESULT);
+    assert.equal(runs, ["too late", "in time"]);
+  },
+);
+
+test("a kept job whose result has no room completes without its result", async () => {
+  await using cluster = await testCluster(SMALL);
+  const warnings = collectWarnings("kept");
+  const queue = cluster.client.queue("kept");
+  const id = await queue.push(null, { removeOnComplete: false });
+  await fill(cluster.client.queue("other"));
+  const worker = queue.work(() => LARGE_RESULT);
+  assert.is(await codeOf(queue.result(id)), "RESULT_NOT_STORED");
+  await worker.close();
+  assert.is((await queue.getJob(id))?.attemptsMade, 1);
+  assert.match(warnings.join(), "The memory quota is used up");
+});
+
+test.virtual.slow(
+  "a worker that gets no job because kept jobs use up the quota warns with the remedy, and continues after it",
+  async () => {
+    await using cluster = await testCluster(SMALL);
+    const warnings = collectWarnings("full");
+    const queue = cluster.client.queue("full", { defaultJobOptions: { removeOnComplete: false } });
+    const ids = await queue.pushBulk(Array.from({ length: 300 }, () => ({ data: null })));
+    await fill(cluster.client.queue("other"));
+    await using _worker = queue.work(() => "x".repeat(5_000), { concurrency: 50 });
+    await eventually("the warning", () => warnings.some((text) => text.includes("`queue.drain({ states")));
+    await queue.drain({ states: ["completed"] });
+    await codeOf(queue.result(ids.at(-1) ?? ""));
+  },
+);
+
+test.run();

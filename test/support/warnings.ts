@@ -1,0 +1,16 @@
+/** The warnings of this process. */
+
+import { warningOutput } from "../../src/platform/runtime/warning.ts";
+import { afterTest } from "./suite.ts";
+
+/**
+ * Collects the warnings about a queue until the end of the test, and prints none. Each test needs a queue name of its
+ * own, because warnings are rate-limited for each queue.
+ */
+export function collectWarnings(queue: string): string[] {
+  const { emit } = warningOutput;
+  const texts: string[] = [];
+  warningOutput.emit = (text) => void (text.startsWith(`Queue "${queue}": `) && texts.push(text));
+  afterTest(() => Object.assign(warningOutput, { emit }));
+  return texts;
+}
