@@ -167,6 +167,9 @@ inBrowser("an operator sees why the jobs of a group wait, a flow and a stack, an
       const page = await browser.newPage();
       const open = (name: string) => page.locator("#tables").getByRole("link", { name }).first().click();
       const see = (name: string | RegExp) => page.getByRole("row", { name }).waitFor();
+      await page.goto(url);
+      await heading(page, "of the jobs in mails have failed.");
+      assert.ok(await page.locator("#ring").isVisible(), "a cluster of several nodes opens with the ring");
       await page.goto(`${url}#schedules/mails`);
       await see("<b>news</b> 0 9 1 1 * (UTC)");
       await page.goto(`${url}#groups/mails`);

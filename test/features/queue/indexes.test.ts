@@ -10,10 +10,14 @@ import { LIMITS, TestQueues } from "./test-queues.ts";
 
 const test = suite("queue: indexes");
 
+/** The start of the pieces of a snapshot that have the rows of the machine. */
+const ROWS = "020000000003";
+
 /** Returns the size of all tables. Every row adds to it, except for further rows of the statistics. */
 function tableBytesOf(machine: TestQueues): number {
   const loader = queues.state().load();
-  loader.add(Buffer.from(JSON.parse(machine.content)[0][2], "hex"));
+  const pieces: string[] = JSON.parse(machine.content)[0];
+  for (const hex of pieces) if (hex.startsWith(ROWS)) loader.add(Buffer.from(hex.slice(ROWS.length), "hex"));
   return loader.finish().bytes;
 }
 

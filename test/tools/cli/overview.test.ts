@@ -17,22 +17,29 @@ const read = (client: Client) => {
 };
 const titleOf = async (client: Client) => (await read(client)).trouble?.title.replace("\u00a0", " ");
 
-test("the headline names failed attempts and failed jobs for five minutes, but no cancelled jobs", () =>
-  withPrompt(async ({ client }) => {
-    const mails = client.queue("mails", { maxAttempts: 2 });
-    await mails.cancel(await mails.push(null));
-    assert.is(await titleOf(client), undefined);
-    await mails.pushBulk([{ data: 1 }, { data: 2 }]);
-    await (await mails.take()).ack();
-    await (await mails.take()).nack({ delayMs: 0 });
-    assert.is(await titleOf(client), "50 % of the attempts in mails have failed.");
-    await (await mails.take()).nack({ reason: "no mailbox" });
-    assert.is(await titleOf(client), "50 % of the jobs in mails have failed.");
-    assert.is((await read(client)).period, "5 minutes");
-    await sleep(300_000);
-    const { trouble, period, failedCount, queues } = await read(client);
-    assert.equal([trouble, period, failedCount, queues[0]?.lastFailure?.reason.text], [null, "hour", 2, "no mailbox"]);
-  }));
+test(
+  "the headline names failed attempts and failed jobs for five minutes, but no cancelled jobs",
+  () =>
+    withPrompt(async ({ client }) => {
+      const mails = client.queue("mails", { maxAttempts: 2 });
+      await mails.cancel(await mails.push(null));
+      assert.is(await titleOf(client), undefined);
+      await mails.pushBulk([{ data: 1 }, { data: 2 }]);
+      await (await mails.take()).ack();
+      await (await mails.take()).nack({ delayMs: 0 });
+      assert.is(await titleOf(client), "50 % of the attempts in mails have failed.");
+      await (await mails.take()).nack({ reason: "no mailbox" });
+      assert.is(await titleOf(client), "50 % of the jobs in mails have failed.");
+      assert.is((await read(client)).period, "5 minutes");
+      await sleep(300_000);
+      const { trouble, period, failedCount, queues } = await read(client);
+      assert.equal(
+        [trouble, period, failedCount, queues[0]?.lastFailure?.reason.text],
+        [null, "hour", 2, "no mailbox"],
+      );
+    }),
+  { timeoutMs: 600_000 },
+);
 
 test("the headline names a queue whose jobs have waited long for a worker, unless it is paused", () =>
   withPrompt(async ({ client }) => {
