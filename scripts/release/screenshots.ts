@@ -19,7 +19,7 @@ const FOLDER = path.join(import.meta.dirname, "..", "..", "src", "guides", "imag
 const SIZE = { width: 1280, height: 860 };
 const TUTORIAL_SIZE = { width: 1280, height: 634 };
 const OVERVIEW_SIZE = { width: 1280, height: 750 };
-const OVERVIEW_SECONDS = 280;
+const OVERVIEW_SECONDS = 265;
 const NODES = 5;
 const MAX_SEED = 500;
 
@@ -89,7 +89,8 @@ async function takeTutorial(): Promise<void> {
 async function takeOverview(): Promise<void> {
   Object.assign(realEnvironment, { processName: "web-1, pid 4711, server.js" });
   const dataDir = mkdtempSync(path.join(os.tmpdir(), "conclave-"));
-  const { client } = await join({ oneHost: true, dataDir, thread: false });
+  const node = await join({ oneHost: true, dataDir, thread: false });
+  const { client } = node;
   const mails = client.queue<boolean>("mails", { maxAttempts: 1 });
   const thumbnails = client.queue("thumbnails");
   const reports = client.queue("reports");
@@ -99,7 +100,8 @@ async function takeOverview(): Promise<void> {
   reports.work(() => {});
   await reports.schedule("sales", null, { everyMs: 60_000 });
   await client.lock("invoices");
-  for (let second = 0; second < OVERVIEW_SECONDS; second++) {
+  const startMs = Date.now();
+  for (let second = 0; second < OVERVIEW_SECONDS; second = (Date.now() - startMs) / 1_000) {
     const length = Math.round(3 + 2 * Math.sin(second / 25));
     await mails.pushBulk(Array.from({ length }, () => ({ data: second > 100 && Math.random() < 0.39 })));
     await thumbnails.pushBulk(Array.from({ length: second < 200 ? 1 + (length % 2) : 4 }, () => ({ data: null })));
@@ -111,6 +113,7 @@ async function takeOverview(): Promise<void> {
   await page.getByRole("heading", { level: 1, name: "have failed" }).waitFor();
   await page.getByRole("link", { name: "invoices" }).waitFor();
   await save(page, "overview.png", OVERVIEW_SIZE);
+  await node.close();
   rmSync(dataDir, { recursive: true });
 }
 

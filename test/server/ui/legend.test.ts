@@ -39,7 +39,10 @@ test("the legend shows every colour", () => {
 });
 
 /** Classes of the layout, of controls, and of text that explains itself. */
-const FRAME = "actions add advice cells data event header members node on row skip time tools tree verdict".split(" ");
+const FRAME =
+  "actions add advice cells completed data event failed header members node on queue retried row skip time tools tree verdict".split(
+    " ",
+  );
 
 test("the legend has a sample of every class that the style sheets give a line, a background or a signal colour", () => {
   const isVisible = /^ *(background|border[\w-]*|opacity|stroke[\w-]*):|var\(--(warn|bad|gap|term\d)\)/m;

@@ -43,7 +43,7 @@ inBrowser("the page shows the cluster without the node that is down, and its pas
       const url = new URL(route.request().url());
       if (url.pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
       const id = url.pathname === "/ui/recording" ? "n2" : url.hostname;
-      if (id === "n1") return route.abort("connectionrefused");
+      if (url.pathname === "/ui/access" || id === "n1") return route.abort("connectionrefused");
       const term = { term: 2, leader: "n2", lastTerm: 2 };
       const records = [
         state(0, { role: id === "n2" ? "leader" : "follower", ...term }),
@@ -159,7 +159,12 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
   const cells = [{ text: MARKUP, link: ["javascript:alert(1)", MARKUP] }, { text: value }];
   const buttons = [{ label: "Retry", question: MARKUP, consequence: MARKUP, command: [] }];
   const table = { title: MARKUP, columns: [MARKUP], rows: [{ cells, buttons }], note: MARKUP, next: [MARKUP] };
+  const [name, cell] = cells;
+  const queue = { name, status: cell, figures: [{ label: MARKUP, cell }], chart: [[1, 1, 1]], buttons: [] };
+  const queues = [{ ...queue, lastFailure: { reason: name, ago: MARKUP } }];
+  const trouble = { title: MARKUP, details: MARKUP, link: { text: MARKUP, command: ["javascript:alert(1)"] } };
   return {
+    "/ui/overview": { trouble, queues, queueCount: 1, failedCount: 1, others: null, period: MARKUP },
     "/ui/listing": { tables: [table], search: { label: MARKUP, text: MARKUP, command: [null] } },
     "/ui/recording": recording(MARKUP, records, { cluster: MARKUP, members, endMs: START_MS + 2_300 }),
     "/ui/access": { isAdmin: true, processes: null },
@@ -197,6 +202,8 @@ inBrowser("names and values from a cluster or a recording never become elements,
     await seeText("details");
     await page.getByRole("link", { name: "Members" }).click();
     await seeText("member-rows");
+    await page.getByRole("link", { name: "Overview" }).click();
+    await seeText("title", "summary", "advice", "overview-queues", "overview-locks");
     await page.getByRole("link", { name: "Queues" }).click();
     await page.getByRole("button", { name: "Retry" }).click();
     await seeText("tables", "question", "consequence");

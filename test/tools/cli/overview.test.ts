@@ -35,7 +35,7 @@ test(
       const { trouble, period, failedCount, queues } = await read(client);
       assert.equal(
         [trouble, period, failedCount, queues[0]?.lastFailure?.reason.text],
-        [null, "hour", 2, "no mailbox"],
+        [null, "15 minutes", 2, "no mailbox"],
       );
     }),
   { timeoutMs: 600_000 },

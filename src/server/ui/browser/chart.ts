@@ -1,7 +1,8 @@
 /** Draws the chart of a queue. Completed jobs are above its axis and failures are below, so it needs no colours. */
 
 import type { Chart } from "../../../transport/protocol/overview.ts";
-import { html, svg, type TemplateResult } from "./template.ts";
+import { JOBS } from "./marks.ts";
+import { html, type TemplateResult } from "./template.ts";
 
 const HEIGHT = 48;
 /** One failure among thousands of jobs still has a visible bar. */
@@ -23,15 +24,17 @@ export function drawChart(chart: Chart, period: string): TemplateResult {
   const totals = (["completed", "failed", "retried"] as const).map((name, i) => ({ name, count: sum(i as 0 | 1 | 2) }));
   const shown = totals.filter(({ name, count }) => name !== "retried" || count > 0);
   const textOf = ({ name, count }: (typeof totals)[number]): string => `${count.toLocaleString("en")} ${name}`;
-  const shapes = svg`<path class="completed" d="${bars(([count]) => [axis - GAP, -heightOf(count)])}"/>
-    <path class="failed" d="${bars(([, count]) => [axis + GAP, heightOf(count)])}"/>
-    <path class="retried" d="${bars(([, failed, count]) => [axis + GAP + heightOf(failed), heightOf(count)])}"/>
-    <path class="axis" d="M0 ${axis}H${chart.length}"/>`;
+  const shapes = [
+    JOBS.completed(bars(([count]) => [axis - GAP, -heightOf(count)])),
+    JOBS.failed(bars(([, count]) => [axis + GAP, heightOf(count)])),
+    JOBS.retried(bars(([, failed, count]) => [axis + GAP + heightOf(failed), heightOf(count)])),
+    JOBS.axis(0, axis, chart.length),
+  ];
   return html`<figure class="jobs">
     <svg viewBox="0 0 ${chart.length} ${HEIGHT}" preserveAspectRatio="none" role="img"
       aria-label="Jobs in the last ${period}: ${shown.map(textOf).join(", ")}">${shapes}</svg>
     <figcaption aria-hidden="true">
-      ${shown.map((total) => html`<span class="${total.count === 0 ? "none" : total.name}">${textOf(total)}</span>`)}
+      ${shown.map((total) => html`<span class="${total.count === 0 ? "" : total.name}">${textOf(total)}</span>`)}
     </figcaption>
   </figure>`;
 }

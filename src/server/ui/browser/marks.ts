@@ -106,6 +106,29 @@ part("Colours", {
   changed: styled("A key that has just changed, or the selected node", html`<span class="new selected">text</span>`),
 });
 
+const bars = (meaning: string, colour: string, opacity: number) =>
+  shape(
+    meaning,
+    28,
+    (outline: string) => svg`<path d="${outline}" fill="${colour}" opacity="${opacity}"/>`,
+    "M-11 9h6v-10h-6zM-3 9h6v-18h-6zM5 9h6v-13h-6z",
+  );
+
+export const JOBS = part("Chart of a queue", {
+  completed: bars("Above the axis: completed jobs", "var(--term2)", 1),
+  failed: bars("Below the axis: jobs that have failed for good", "var(--bad)", 1),
+  retried: bars("Below the failed jobs: failed attempts whose jobs were retried", "var(--warn)", 0.6),
+  axis: shape(
+    "The time, up to the present on the right",
+    28,
+    (x: number, y: number, width: number) =>
+      svg`<path d="M${x} ${y}h${width}" stroke="var(--minor)" opacity="0.5" vector-effect="non-scaling-stroke"/>`,
+    -14,
+    0,
+    28,
+  ),
+});
+
 export const RADII = { leader: 28, voter: 24, learner: 19 };
 const NODE_SIZE = 68;
 

@@ -2,6 +2,7 @@
 
 import { queues } from "../../../features/queue/machine/machine.ts";
 import {
+  type Activity,
   lacksWorker,
   type QueueOverview,
   type QueuesOverview,
@@ -9,7 +10,7 @@ import {
 } from "../../../features/queue/machine/overview.ts";
 import { type Ends, OTHER_QUEUES } from "../../../features/queue/machine/statistics.ts";
 import type { Cell } from "../../../transport/protocol/listing.ts";
-import type { Overview, QueueRow, Trouble } from "../../../transport/protocol/overview.ts";
+import type { Chart, Overview, QueueRow, Trouble } from "../../../transport/protocol/overview.ts";
 import type { ConsoleContext } from "../console/command.ts";
 import { agoText, commandOf, textOf } from "../console/listing.ts";
 import { longestWaitText, pauseButton, retryButtons } from "../console/queue-listings.ts";
@@ -23,24 +24,39 @@ const MAX_RETRIED_SHARE = 0.1;
 /** A queue can lack workers for this long, for example during a deployment. */
 const MAX_WAIT_FOR_WORKER_MS = 30_000;
 
+interface Period {
+  readonly period: string;
+  toChart(activity: Activity): Chart;
+}
+
+const HOUR: Period = { period: "hour", toChart: ({ hour }) => hour };
+/** The charts have the first of these periods that shows all jobs of the last hour. */
+const PERIODS: readonly Period[] = [
+  { period: "5 minutes", toChart: ({ recent }) => recent },
+  ...[15, 30].map((count): Period => ({ period: `${count} minutes`, toChart: ({ hour }) => hour.slice(-count) })),
+];
+
 export async function readOverview(context: ConsoleContext): Promise<Overview> {
   const found = await context.client.machine(queues).overview({ limit: MAX_QUEUES }, TIMEOUT);
   const { queueCount, failedCount, others } = found;
-  // The charts have the finer scale as long as it shows all jobs of the last hour.
-  const hasOlderJobs = [others, ...found.queues.map(({ activity }) => activity)].some(
-    (activity) => activity !== null && totalOf(sumOf(activity.hour)) > totalOf(sumOf(activity.recent)),
-  );
-  const scale = hasOlderJobs ? "hour" : "recent";
+  const activities = [others, ...found.queues.map(({ activity }) => activity)].filter((one) => one !== null);
+  const showsAll = ({ toChart }: Period): boolean =>
+    activities.every((one) => endsIn(toChart(one)) >= endsIn(one.hour));
+  const { period, toChart } = PERIODS.find(showsAll) ?? HOUR;
   return {
     trouble: findFailures(found) ?? findMissingWorker(found, context),
-    queues: found.queues.map((queue) => ({ ...describeQueue(queue, context), chart: queue.activity?.[scale] ?? null })),
+    queues: found.queues.map((queue) => ({
+      ...describeQueue(queue, context),
+      chart: queue.activity && toChart(queue.activity),
+    })),
     queueCount,
     failedCount,
-    others: others !== null && totalOf(sumOf(others[scale])) > 0 ? others[scale] : null,
-    period: hasOlderJobs ? "hour" : "5 minutes",
+    others: others !== null && endsIn(others.hour) > 0 ? toChart(others) : null,
+    period,
   };
 }
 
+const endsIn = (chart: Chart): number => totalOf(sumOf(chart));
 const totalOf = ([completed, failed, retried]: Ends): number => completed + failed + retried;
 const numberText = (count: number): string => count.toLocaleString("en");
 const nameText = (name: string): string => textOf(name, MAX_NAME_LENGTH);
@@ -91,7 +107,7 @@ function findMissingWorker({ queues: listed }: QueuesOverview, context: ConsoleC
 
 /** A busy worker has no job for a moment between two jobs, so a queue that has just finished jobs has a worker. */
 const isUnattended = (queue: QueueOverview): boolean =>
-  lacksWorker(queue) && totalOf(sumOf(queue.activity?.recent.slice(-2) ?? [])) === 0;
+  lacksWorker(queue) && endsIn(queue.activity?.recent.slice(-2) ?? []) === 0;
 
 function describeStatus(queue: QueueOverview, context: ConsoleContext): Cell {
   const { isPaused, resumesAt, counts, idleWorkers } = queue;
