@@ -37,7 +37,7 @@ export function pageOf<State, Item>(
 /**
  * Returns the first `count` matching names, sorted. Holds at most twice that many at a time, however many names exist.
  */
-function firstNames(names: Iterable<string>, prefix: string, after: string, count: number): readonly string[] {
+export function firstNames(names: Iterable<string>, prefix: string, after: string, count: number): readonly string[] {
   let found: string[] = [];
   let last: string | undefined;
   for (const name of names) {

@@ -67,7 +67,7 @@ test("the counters have each end by its cause, also of jobs that are not kept, a
   assert.equal(machine.query("overview", { limit: 1 }).recent, [{ name: "q", ends: [3, 2, 2] }]);
 });
 
-test("failed jobs that give way to the jobs of another queue are counted for their own queue", () => {
+test("failed jobs that are evicted by a command of another queue are counted for their own queue", () => {
   const machine = new TestQueues();
   machine.pushWith("a", { attempts: 1 });
   machine.nack(machine.takeReady("1"));

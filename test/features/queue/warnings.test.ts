@@ -63,7 +63,7 @@ test("many failures cause few events, whose counts include every job, also if th
   assert.equal([warnings.length, totalOf(warnings)], [32, 120]);
 });
 
-test("failed jobs that give way to another queue are reported with their number, and kept jobs with the quota", async () => {
+test("failed jobs that another queue evicts are reported with their number, and kept jobs with the quota", async () => {
   const { cluster, warnings } = await startCluster(1);
   await using _cluster = cluster;
   const data = "x".repeat(20_000);

@@ -1,8 +1,8 @@
 /** The query for the first view of the live page: the queues that matter most, with their recent jobs. */
 
 import type { QueryContext } from "../../../machine/typed/definition.ts";
-import { compareTexts } from "./job-list.ts";
-import { countsOf, namesOf, type QueueSummary, summaryOf } from "./queries.ts";
+import { firstNames } from "../../shared/named-page.ts";
+import { namesOf, type QueueSummary, summaryOf } from "./queries.ts";
 import type { State } from "./state.ts";
 import { type Ends, OTHER_QUEUES, SCALES, type StatisticsRow, seriesOf } from "./statistics.ts";
 
@@ -28,6 +28,8 @@ export interface QueuesOverview {
   readonly others: Activity | null;
 }
 
+/** The number of different results of `rankOf`. */
+const RANKS = 5;
 const RECENT_MS = SCALES.recent.stepMs * SCALES.recent.steps;
 
 export const sumOf = (series: readonly Ends[]): Ends =>
@@ -47,9 +49,14 @@ export function overview(state: State, { limit }: { readonly limit: number }, { 
   }
   const labelOf = (name: string): string => (name === OTHER_QUEUES ? "" : name); // That row is not the queue's own.
   // The names decide within a rank, so that the queues do not change their places with every job.
-  const ranked = Array.from(names, (name) => ({ name, rank: rankOf(state, name, recent.get(labelOf(name)), nowMs) }));
-  ranked.sort((a, b) => a.rank - b.rank || compareTexts(a.name, b.name));
-  const queues = ranked.slice(0, limit).map(({ name }): QueueOverview => {
+  const ranks = Array.from({ length: RANKS }, (): string[] => []);
+  let failedCount = 0;
+  for (const name of names) {
+    ranks[rankOf(state, name, recent.get(labelOf(name)), nowMs)]?.push(name);
+    failedCount += state.history.listOf(name, "failed")?.size ?? 0;
+  }
+  const first = ranks.flatMap((ofRank) => firstNames(ofRank, "", "", limit)).slice(0, limit);
+  const queues = first.map((name): QueueOverview => {
     const job = lastFailureOf(state, name);
     const lastFailure = job && { id: job.id, reason: job.reason ?? "", finishedAt: job.finishedAt };
     return { ...summaryOf(state, name), activity: activityOf(statistics.get(labelOf(name)), nowMs), lastFailure };
@@ -57,7 +64,7 @@ export function overview(state: State, { limit }: { readonly limit: number }, { 
   return {
     queues,
     queueCount: names.size,
-    failedCount: ranked.reduce((sum, { name }) => sum + (state.history.listOf(name, "failed")?.size ?? 0), 0),
+    failedCount,
     recent: Array.from(recent, ([name, ends]) => ({ name, ends })),
     others: activityOf(statistics.get(OTHER_QUEUES), nowMs),
   };
@@ -69,7 +76,8 @@ function rankOf(state: State, name: string, ends: Ends | undefined, nowMs: numbe
   const job = lastFailureOf(state, name);
   if (failed > 0 || (job !== null && nowMs - job.sinceMs < RECENT_MS)) return 0;
   if (retried > 0) return 1;
-  const { waiting, active } = countsOf(state, name);
+  const lists = state.queues.get(name)?.lists;
+  const [waiting, active] = [lists?.waiting.size ?? 0, lists?.active.size ?? 0];
   if (waiting > 0 && completed === 0 && active === 0) return 2;
   return waiting + active + completed > 0 || job !== null ? 3 : 4;
 }

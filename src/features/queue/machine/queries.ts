@@ -10,7 +10,6 @@ import {
   type FinishedJob,
   groupOf,
   isFinished,
-  JOB_STATES,
   type JobData,
   type JobLimits,
   type JobState,
@@ -317,9 +316,14 @@ function limitsOfQueue(queue: QueueState | undefined): QueueLimits {
 
 export function countsOf({ queues, history }: State, name: string): JobCounts {
   const lists = queues.get(name)?.lists;
-  const countOf = (state: JobState): number =>
-    (state === "completed" || state === "failed" ? history.listOf(name, state) : lists?.[state])?.size ?? 0;
-  return Object.fromEntries(JOB_STATES.map((state) => [state, countOf(state)])) as JobCounts;
+  return {
+    waiting: lists?.waiting.size ?? 0,
+    delayed: lists?.delayed.size ?? 0,
+    "waiting-children": lists?.["waiting-children"].size ?? 0,
+    active: lists?.active.size ?? 0,
+    completed: history.listOf(name, "completed")?.size ?? 0,
+    failed: history.listOf(name, "failed")?.size ?? 0,
+  };
 }
 
 /**
