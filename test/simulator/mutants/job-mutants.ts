@@ -114,8 +114,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/deduplication.ts",
-        find: "latest.taken !== undefined || latest.children",
-        replace: "latest.children",
+        find: "{ ...latest, hasSuccessor: true });\n    return undefined;",
+        replace: "{ ...latest, data: added.data });\n    return latest.id;",
       },
     ],
   },

@@ -2,6 +2,7 @@
 
 import type { Mutant } from "./mutant.ts";
 
+const BURSTS = { profile: "calm", features: ["queue-bursts"] } as const;
 const GROUPS = { profile: "calm", features: ["queue-groups"] } as const;
 const FLOWS = { profile: "calm", features: ["queue-flows"] } as const;
 const JOBS = { profile: "calm", features: ["queue-jobs"] } as const;
@@ -23,7 +24,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
   {
     name: "due-jobs-lose-their-places",
     rule: "A new job does not overtake jobs whose delays end in several commands.",
-    ...GROUPS,
+    ...BURSTS,
     caughtBy: ["order-kept"],
     edits: [
       { file: "features/queue/machine/wake.ts", find: "reserved === undefined || isInFlow(job) ?", replace: "true ?" },
@@ -55,7 +56,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
   {
     name: "job-starts-under-old-limits",
     rule: "No job starts until all groups have the new default limits.",
-    ...GROUPS,
+    ...BURSTS,
     caughtBy: ["queue-limits"],
     edits: [
       {

@@ -31,7 +31,11 @@ import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
 import { createOnceWorkload } from "./features/once-workload.ts";
 import { createPresenceWorkload } from "./features/presence-workload.ts";
 import { createOldProgram, createProgram, type QueueSizes, REAL_SIZES } from "./features/programs.ts";
-import { createQueueFlowWorkload, createQueueGroupWorkload } from "./features/queue-group-workload.ts";
+import {
+  createQueueBurstWorkload,
+  createQueueFlowWorkload,
+  createQueueGroupWorkload,
+} from "./features/queue-group-workload.ts";
 import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
 import { TransitionLog } from "./features/queue-model/transition-log.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
@@ -62,6 +66,7 @@ export const EXCLUSIVE: readonly string[] = ["actor-rows", "adversary", "backups
 const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonly create: CreateFeatureWorkload }>> = {
   "actor-rows": { weight: 4, create: createRowsWorkload },
   actors: { weight: 6, create: createActorWorkload },
+  "queue-bursts": { weight: 1, create: createQueueBurstWorkload },
   "queue-flows": { weight: 2, create: createQueueFlowWorkload },
   "queue-groups": { weight: 2, create: createQueueGroupWorkload },
   "queue-jobs": { weight: 2, create: createQueueJobWorkload },

@@ -33,6 +33,7 @@ const MAX_RUN_MS = 150;
 const RECENT_JOBS = 40;
 const RETRIES = 4;
 const SIMILAR_JOBS = 3;
+const BURST_DELAY_MS = 20;
 const DRAINED_STATES = [
   ["waiting", "delayed", "waiting-children"],
   ["waiting", "completed"],
@@ -64,6 +65,8 @@ interface Mix {
   readonly flowShare: number;
   readonly limitShare: number;
   readonly failureShare: number;
+  /** If true, half of the operations send a command into the middle of work that takes several commands. */
+  readonly hasBursts?: true;
 }
 
 export const createQueueGroupWorkload: CreateFeatureWorkload = (context) =>
@@ -71,6 +74,15 @@ export const createQueueGroupWorkload: CreateFeatureWorkload = (context) =>
 
 export const createQueueFlowWorkload: CreateFeatureWorkload = (context) =>
   new GroupWorkload(context, { queues: ["flows", "flows 2"], flowShare: 0.7, limitShare: 0.1, failureShare: 0.4 });
+
+export const createQueueBurstWorkload: CreateFeatureWorkload = (context) =>
+  new GroupWorkload(context, {
+    queues: ["bursts"],
+    flowShare: 0.05,
+    limitShare: 0.1,
+    failureShare: 0.25,
+    hasBursts: true,
+  });
 
 const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name, OPTIONS);
 const pickDelay = (prng: Prng, chance: number): number => (prng.chance(chance) ? prng.between(0, MAX_DELAY_MS) : 0);
@@ -115,6 +127,7 @@ class GroupWorkload implements FeatureWorkload {
   async work(worker: Worker): Promise<void> {
     const { prng } = worker;
     const queue = getQueue(worker, prng.pick(this.#mix.queues));
+    if (this.#mix.hasBursts && prng.chance(0.5)) return this.#burst(worker, queue);
     const choice = prng.next();
     if (choice < 0.24) await this.#workForAWhile(worker);
     else if (choice < 0.47) await this.#push(worker);
@@ -142,6 +155,7 @@ class GroupWorkload implements FeatureWorkload {
     this.#lastWorkers ??= this.#startWorkers(worker, run, MAX_CONCURRENCY);
     for (const [name, checker] of this.#model.queues) {
       if (checker.needsResume(null)) await getQueue(worker, name).resume();
+      if (checker.limitsOf("any group").concurrency === 0) await getQueue(worker, name).setLimits({});
       for (const group of GROUPS) {
         if (checker.needsResume(group)) await getQueue(worker, name).resume({ group });
         if (checker.limitsOf(group).concurrency === 0) await getQueue(worker, name).setGroupLimits(group, {});
@@ -284,6 +298,19 @@ class GroupWorkload implements FeatureWorkload {
       await getQueue(worker, this.#mix.queues[0]).push(data, { ...job, ...identity });
       await sleep(prng.between(0, MAX_RUN_MS / 3));
     }
+  }
+
+  /** Adds jobs while many delays end. Then asks for a job while the groups get new limits. */
+  async #burst(worker: Worker, queue: Queue<unknown>): Promise<void> {
+    if (this.#model.openJobs >= MAX_OPEN_JOBS / 2) return this.#workForAWhile(worker);
+    const group = GROUPS.at(-1) as string; // New limits reach this group last.
+    const toJob = (_: unknown, i: number) => ({ data: null, group: GROUPS[i] ?? group, delayMs: BURST_DELAY_MS });
+    await queue.pushBulk(Array.from({ length: MAX_BULK_JOBS }, toJob));
+    await worker.sleep(BURST_DELAY_MS);
+    for (let i = 0; i < SIMILAR_JOBS; i++) await queue.push(null, { group });
+    const take = async () => (await queue.take({ signal: abortAfter(worker, MAX_DELAY_MS) })).ack();
+    const stopped = queue.setLimits({ group: { concurrency: 0 } });
+    await Promise.all([stopped.finally(() => queue.setLimits({})), take()]);
   }
 
   async #pause({ prng, sleep }: Worker, queue: Queue<unknown>): Promise<void> {
