@@ -1,4 +1,4 @@
-/** Traces the time for which a client holds a lock or a job. */
+/** Traces the time for which a client holds a lock. */
 
 import { hasCode } from "../../platform/errors.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
