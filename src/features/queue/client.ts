@@ -244,12 +244,18 @@ export class WorkQueue<T> implements Queue<T> {
     const states = [...new Set(given.states ?? (["waiting", "delayed", "waiting-children"] as const))];
     const request = { queue: this.name, group: toAffectedGroup("queue.drain", given), states };
     const options = callOptionsOf(given);
-    let drain = await this.#inOrder(options, () => this.#machine.drain(request, options));
-    while (!drain.isDone) {
-      const next = await this.#machine.continueDrain({ queue: this.name, id: drain.id }, options);
-      drain = next ?? { ...drain, isDone: true };
-    }
-    return drain.removed;
+    const drain = async (): Promise<number> => {
+      let step = await this.#machine.drain(request, options);
+      while (!step.isDone) {
+        step = (await this.#machine.continueDrain({ queue: this.name, id: step.id }, options)) ?? {
+          ...step,
+          isDone: true,
+        };
+      }
+      return step.removed;
+    };
+    // A later `push` has to wait, because it could be taken for a duplicate of a job that is about to be removed.
+    return translateRejections(this.#client.callOrder.startSeveral(this.name, options, drain));
   }
 
   async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {

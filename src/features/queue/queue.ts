@@ -148,7 +148,7 @@ export interface Queue<T> {
   schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
   /**
    * Adds a failed job again at the end of its group, with all its attempts. Returns false if the queue keeps no failed
-   * job with this id. Also returns false if a newer job with its deduplication id is unfinished, or has replaced it.
+   * job with this id. Also returns false if a newer job has replaced it, or one with its deduplication id is unfinished.
    *
    * In a flow, retrying a parent retries the descendants that made it fail. After a child is retried, its failed
    * ancestors wait for their children again, unless another child is still failed.
@@ -159,7 +159,8 @@ export interface Queue<T> {
   retry(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
    * Calls `retry` for all jobs that have failed so far, in the order in which they have failed. Returns the number of
-   * jobs that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would refuse.
+   * jobs that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would refuse. Of the jobs
+   * of one schedule or deduplication id, retries only the newest, and none while another of them is unfinished.
    *
    * @throws ConclaveError `QUOTA_EXCEEDED`. The jobs that were retried before stay in the queue
    */
@@ -169,7 +170,8 @@ export interface Queue<T> {
    * `failed`, with the `failureCause` "cancelled". Returns false if there was no unfinished job to stop.
    *
    * The signal of an active job is aborted, and the job stays active until its worker has stopped it. If its function
-   * returns before the worker has learned of the cancellation, the job is completed.
+   * returns before the worker has learned of the cancellation, the job is completed. To wait for the end, for example
+   * before you reuse the id, call `result`.
    */
   cancel(id: string | number, options?: CallOptions): Promise<boolean>;
   /**

@@ -275,6 +275,12 @@ export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ??
 export const keepOf = ({ options }: JobRecord, state: JobResult["state"]): KeepJobs | undefined =>
   state === "completed" ? options.removeOnComplete : options.removeOnFail;
 
+/** Returns true if the program has asked to keep a job that ends in this state. Such a job counts toward the quota. */
+export function isKeptAsData(job: JobRecord, state: JobResult["state"]): boolean {
+  const keep = keepOf(job, state);
+  return keep !== undefined && keep.count !== 0;
+}
+
 export const createdAtOf = ({ options, createdMs }: JobRecord): number => options.epochMs + createdMs;
 
 /** Returns the group of a job. All jobs without a group form the group "". */

@@ -84,4 +84,14 @@ test("a cancelled job ends the ttlMs of its deduplication", () => {
   assert.is(machine.pushWith("b", options).id, "b");
 });
 
+test("a job that is being cancelled does not keep a similar job out, but makes it wait", () => {
+  const machine = new TestQueues();
+  machine.pushWith("a", { deduplication: { id: "d" } });
+  const job = machine.takeReady("t");
+  machine.cancel("a");
+  assert.equal([machine.pushWith("b", { deduplication: { id: "d" } }).id, machine.takeAll()], ["b", []]);
+  machine.nack(job);
+  assert.equal(machine.runAll(), ["b"]);
+});
+
 test.run();

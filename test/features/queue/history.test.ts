@@ -62,7 +62,7 @@ test("when memory is short, only the jobs with the default retention are deleted
   assert.equal(machine.ids("completed"), ["asked"]);
 });
 
-test("a kept job stays under another id when a new job takes its id, and can be retried there", () => {
+test("a kept job stays under another id when a new job takes its id, and is not retried beside that job", () => {
   const machine = new TestQueues();
   machine.pushWith("a", { attempts: 1, removeOnFail: {}, data: "1" });
   const first = machine.takeReady("t");
@@ -71,8 +71,22 @@ test("a kept job stays under another id when a new job takes its id, and can be 
   const earlier = `earlier:${first.serial}:a`;
   assert.equal([machine.ids("failed"), machine.job("a", first.serial)?.data], [[earlier], "1"]);
   assert.throws(() => machine.push(earlier), /INVALID_ARGUMENT/);
-  assert.ok(machine.retry(earlier));
-  assert.equal([machine.ids("failed"), machine.runAll()], [[], ["a", earlier]]);
+  assert.equal([machine.retry(earlier), machine.command("remove", { queue: "q", id: earlier })], [false, true]);
+  assert.equal([machine.ids("failed"), machine.runAll()], [[], ["a"]]);
+});
+
+test("jobs that are kept as data take no more memory after their end than they were charged before", () => {
+  const machine = new TestQueues();
+  machine.quota = { ...UNLIMITED, room: { historyBytes: 0, cacheBytes: 0 } };
+  for (let i = 0; i < 300; i++) machine.pushWith(`${i}`, { attempts: 1, removeOnComplete: {}, removeOnFail: {} });
+  const { quotaBytes } = machine;
+  for (let i = 0; i < 100; i++) {
+    machine.cancel(`${299 - i}`);
+    machine.ack(machine.takeReady("t"));
+    machine.command("nack", { ...machine.taken(machine.takeReady("t")), delayMs: 0, reason: "x".repeat(80) });
+  }
+  assert.is(machine.counts().failed, 200);
+  assert.ok(machine.quotaBytes <= quotaBytes, `${machine.quotaBytes} > ${quotaBytes}`);
 });
 
 test("one command removes a bounded number of expired jobs, and a timer removes the others", () => {

@@ -104,33 +104,39 @@ test("a pause ends by itself, is never shortened, and holds up only its group", 
   assert.equal(machine.changes("q\0t"), []);
   machine.advance(1);
   assert.equal([machine.changes("q\0t").length, machine.runAll()], [1, ["a"]]);
+  pause({ durationMs: Number.MAX_SAFE_INTEGER });
   pause({});
   pause({ durationMs: 100 });
   machine.advance(200);
   assert.ok(machine.query("status", { queue: "q" }).isPaused);
 });
 
-test.virtual("later calls of a client do not overtake its pushBulk, and can give up while they wait", async () => {
-  await using cluster = await testCluster({ nodes: 1 });
-  const queue = cluster.client.queue<number>("q");
-  const jobs = (first: number, length: number) =>
-    Array.from({ length }, (_, i) => ({ id: first + i, data: first + i }));
-  const [, , , , isRemoved, aborted, late] = await Promise.all([
-    queue.pushBulk(jobs(0, 1_100)),
-    queue.push(1_100),
-    queue.pushBulk(jobs(1_101, 600)),
-    queue.push(1_701),
-    queue.remove(1_700),
-    codeOf(queue.push(-1, { signal: AbortSignal.abort() })),
-    codeOf(queue.push(-2, { timeoutMs: 0 })),
-  ]);
-  assert.equal([isRemoved, aborted, late], [true, "ABORTED", "TIMEOUT"]);
-  const waiting = await queue.getJobs({ state: "waiting", limit: Number.POSITIVE_INFINITY });
-  assert.equal(
-    waiting.map(({ data }) => data),
-    [...Array(1_700).keys(), 1_701],
-  );
-});
+test.virtual(
+  "later calls of a client do not overtake its pushBulk or drain, and can give up while they wait",
+  async () => {
+    await using cluster = await testCluster({ nodes: 1 });
+    const queue = cluster.client.queue<number>("q");
+    const jobs = (first: number, length: number) =>
+      Array.from({ length }, (_, i) => ({ id: first + i, data: first + i }));
+    const [, , , , isRemoved, aborted, late] = await Promise.all([
+      queue.pushBulk(jobs(0, 1_100)),
+      queue.push(1_100),
+      queue.pushBulk(jobs(1_101, 600)),
+      queue.push(1_701),
+      queue.remove(1_700),
+      codeOf(queue.push(-1, { signal: AbortSignal.abort() })),
+      codeOf(queue.push(-2, { timeoutMs: 0 })),
+    ]);
+    assert.equal([isRemoved, aborted, late], [true, "ABORTED", "TIMEOUT"]);
+    const waiting = await queue.getJobs({ state: "waiting", limit: Number.POSITIVE_INFINITY });
+    assert.equal(
+      waiting.map(({ data }) => data),
+      [...Array(1_700).keys(), 1_701],
+    );
+    await Promise.all([queue.drain(), queue.push(-1, { id: 1_699 })]);
+    assert.is((await queue.getJob(1_699))?.data, -1, "a push after a drain is no duplicate of a drained job");
+  },
+);
 
 test.virtual(
   "children in the queue of their parent have its priority, so that later flows do not starve it",

@@ -90,6 +90,17 @@ test("a retried job of a schedule waits for the schedule's job that runs", () =>
   assert.equal(machine.runAll(), [failed.id]);
 });
 
+test("retryAll repeats only the newest failed job of a schedule", () => {
+  const machine = new TestQueues();
+  machine.schedule(START_MS + MINUTE_MS, { attempts: 1 });
+  for (let i = 0; i < 3; i++) {
+    machine.pass(MINUTE_MS, MINUTE_MS);
+    machine.nack(start(machine));
+  }
+  machine.command("retryAll", { queue: "q", range: null });
+  assert.equal(machine.ids("waiting"), [`schedule:s:${START_MS + 3 * MINUTE_MS}`]);
+});
+
 test("a schedule ends at its limit or its endAt, and only other times start it again", () => {
   for (const end of [{ limit: 2 }, { endAt: START_MS + 2 * MINUTE_MS }]) {
     const machine = new TestQueues();

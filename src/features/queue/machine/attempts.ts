@@ -11,6 +11,7 @@ import {
   BRIEF_REASON_LENGTH,
   createdAtOf,
   type Failure,
+  isKeptAsData,
   type JobState,
   jobIdOf,
   MAX_PROGRESS_BYTES,
@@ -25,7 +26,6 @@ import {
   stateOf,
   type TakeOptions,
 } from "../records.ts";
-import { isKeptAsData } from "./history.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { checkBytes, enqueued, finish, finishCancelled } from "./steps.ts";
@@ -279,7 +279,7 @@ function failAttempt(
   }
   // Finishing a job must work when the quota is used up, see `ackAll`.
   const isBrief = (stack ?? progress) === undefined && (reason?.length ?? 0) <= BRIEF_REASON_LENGTH;
-  if (isBrief || !isKeptAsData(job, "failed")) context.skipQuota();
+  if (isBrief || (job.parent === undefined && !isKeptAsData(job, "failed"))) context.skipQuota();
   finish(queue, job, { state: "failed", token: job.taken.token }, context);
   return "failed";
 }

@@ -52,7 +52,9 @@ export function deduplicate(
   const recent = state.deduplications.get(name, key);
   const hasExpired = ttlMs > 0 && recent === undefined;
   const latest = hasExpired && job.options.mayOverlap ? undefined : queue.identified.ofIdentity(job, "newest");
-  const duplicate = recent?.job ?? (hasExpired && latest?.taken !== undefined ? undefined : latest?.id);
+  // A cancelled job will not do the work. After `ttlMs`, neither does a job that has started.
+  const isOver = latest?.taken !== undefined && (hasExpired || latest.taken.isCancelled === true);
+  const duplicate = recent?.job ?? (isOver ? undefined : latest?.id);
   const id = replace ? replaceLatest(queue, latest, job, context) : duplicate;
   if (ttlMs > 0 && (hasExpired || extend)) {
     context.setTimer(timerOf(name, key), ttlMs, "deduplicationExpired", { queue: name, id: key });

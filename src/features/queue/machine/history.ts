@@ -17,18 +17,10 @@ import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
 import { emptyTree } from "../../../platform/runtime/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
-import {
-  type ChildOutcome,
-  earlierIdOf,
-  type FinishedJob,
-  type JobRecord,
-  type KeepJobs,
-  keepOf,
-  type OfSerial,
-} from "../records.ts";
+import { type ChildOutcome, earlierIdOf, type FinishedJob, type KeepJobs, keepOf, type OfSerial } from "../records.ts";
 import { dropOutcomes } from "./children.ts";
-import { compareTexts, type Identity, JobList, ORDERS } from "./job-list.ts";
-import { newJobFormat, sizeOfFinished } from "./job-rows.ts";
+import { compareTexts, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
+import { newJobFormat, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
 
 type Context = CommandContext<never>;
 type EndState = FinishedJob["state"];
@@ -52,8 +44,10 @@ interface List {
 /** The indexes of a queue that has finished jobs. */
 interface QueueHistory extends Readonly<Record<EndState, JobList<FinishedJob>>> {
   readonly lists: Map<string, List>;
-  /** The failed jobs that have a deduplication id. */
-  readonly deduplicated: JobList<FinishedJob>;
+  /** The failed jobs that have an identity. */
+  readonly identified: JobList<FinishedJob>;
+  /** The options of the jobs that count as data. */
+  readonly options: SharedOptions;
 }
 
 const NO_LIMIT = Number.POSITIVE_INFINITY;
@@ -71,12 +65,6 @@ const EXPIRY_INTERVAL_MS = 1_000;
 const MIN_JOB_BYTES = 500;
 const LIST_BYTES = 1_200;
 const LIST_EXTRA_BYTES = 1_100;
-
-/** Returns true if the program has asked to keep a job that ends in this state. Such a job counts toward the quota. */
-export function isKeptAsData(job: JobRecord, state: EndState): boolean {
-  const keep = keepOf(job, state);
-  return keep !== undefined && keep.count !== 0;
-}
 
 export class JobHistory {
   /**
@@ -97,13 +85,12 @@ export class JobHistory {
   #bytes = 0;
 
   constructor(tables: Tables & { readonly childOutcomes: Table<ChildOutcome & Row> }) {
-    const onChange = (queue: string, before: FinishedJob | undefined, after: FinishedJob | undefined): void => {
-      if (before !== undefined) this.#index(queue, before, -1);
-      if (after !== undefined) this.#index(queue, after, 1);
-    };
-    const options = { sizeOf: sizeOfFinished, newFormat: newJobFormat<FinishedJob>, onChange };
-    this.#optional = tables.addTable({ ...options, isExempt: true });
-    this.#kept = tables.addTable(options);
+    const onChange = (queue: string, before: FinishedJob | undefined, after: FinishedJob | undefined): number =>
+      (before === undefined ? 0 : this.#index(queue, before, -1)) +
+      (after === undefined ? 0 : this.#index(queue, after, 1));
+    const options = { newFormat: newJobFormat<FinishedJob>, onChange };
+    this.#optional = tables.addTable({ ...options, sizeOf: sizeOfOptional, isExempt: true });
+    this.#kept = tables.addTable({ ...options, sizeOf: sizeOfFinished });
     this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
     this.#childOutcomes = tables.childOutcomes;
   }
@@ -129,15 +116,18 @@ export class JobHistory {
     return serial === undefined || latest?.serial === serial ? latest : this.#get(queue, earlierIdOf(id, serial));
   }
 
-  /** Returns the newest failed job with a deduplication id. */
+  /** Returns the newest failed job of an identity. */
   newestFailed(queue: string, identity: Identity): FinishedJob | undefined {
-    return this.#queues.get(queue)?.deduplicated.ofIdentity(identity, "newest");
+    return this.#queues.get(queue)?.identified.ofIdentity(identity, "newest");
   }
 
   /** Adds a job that has just finished, and removes the jobs that then exceed the limits of its list. */
   add(queue: string, job: FinishedJob, context: Context): void {
     if (keepOf(job, job.state)?.count === 0) this.#keepOutcome(queue, job, context);
-    else this.#addToList(queue, job, context);
+    else {
+      const options = this.#queues.get(queue)?.options.get(job.options.text) ?? job.options;
+      this.#addToList(queue, options === job.options ? job : { ...job, options }, context);
+    }
   }
 
   /** Replaces a job, without changing its position. */
@@ -252,19 +242,21 @@ export class JobHistory {
     this.#addToList(queue, { ...job, data: undefined, children: undefined, position, sinceMs }, context);
   }
 
-  #index(queue: string, job: FinishedJob, sign: 1 | -1): void {
+  /** Returns the bytes by which the shared options have grown or shrunk. */
+  #index(queue: string, job: FinishedJob, sign: 1 | -1): number {
     const history = this.#queues.get(queue) ?? newQueueHistory();
     const list = history.lists.get(listIdOf(job)) ?? newList(queue, job);
     list.jobs.update(job, sign);
     if (job.data !== undefined) {
       history[job.state].update(job, sign);
-      if (job.state === "failed" && job.deduplicationId !== undefined) history.deduplicated.update(job, sign);
+      if (job.state === "failed" && hasIdentity(job)) history.identified.update(job, sign);
     }
-    if (isOptional(job)) this.#resize(list, sign * sizeOfFinished(job));
+    if (isOptional(job)) this.#resize(list, sign * sizeOfOptional(job));
     if (list.jobs.size === 0) history.lists.delete(list.id);
     else history.lists.set(list.id, list);
     if (history.lists.size === 0) this.#queues.delete(queue);
     else this.#queues.set(queue, history);
+    return isOptional(job) ? 0 : history.options.count(job.options, sign);
   }
 
   /** Updates the size of an optional list whose jobs have just changed. */
@@ -281,7 +273,8 @@ const newQueueHistory = (): QueueHistory => ({
   lists: new Map(),
   completed: new JobList(ORDERS.newestFirst),
   failed: new JobList(ORDERS.newestFirst),
-  deduplicated: new JobList(ORDERS.identity),
+  identified: new JobList(ORDERS.identity),
+  options: new SharedOptions(),
 });
 
 function newList(queue: string, job: FinishedJob): List {
@@ -296,6 +289,8 @@ function listIdOf(job: FinishedJob): string {
   return keep === undefined ? job.state : `${job.state} ${keep.count} ${keep.ageMs}`;
 }
 
+/** Counts the options in full, so that removing any job of an optional list frees its whole size. */
+const sizeOfOptional = (job: FinishedJob): number => sizeOfFinished(job) + sizeOfOptions(job.options);
 const isOptional = (job: FinishedJob): boolean => job.data === undefined || keepOf(job, job.state) === undefined;
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < OPTIONAL_LISTS.removed.ageMs;

@@ -6,7 +6,14 @@
 import { shallowSizeOf, sizeOf, sizeOfText } from "../../../machine/size.ts";
 import type { RowFormat } from "../../../machine/typed/tables.ts";
 import { readValue, writeValue } from "../../../platform/codec/value-codec.ts";
-import type { FinishedJob, JobData, OpenJob, StoredOptions } from "../records.ts";
+import {
+  BRIEF_REASON_LENGTH,
+  type FinishedJob,
+  isKeptAsData,
+  type JobData,
+  type OpenJob,
+  type StoredOptions,
+} from "../records.ts";
 import { hasIdentity } from "./job-list.ts";
 
 /** The options of a job before they are stored. */
@@ -61,7 +68,32 @@ const ATTEMPT_BYTES = 200;
 const ENTRY_BYTES = 56;
 const OPTIONS_BYTES = 250;
 
+/**
+ * The memory that a job needs in addition when it has finished, with a brief error. A job that is then kept as data is
+ * charged this from the start. Otherwise, draining a queue of small jobs would take the cluster beyond its quota.
+ */
+const END_BYTES = 2 * DETAILS_BYTES + sizeOfText("x".repeat(BRIEF_REASON_LENGTH));
+
 export const sizeOfOptions = ({ text }: StoredOptions): number => OPTIONS_BYTES + 2 * sizeOfText(text);
+
+/** The option objects of some jobs. Jobs with equal options share one object, to save memory. */
+export class SharedOptions {
+  readonly #byText = new Map<string, { readonly options: StoredOptions; jobs: number }>();
+
+  get(text: string): StoredOptions | undefined {
+    return this.#byText.get(text)?.options;
+  }
+
+  /** Counts one job more or less. Returns the bytes by which the shared options have grown or shrunk. */
+  count(options: StoredOptions, sign: 1 | -1): number {
+    const shared = this.#byText.get(options.text) ?? { options, jobs: 0 };
+    shared.jobs += sign;
+    if (shared.jobs !== Number(sign === 1)) return 0;
+    if (sign === 1) this.#byText.set(options.text, shared);
+    else this.#byText.delete(options.text);
+    return sign * sizeOfOptions(options);
+  }
+}
 
 /** Returns the size of a job without its options. */
 export function sizeOfJob(job: OpenJob): number {
@@ -70,17 +102,15 @@ export function sizeOfJob(job: OpenJob): number {
   if (job.dueAfterMs !== undefined) bytes += DELAY_BYTES;
   if (job.options.ordered === true) bytes += ENTRY_BYTES;
   if (hasIdentity(job)) bytes += ENTRY_BYTES;
+  if (isKeptAsData(job, "completed") || isKeptAsData(job, "failed")) bytes += END_BYTES;
   if (taken !== undefined) bytes += ATTEMPT_BYTES + sizeOfText(taken.taker);
   return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
 }
 
-/**
- * Estimates the memory of a finished job. Its options count in full, because it might be the only job that uses them.
- */
+/** Returns the size of a finished job without its options. */
 export const sizeOfFinished = (job: FinishedJob): number =>
   JOB_BYTES +
   DETAILS_BYTES +
-  sizeOfOptions(job.options) +
   sizeOfText(job.id) +
   shallowSizeOf(job.data) +
   shallowSizeOf(job.result) +

@@ -15,11 +15,10 @@ import { pendingSchedule } from "./attempts.ts";
 import { dropOutcomes, openDescendants } from "./children.ts";
 import { endDeduplication } from "./deduplication.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
-import { isKeptAsData } from "./history.ts";
 import { recentStarts } from "./limits.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, Pause, QueueState, State } from "./state.ts";
-import { enqueued, finishCancelled, reportToParent } from "./steps.ts";
+import { enqueued, finishCancelled, reportToParent, toDueMs } from "./steps.ts";
 import { transition } from "./transition.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
@@ -52,9 +51,7 @@ export const manageCommands = {
     const schedule = isFinished(job) ? null : pendingSchedule(openQueue(state, of.queue, context), job, context);
     if (schedule !== null) return schedule;
     const all = [...(isFinished(job) ? [] : [[of.queue, job] as const]), ...openDescendants(state, job)];
-    // Cancelling must work when the quota is used up. Only a job that is kept afterwards takes more memory than before.
-    if (all.some(([, one]) => one.taken === undefined && isKeptAsData(one, "failed"))) context.useReserve();
-    else context.skipQuota();
+    context.skipQuota(); // Cancelling must work when the quota is used up. Its reason is brief.
     for (const [name, { id }] of all) cancelJob(openQueue(state, name, context), id, context);
     return all.length > 0;
   },
@@ -73,7 +70,10 @@ export const manageCommands = {
   /** Stops giving jobs to workers, for a time or until `resume`. Never shortens a pause. */
   pause(state: State, request: OfGroup & { readonly durationMs?: number | undefined }, context: Context): void {
     const { durationMs = Number.POSITIVE_INFINITY } = request;
-    const pause = { untilMs: context.elapsedMs + durationMs, untilAt: context.loggedAt + durationMs };
+    const pause = {
+      untilMs: Number.isFinite(durationMs) ? toDueMs(context.elapsedMs, durationMs) : durationMs,
+      untilAt: context.loggedAt + durationMs,
+    };
     changePause(state, request, (old) => (old !== null && old.untilMs >= pause.untilMs ? old : pause), context);
   },
 

@@ -5,6 +5,7 @@ import {
   type ChildLink,
   type Children,
   createdAtOf,
+  EARLIER,
   type FinishedJob,
   groupOf,
   type JobData,
@@ -12,7 +13,7 @@ import {
   type StoredJob,
 } from "../records.ts";
 import { findChild, findParent, outcomeOf, type Parent, setOutcome } from "./children.ts";
-import { positionOf } from "./job-list.ts";
+import { hasIdentity, positionOf } from "./job-list.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";
 import { addJob, toParentReason } from "./steps.ts";
@@ -52,7 +53,7 @@ export const retryCommands = {
 
   /**
    * Retries jobs in the order in which they have failed, up to the limits of one command. Skips the jobs that were
-   * cancelled or can't be retried.
+   * cancelled or can't be retried. Of each identity, retries only the newest job.
    */
   retryAll(state: State, { queue, group, name, range }: RetryAllRequest, context: Context): Retried {
     let { after, last } = range ?? { after: 0, last: context.fencingToken() };
@@ -62,6 +63,7 @@ export const retryCommands = {
       if (job === undefined || positionOf(job) > last) return { retried, next: null };
       after = positionOf(job);
       if ((group ?? groupOf(job)) !== groupOf(job) || (name ?? job.options.name) !== job.options.name) continue;
+      if (wouldPileUp(state, queue, job)) continue;
       const causes = planRetry(state, { queue, id: job.id });
       visits += job.children?.jobs.length ?? 0;
       if (causes instanceof Rejection || causes.some((cause) => isCancelled(state, state.findJob(cause)))) continue;
@@ -70,6 +72,13 @@ export const retryCommands = {
     return { retried, next: { after, last } };
   },
 };
+
+/** Returns true if the identity of a failed job has a newer failed job, or an unfinished job. */
+function wouldPileUp({ queues, history }: State, queue: string, job: FinishedJob): boolean {
+  if (!hasIdentity(job) || job.options.mayOverlap === true) return false;
+  const open = queues.get(queue)?.identified.ofIdentity(job, "newest");
+  return open !== undefined || history.newestFailed(queue, job)?.serial !== job.serial;
+}
 
 /** Returns true if a failed job or one of its ancestors was cancelled. */
 function isCancelled(state: State, job: StoredJob | undefined): boolean {
@@ -95,16 +104,16 @@ function planRetry(state: State, of: OfJob): readonly OfJob[] | Rejection {
     const failed = children === undefined ? [] : [...failedChildren(state, next.queue, children)];
     if (failed.length === 0) causes.push(next);
     for (const { link } of failed.reverse()) {
-      const child = findChild(state, children as Children, link);
-      if (child?.parent?.id !== next.id) return notResumable(of.id, "child", link);
+      if (findChild(state, children as Children, link) === undefined) return notResumable(of.id, "child", link);
       pending.push(link);
     }
   }
   return causes;
 }
 
-/** Returns true if a newer job with the same deduplication id has replaced a job, or will do the same work. */
+/** Returns true if a newer job with the same id or deduplication id has replaced a job, or will do the same work. */
 function isOutdated({ queues }: State, queue: string, job: FinishedJob | Parent): boolean {
+  if (job.id.startsWith(EARLIER)) return true;
   if (job.deduplicationId === undefined) return false;
   const hasSimilar = queues.get(queue)?.identified.ofIdentity(job, "newest") !== undefined;
   return job.hasSuccessor === true || (hasSimilar && job.options.mayOverlap !== true);
@@ -126,7 +135,7 @@ function* failedChildren(state: State, queue: string, children: Children, first 
 }
 
 function notResumable(id: string, relation: string, gone: OfJob): Rejection {
-  const why = `its ${relation} "${gone.id}" in the queue "${gone.queue}" was removed or is no longer kept (see \`removeOnFail\`)`;
+  const why = `its ${relation} "${gone.id}" in the queue "${gone.queue}" was removed or replaced, or is no longer kept (see \`removeOnFail\`)`;
   const remedy = "Remove what is left of the flow, and add it again.";
   return new Rejection("JOB_NOT_FOUND", undefined, `Job "${id}" can't be retried, because ${why}. ${remedy}`);
 }

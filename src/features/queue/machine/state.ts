@@ -27,7 +27,7 @@ import type { QueueChange, Transition } from "../transitions.ts";
 import { JobHistory } from "./history.ts";
 import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
 import { type Cursor, compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
-import { type JobSettings, newJobFormat, parseOptions, sizeOfJob, sizeOfOptions, toOptionsText } from "./job-rows.ts";
+import { type JobSettings, newJobFormat, parseOptions, SharedOptions, sizeOfJob, toOptionsText } from "./job-rows.ts";
 import type { Starts } from "./limits.ts";
 import { Statistics } from "./statistics.ts";
 
@@ -274,8 +274,7 @@ export class QueueState {
   readonly idle: IdleTakers;
   /** The counts of each group that has jobs. */
   readonly counts = new Map<string, GroupCounts>();
-  /** The shared option objects by their text, each with the number of jobs that use it. */
-  readonly #options = new Map<string, { readonly options: StoredOptions; jobs: number }>();
+  readonly #options = new SharedOptions();
 
   constructor(state: State, name: string, row: QueueRow) {
     this.state = state;
@@ -322,7 +321,7 @@ export class QueueState {
    */
   optionsOf(settings: JobSettings, createdAt: number): StoredOptions {
     const text = toOptionsText(settings, createdAt);
-    return this.#options.get(text)?.options ?? parseOptions(text);
+    return this.#options.get(text) ?? parseOptions(text);
   }
 
   update(changes: Partial<QueueRow>): void {
@@ -370,11 +369,7 @@ export class QueueState {
 
   #countJob({ id, data, options }: OpenJob, sign: 1 | -1): number {
     this.dataBytes += sign * (id.length + byteLengthOf(data));
-    const shared = this.#options.get(options.text) ?? { options, jobs: 0 };
-    shared.jobs += sign;
-    if (shared.jobs !== Number(sign === 1)) return 0;
-    updateMap(this.#options, options.text, shared, sign);
-    return sign * sizeOfOptions(options);
+    return this.#options.count(options, sign);
   }
 }
 

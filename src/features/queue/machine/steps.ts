@@ -50,7 +50,8 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context, fai
   const dueAfterMs = wholeMs + loggedAt - createdAt || undefined;
   // `Math.floor` makes V8 store a small integer. Without it, V8 allocates a heap number.
   const createdMs = Math.floor(createdAt - options.epochMs);
-  const job = newJob(id, data, options, context.fencingToken(), createdMs, toDueMs(elapsedMs, wholeMs), dueAfterMs);
+  const dueMs = wholeMs > 0 ? toDueMs(elapsedMs, wholeMs) : undefined;
+  const job = newJob(id, data, options, context.fencingToken(), createdMs, dueMs, dueAfterMs);
   if (deduplicationId !== undefined) job.deduplicationId = deduplicationId;
   if (traceparent !== undefined) job.traceparent = traceparent;
   if (parent !== undefined) job.parent = parent;
@@ -59,8 +60,7 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context, fai
   transition(queue, failed === undefined ? "added" : "retried", job, context);
 }
 
-const toDueMs = (nowMs: number, delayMs: number): number | undefined =>
-  delayMs > 0 ? Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER) : undefined;
+export const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER);
 
 /**
  * Returns a job as waiting or as delayed, at the end of its group. A job of a flow keeps its position instead, so that a
@@ -70,7 +70,8 @@ export function enqueued(job: OpenJob, delayMs: number, context: Context): OpenJ
   const wholeMs = Math.ceil(delayMs);
   const dueAfterMs = context.loggedAt + wholeMs - createdAtOf(job);
   const position = isInFlow(job) ? positionOf(job) : context.fencingToken();
-  return { ...job, taken: undefined, dueMs: toDueMs(context.elapsedMs, wholeMs), dueAfterMs, position };
+  const dueMs = wholeMs > 0 ? toDueMs(context.elapsedMs, wholeMs) : undefined;
+  return { ...job, taken: undefined, dueMs, dueAfterMs, position };
 }
 
 /** Completes a job, or lets it fail for good. Moves it to the history, and tells its parent. */
