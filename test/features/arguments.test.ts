@@ -99,11 +99,12 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     updateData: { ...job, data: bytes, token: 1 },
     cancel: job,
     retryAll: { queue: "q", group: "g", name: "n", range: { after: 0, last: 1 } },
-    nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true },
+    nack: { ...taken, delayMs: 0, reason: "why", isUnrecoverable: true, lacksRoom: true },
     moveToDelayed: { ...taken, delayMs: 0 },
     jobs: { queue: "q", state: "failed", cursor: null, limit: 1, name: "n", isBrief: true },
     counts: { queue: "q" },
     summary: { queue: "q" },
+    overview: { limit: 1 },
     retry: job,
     changeDelay: { ...job, delayMs: 1 },
     ack: { ...taken, result: bytes, resultError: "why" },
@@ -153,6 +154,7 @@ const OPTIONAL = [
   ...["ack.result", "ack.resultError", "nack.reason", "nack.isUnrecoverable", "job.serial", "job.isBrief"],
   ...["updateData.token", "retryAll.group", "retryAll.name", "drain.group", "resume.group"],
   ...["pause.group", "pause.durationMs", "schedule.startAt", "schedule.endAt", "schedule.limit"],
+  ...["nack.lacksRoom", "refuseCommand.reason", "refuseQuery.reason"],
   "join.types.0.hasDowngrade",
   "save.actor.previous",
   "save.sent",
@@ -202,7 +204,8 @@ for (const definition of BUILT_IN_MACHINES) {
       const before = machine.content;
       for (const [path, wrong] of wrongCopies(valid, method)) assert.throws(() => send(wrong), isCleanRejection, path);
       assert.is(machine.content, before, method);
-      send(valid);
+      if (method.startsWith("refuse")) assert.throws(() => send(valid), /BUSY/);
+      else send(valid);
     }
   });
 }

@@ -40,6 +40,11 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     await this.#machines.restore(Readable.from([...this.#machines.snapshot()]));
   }
 
+  /** Shortens the history of changes to the room of the quota, as a replica does after its commands. */
+  trim(): void {
+    this.#machines.trim(this.quota.room, () => this.#context());
+  }
+
   /** Changes to a newer version of the machine. */
   activate(version: number): void {
     this.#machines.activate({ name: this.#definition.name, version });

@@ -78,7 +78,7 @@ export const queues: Feature = {
       assert.equal(
         failed.map(({ id, data, attemptsMade, failedReason }) => [id, data, attemptsMade, failedReason]),
         [
-          ["2", "worse", 2, null],
+          ["2", "worse", 2, "the job was disposed without a call of `ack`"],
           ["1", "bad", 2, "failure 2"],
         ],
       );

@@ -79,12 +79,14 @@ test("jobs that are kept as data take no more memory after their end than they w
   const machine = new TestQueues();
   machine.quota = { ...UNLIMITED, room: { historyBytes: 0, cacheBytes: 0 } };
   for (let i = 0; i < 300; i++) machine.pushWith(`${i}`, { attempts: 1, removeOnComplete: {}, removeOnFail: {} });
+  machine.trim();
   const { quotaBytes } = machine;
   for (let i = 0; i < 100; i++) {
     machine.cancel(`${299 - i}`);
     machine.ack(machine.takeReady("t"));
     machine.command("nack", { ...machine.taken(machine.takeReady("t")), delayMs: 0, reason: "x".repeat(80) });
   }
+  machine.trim();
   assert.is(machine.counts().failed, 200);
   assert.ok(machine.quotaBytes <= quotaBytes, `${machine.quotaBytes} > ${quotaBytes}`);
 });

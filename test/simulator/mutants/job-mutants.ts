@@ -201,9 +201,9 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-exact"],
     edits: [
       {
-        file: "features/queue/machine/state.ts",
-        find: "this.#options.get(text)?.options ?? parseOptions",
-        replace: "this.#options.values().next().value?.options ?? parseOptions",
+        file: "features/queue/machine/job-rows.ts",
+        find: "this.#byText.get(text)?.options;",
+        replace: "this.#byText.values().next().value?.options;",
       },
     ],
   },
