@@ -12,7 +12,8 @@ import { runInOneProcess } from "../../src/adapters/croner.ts";
 import { cronCoordinator } from "../../src/adapters/node-cron.ts";
 import { Redlock } from "../../src/adapters/redlock.ts";
 import { type Client, connect, createSecret, defineActor, join } from "../../src/index.ts";
-import { testCluster } from "../../src/tools/testing/index.ts";
+import { MIN_QUOTA_BYTES } from "../../src/platform/limits.ts";
+import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { eventually, runtime } from "../support/network.ts";
 import { afterTest, suite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
@@ -66,6 +67,7 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
     await asStranger(() => client.queue("retried").push(1));
   },
   "Queue.work(run)": (client, probe) => client.queue("mails").work(() => probe() ?? tenant.enterWith("last job")),
+  "Queue.work(onCompleted)": (client, onCompleted) => client.queue("completing").work(ignore, { onCompleted }),
   "Queue.work(onError)": (client, onError) => client.queue("failing").work(fail, { onError }),
   "Queue.subscribe(onEvent)": (client, probe) => client.queue("mails").subscribe(probe),
   "Queue.subscribe(onGap)": (client, onGap) => client.queue("mails").subscribe(ignore, { onGap }),
@@ -82,9 +84,24 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
     (await client.queue("twice").take()).signal.addEventListener("abort", probe),
 };
 
+/** Causes more events of jobs than the cluster keeps, while `cluster.client` can't get them. */
+async function missJobEvents(cluster: TestCluster): Promise<void> {
+  const mails = (await cluster.leader()).client.queue("mails");
+  cluster.partition(["n1", "n2", "n3"], ["client"]);
+  for (let round = 0; round < 2; round++) {
+    await mails.pushBulk(
+      Array.from({ length: 500 }, (_, i) => ({ id: `${i}`.padEnd(400), data: i, delayMs: 600_000 })),
+    );
+    await mails.drain();
+  }
+  cluster.heal();
+}
+
 test("each callback of a client runs in the context in which it was passed", async () => {
   probes.clear();
-  await using cluster = await register("testCluster(onEvent)", (onEvent) => testCluster({ actors: [room], onEvent }));
+  await using cluster = await register("testCluster(onEvent)", (onEvent) =>
+    testCluster({ actors: [room], config: { quotaBytes: MIN_QUOTA_BYTES }, onEvent }),
+  );
   const { client } = cluster;
   for (const [name, pass] of Object.entries(OF_CLIENT)) await register(name, (probe) => pass(client, probe));
   await asStranger(async () => {
@@ -92,10 +109,12 @@ test("each callback of a client runs in the context in which it was passed", asy
     for (const data of [1, 2]) await mails.result(await mails.push(data));
     await Promise.all([client.publish("news", 1), client.presence("hall", { value: 1 }), client.put("key", "1")]);
     await Promise.all([client.actor(room, "1").say(), client.queue("failing").push(1)]);
+    await client.queue("completing").push(1);
     const haveRun = (except: RegExp): boolean =>
       [...probes].every(([name, { seen }]) => except.test(name) || seen.size > 0);
     await eventually("all messages", () => haveRun(/signal|onGap/));
     await cluster.restart((await cluster.leader()).id);
+    await missJobEvents(cluster);
     await eventually("all gaps", () => haveRun(/signal/));
     await client.close();
   });

@@ -1,6 +1,6 @@
 /** Conclave with three nodes, each a process with its data on disk. */
 
-import type { Client, Job } from "../../../src/client.ts";
+import type { Client } from "../../../src/client.ts";
 import { readConfig } from "../../../src/platform/config/index.ts";
 import { connectToCluster } from "../../../src/tools/cli/processes/connect.ts";
 import { BenchCluster } from "../cluster.ts";
@@ -48,12 +48,9 @@ export function clientOf(client: Client, worker: Client): SystemClient {
       await jobs.push(id);
     },
     async runJobs({ concurrency, run, onDone }) {
-      const runJob = (job: Job<string>): Promise<void> => {
-        // The signal is aborted when the cluster has confirmed the end of the job. A lost job would run again.
-        if (onDone !== undefined) job.signal.addEventListener("abort", () => onDone(job.data));
-        return run(job.data);
-      };
-      worker.queue<string>(QUEUE).work(runJob, { concurrency });
+      worker
+        .queue<string>(QUEUE)
+        .work((job) => run(job.data), { concurrency, onCompleted: (job) => onDone?.(job.data) });
     },
     async countJobs() {
       const { waiting, delayed, active } = await jobs.getJobCounts();

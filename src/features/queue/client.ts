@@ -61,7 +61,8 @@ import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";
 import { takeNext } from "./worker/take.ts";
 import type { TakenJob } from "./worker/taken-job.ts";
-import { FunctionWorker, type QueueWorker, type WorkOptions } from "./worker/worker.ts";
+import type { WorkOptions } from "./worker/work-options.ts";
+import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
 
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
 

@@ -20,7 +20,8 @@ import type {
 } from "./options.ts";
 import type { JobLimits, QueueLimits } from "./records.ts";
 import type { Job } from "./worker/job.ts";
-import type { QueueWorker, WorkOptions } from "./worker/worker.ts";
+import type { WorkOptions } from "./worker/work-options.ts";
+import type { QueueWorker } from "./worker/worker.ts";
 
 /** A schedule of a queue. It has either `cron` and `timeZone`, or `everyMs`. */
 export interface Schedule {

@@ -10,13 +10,20 @@ import { withoutContext } from "../../../platform/runtime/async-context.ts";
 import { ShortLivedMap } from "../../../platform/runtime/collections.ts";
 import type { ClientEnvironment, Timer } from "../../../platform/runtime/environment.ts";
 import type { queues } from "../machine/machine.ts";
+import type { OfTakenJob } from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
-import type { Hold } from "./hold.ts";
 
 const WATCH_AFTER_MS = 50;
 /** The watch outlasts the last job by up to this time, so that a series of jobs shares it. */
 const LINGER_MS = 1_000;
 const MAX_RECENT = 1_000;
+
+/** What this file needs of the class `Hold`. */
+interface Hold {
+  readonly job: OfTakenJob;
+  readonly delivery: { readonly requestedMs: number; readonly revision: number };
+  cancel(): void;
+}
 
 interface Watch {
   /** Each cancellation after this revision is in `#recent`, or is still to come. */

@@ -5,9 +5,8 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { describeThrown, formatStack } from "../../../platform/stack.ts";
 import { warnOfQueue } from "../context.ts";
 import type { Job } from "./job.ts";
-import type { TakenJob } from "./taken-job.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";
-import type { WorkOptions } from "./worker.ts";
+import type { WorkOptions } from "./work-options.ts";
 
 /** A value that has made an attempt fail. */
 export interface Thrown {
@@ -15,6 +14,7 @@ export interface Thrown {
   readonly reason: string;
   readonly stack?: string | undefined;
   readonly isUnrecoverable?: boolean | undefined;
+  readonly lacksRoom?: boolean | undefined;
 }
 
 export const toThrown = (error: unknown): Thrown => ({
@@ -50,7 +50,7 @@ export class Failures<T> {
   }
 
   /** Returns the delay before the next attempt of a job. */
-  delayMs(job: TakenJob<T>, { error, isUnrecoverable }: Thrown): number {
+  delayMs(job: Job<T> & { backoffMs(firstMs: number): number }, { error, isUnrecoverable }: Thrown): number {
     const isFinal = isUnrecoverable === true || job.attempt >= job.maxAttempts;
     return (isFinal ? undefined : this.#askBackoff(error, job)) ?? job.backoffMs(this.#options.backoffMs ?? 1_000);
   }

@@ -28,12 +28,19 @@ export class Runner<T> {
   readonly threads: ThreadPool | null = null;
   readonly #options: RunnerOptions;
   readonly #failures: Failures<T>;
+  readonly #onCompleted: ((job: Job<T>) => unknown) | undefined;
   /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
   readonly #call: (job: TakenJob<T>) => Promise<Outcome>;
 
-  constructor(options: RunnerOptions, run: ((job: Job<T>) => unknown) | URL, failures: Failures<T>) {
+  constructor(
+    options: RunnerOptions,
+    run: ((job: Job<T>) => unknown) | URL,
+    failures: Failures<T>,
+    onCompleted?: (job: Job<T>) => unknown,
+  ) {
     this.#options = options;
     this.#failures = failures;
+    this.#onCompleted = onCompleted;
     if (typeof run === "function") this.#call = bindContext((job) => callFunction(job, run));
     else {
       const threads = createThreadPool(options.environment, run);
@@ -61,12 +68,14 @@ export class Runner<T> {
     const failures = this.#failures;
     try {
       const resultError = await this.#acknowledge(job, returned);
+      if (this.#onCompleted !== undefined) void this.#reportCompleted(job);
       if (resultError === undefined) return;
       const text = `The result of a job is missing, although the job is completed. ${resultError}`;
       if (!failures.hasOnError) failures.warn("job-result-missing", text);
       void failures.report(resultNotStored(job.id, resultError), job);
     } catch (error) {
-      if (!job.hasEnded) await job.fail(toThrown(error));
+      const lacksRoom = hasCode(error, "QUOTA_EXCEEDED") && job.canRepeat;
+      if (!job.hasEnded) await job.fail({ ...toThrown(error), lacksRoom });
       else if (!job.isCancelled) this.#reportGone(job, error, job.ended);
     }
   }
@@ -118,10 +127,20 @@ export class Runner<T> {
 
   /** Ends a job whose function has called `ack`, `nack` or `moveToDelayed`. */
   async #endAfterOwnCall(job: TakenJob<T>, thrown: Thrown | null): Promise<void> {
-    if ((await job.whenEnded()) || thrown === null) return;
+    const hasReportedFailure = await job.whenEnded();
+    if (job.isCompleted) void this.#reportCompleted(job);
+    if (hasReportedFailure || thrown === null) return;
     const text = `Job "${job.id}" has thrown an error after its attempt had ended: ${thrown.reason}`;
     if (!this.#failures.hasOnError) this.#failures.warn("job-late-error", text, thrown.stack);
     void this.#failures.report(thrown.error, job);
+  }
+
+  async #reportCompleted(job: Job<T>): Promise<void> {
+    try {
+      await this.#onCompleted?.(job);
+    } catch (bug) {
+      this.#failures.warn("on-completed-failed", `onCompleted of a queue's worker has failed: ${messageOf(bug)}`);
+    }
   }
 
   /** Reports an error of a job that was lost or given back. The reason of the signal says which. */

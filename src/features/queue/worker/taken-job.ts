@@ -80,6 +80,7 @@ export class TakenJob<T> implements Job<T> {
   /** Set while the function of a worker runs. */
   #onAbandon: (() => void) | null = null;
   #isAbandoned = false;
+  #isCompleted = false;
   /** The number of acknowledgements that the cluster has not answered yet. */
   #openAcks = 0;
   /** Set by the first call that ends the attempt. See `whenEnded`. */
@@ -178,6 +179,11 @@ export class TakenJob<T> implements Job<T> {
     return this.#isAbandoned;
   }
 
+  /** True once the cluster has confirmed the acknowledgement. */
+  get isCompleted(): boolean {
+    return this.#isCompleted;
+  }
+
   get hasParent(): boolean {
     return this.#assigned.hasParent === true;
   }
@@ -260,6 +266,7 @@ export class TakenJob<T> implements Job<T> {
       this.#hold.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
       this.#ending ??= false;
+      this.#isCompleted = true;
       this.#span?.end("completed");
     } finally {
       this.#openAcks--;
@@ -426,8 +433,8 @@ export class TakenJob<T> implements Job<T> {
   ): Promise<JobState | null> {
     this.#hold.stop("finished");
     this.#signal.suspend();
-    const { reason, stack, isUnrecoverable } = thrown;
-    const failure = { delayMs: toDuration(delayMs), isUnrecoverable, cause };
+    const { reason, stack, isUnrecoverable, lacksRoom } = thrown;
+    const failure = { delayMs: toDuration(delayMs), isUnrecoverable, lacksRoom, cause };
     let state: JobState | null = null;
     try {
       state = await this.#send((report, isBrief) => {

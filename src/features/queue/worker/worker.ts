@@ -3,7 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
-import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
+import { checkOptions } from "../../../platform/options.ts";
 import { onAbort } from "../../../platform/runtime/abort.ts";
 import { bindCallbacks, bindContext } from "../../../platform/runtime/async-context.ts";
 import { ShortLivedSet } from "../../../platform/runtime/collections.ts";
@@ -12,43 +12,7 @@ import { Failures } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { Runner, type RunnerOptions } from "./runner.ts";
 import type { TakenJob } from "./taken-job.ts";
-
-/** Options of `work`. */
-export interface WorkOptions<T> {
-  /** The maximum number of jobs that this worker runs at the same time. Default 1. */
-  readonly concurrency?: number;
-  /**
-   * The delay before the second attempt of a job that has no `backoff` option. The delay doubles with each further
-   * attempt. Default 1,000 ms.
-   */
-  readonly backoffMs?: number;
-  /**
-   * Returns the delay in milliseconds before the next attempt, or undefined for the job's usual back-off. It is called
-   * after an error or a timeout, if the job has attempts left. If it throws or returns anything else, the process gets a
-   * warning, and the job gets its usual back-off.
-   */
-  backoff?(error: unknown, job: Job<T>): number | undefined;
-  /** The default for jobs without the option `maxRunMs`. It counts from the start of the function. Default: no limit. */
-  readonly maxRunMs?: number;
-  /**
-   * Called with each error that the job's function throws, for each timeout, when a job is lost, when `nack` makes a job
-   * fail for good, and when a result can't be stored. It is not called for a cancelled job. If `onError` itself fails,
-   * the process gets a warning, and the worker continues. Without `onError`, the process gets a warning for each job
-   * that fails its final attempt, or that this worker loses.
-   *
-   * If the worker has to stop, for example because its secret has expired, `onError` gets that error, and null as the
-   * job. That error becomes an unhandled rejection if `onError` is missing or fails.
-   */
-  onError?(error: unknown, job: Job<T> | null): void;
-}
-
-const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
-  concurrency: "number?",
-  backoffMs: "number?",
-  backoff: "function?",
-  maxRunMs: "number?",
-  onError: "function?",
-};
+import { WORK_OPTIONS, type WorkOptions } from "./work-options.ts";
 
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
 export interface QueueWorker {
@@ -119,8 +83,9 @@ export class FunctionWorker<T> implements QueueWorker {
     }
     const { environment, queue } = source;
     this.#source = source;
-    this.#failures = new Failures(environment, queue, bindCallbacks(options));
-    this.#runner = new Runner(source, run, this.#failures);
+    const callbacks = bindCallbacks(options);
+    this.#failures = new Failures(environment, queue, callbacks);
+    this.#runner = new Runner(source, run, this.#failures, callbacks.onCompleted);
     this.#maxRunMs = maxRunMs;
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);

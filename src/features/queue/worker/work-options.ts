@@ -1,0 +1,47 @@
+/** The options of `queue.work`. */
+
+import type { OptionTypes } from "../../../platform/options.ts";
+import type { Job } from "./job.ts";
+
+/** Options of `work`. */
+export interface WorkOptions<T> {
+  /** The maximum number of jobs that this worker runs at the same time. Default 1. */
+  readonly concurrency?: number;
+  /**
+   * The delay before the second attempt of a job that has no `backoff` option. The delay doubles with each further
+   * attempt. Default 1,000 ms.
+   */
+  readonly backoffMs?: number;
+  /**
+   * Returns the delay in milliseconds before the next attempt, or undefined for the job's usual back-off. It is called
+   * after an error or a timeout, if the job has attempts left. If it throws or returns anything else, the process gets a
+   * warning, and the job gets its usual back-off.
+   */
+  backoff?(error: unknown, job: Job<T>): number | undefined;
+  /** The default for jobs without the option `maxRunMs`. It counts from the start of the function. Default: no limit. */
+  readonly maxRunMs?: number;
+  /**
+   * Called when the cluster has stored that a job of this worker is completed. A worker that is killed can miss the call.
+   * If `onCompleted` fails, the process gets a warning.
+   */
+  onCompleted?(job: Job<T>): void;
+  /**
+   * Called with each error that the job's function throws, for each timeout, when a job is lost, when `nack` makes a job
+   * fail for good, and when a result can't be stored. It is not called for a cancelled job. If `onError` itself fails,
+   * the process gets a warning, and the worker continues. Without `onError`, the process gets a warning for each job
+   * that fails its final attempt, or that this worker loses.
+   *
+   * If the worker has to stop, for example because its secret has expired, `onError` gets that error, and null as the
+   * job. That error becomes an unhandled rejection if `onError` is missing or fails.
+   */
+  onError?(error: unknown, job: Job<T> | null): void;
+}
+
+export const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
+  concurrency: "number?",
+  backoffMs: "number?",
+  backoff: "function?",
+  maxRunMs: "number?",
+  onCompleted: "function?",
+  onError: "function?",
+};
