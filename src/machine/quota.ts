@@ -59,6 +59,8 @@ export interface Claim {
   readonly usesReserve?: boolean;
   /** Raises that reserve to `OVERDRAFT_SHARE`. */
   readonly mayOverdraw?: boolean;
+  /** The room that has to be left after the command. */
+  readonly spareBytes?: number;
   /** The timers and attachments that the command changes, if its growth does not include them. */
   readonly timers?: DeferredChanges;
   readonly attachments?: DeferredChanges;
@@ -204,13 +206,13 @@ export class ReplicaQuota implements Quota {
 
   /** @throws OverQuota */
   admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {
-    const { machine, share, usesReserve = false } = claim;
+    const { machine, share, usesReserve = false, spareBytes = 0 } = claim;
     const timers = this.#usage.timers();
     const attachments = this.#usage.attachments();
     const bytes = growth + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
     if (bytes <= 0) return;
     const machineBytes = ownBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);
-    const rejectedName = this.#findNameWithoutRoom(bytes, machineBytes, share);
+    const rejectedName = this.#findNameWithoutRoom(bytes + spareBytes, machineBytes, share);
     const reserve = this.#usedReserves.get(machine);
     if (rejectedName === null && reserve === undefined) return;
     const deletedBytes = Math.max(0, (reserve?.machineBytes ?? 0) - machineBytes);

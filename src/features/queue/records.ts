@@ -331,6 +331,8 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
+  /** True if the result had no room. The attempt does not count if the results of other flows are the cause. */
+  readonly lacksRoom?: boolean | undefined;
   /** Default: "error". A stalled job might not even have started. */
   readonly cause?: "timeout" | "stalled" | undefined;
 }

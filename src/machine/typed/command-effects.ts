@@ -38,6 +38,7 @@ export class CommandEffects implements CommandContext {
   usesReserve = false;
   mayOverdraw = false;
   skipsQuota = false;
+  spareBytes = 0;
   /** The highest number that was used for a fencing token. */
   serial: number;
   readonly #definition: AnyMachine;
@@ -95,6 +96,10 @@ export class CommandEffects implements CommandContext {
 
   overdraw(): void {
     this.mayOverdraw = true;
+  }
+
+  leaveRoom(bytes: number): void {
+    this.spareBytes = bytes;
   }
 
   skipQuota(): void {

@@ -55,6 +55,8 @@ export interface CommandContext<Change = unknown> {
   readonly historyBytes: number;
   /** With `useReserve`: raises the reserve for this command to half of the quota. */
   overdraw(): void;
+  /** Lets this command grow only if the quota would have room for this many more bytes, without the reserve. */
+  leaveRoom(bytes: number): void;
   /** Exempts this command from the quota. The machine itself has to bound the data that such commands add. */
   skipQuota(): void;
   /**

@@ -124,6 +124,38 @@ test.virtual.slow(
   },
 );
 
+test("a fast queue does not begin so many flows that a slow queue has no room to finish them", async () => {
+  await using cluster = await testCluster(SMALL);
+  const options = { visibilityTimeoutMs: 5_000, defaultJobOptions: { attempts: 1 } };
+  const open = (name: string) => cluster.client.queue(name, options);
+  const [parents, fast, slow] = [open("parents"), open("fast"), open("slow")];
+  const children = [fast, fast, slow].map((queue) => ({ queue, data: null, attempts: 1 }));
+  const ids = await parents.pushBulk(Array.from({ length: 30 }, () => ({ data: null, children })));
+  const result = "x".repeat(SMALL.config.quotaBytes / 40);
+  const returned = Promise.withResolvers<void>();
+  await using _fast = fast.work(() => result, { concurrency: 4, onError: () => returned.resolve() });
+  await returned.promise;
+  await using _slow = slow.work(() => result);
+  await using _parents = parents.work(async (job) => (await job.getChildrenValues()).length);
+  assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(30).fill(3));
+});
+
+test("`onCompleted` is called once for each completed job, also after its own `ack`, and its errors become warnings", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const warnings = collectWarnings("done");
+  const queue = cluster.client.queue("done");
+  await queue.pushBulk(["throw", "ack", "return"].map((id) => ({ id, data: null, attempts: 1 })));
+  const completed: string[] = [];
+  const worker = queue.work((job) => (job.id === "throw" ? fail() : job.id === "ack" ? job.ack() : null), {
+    onCompleted: ({ id }) => completed.push(id) && fail(),
+    onError() {},
+  });
+  await queue.result("return");
+  await worker.close();
+  assert.equal(completed, ["ack", "return"]);
+  assert.match(warnings.join(), "onCompleted");
+});
+
 test("a kept job whose result has no room completes without its result", async () => {
   await using cluster = await testCluster(SMALL);
   const warnings = collectWarnings("kept");

@@ -148,7 +148,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/groups.ts",
-        find: "state.childResultBytes <= context.historyBytes",
+        find: "!hasManyResults(state, context)",
         replace: "true",
       },
     ],

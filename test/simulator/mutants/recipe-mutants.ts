@@ -116,8 +116,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "    transition(queue, isUnstarted ?",
-        replace: '    if (cause !== "stalled") transition(queue, isUnstarted ?',
+        find: "    transition(queue, isUncounted ?",
+        replace: '    if (cause !== "stalled") transition(queue, isUncounted ?',
       },
     ],
   },

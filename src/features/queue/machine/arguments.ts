@@ -176,6 +176,7 @@ export const QUEUE_ARGS = {
     reason: REASON,
     stack: v.optional(text(MAX_STACK_LENGTH)),
     isUnrecoverable: v.optional(BOOLEAN),
+    lacksRoom: v.optional(BOOLEAN),
     cause: v.optional(oneOf(["timeout"])),
   }),
   moveToDelayed: args({ ...REPORT, delayMs: DURATION }),

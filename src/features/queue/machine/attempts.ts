@@ -26,6 +26,7 @@ import {
   stateOf,
   type TakeOptions,
 } from "../records.ts";
+import { SMALL_RESULT_BYTES, yieldsToOtherFlows } from "./flows.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { checkBytes, enqueued, finish, finishCancelled } from "./steps.ts";
@@ -33,8 +34,6 @@ import { jobTimer, transition } from "./transition.ts";
 
 type ActiveJob = OpenJob & { readonly taken: NonNullable<OpenJob["taken"]> };
 
-/** Up to this size, the result and the progress of a job take less memory than the end of its attempt frees. */
-const SMALL_RESULT_BYTES = 64;
 const STALLED = {
   delayMs: 0,
   reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
@@ -120,6 +119,7 @@ function ackAll(
     const bytes = (result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     const isSmall = bytes <= SMALL_RESULT_BYTES && (resultError?.length ?? 0) <= BRIEF_REASON_LENGTH;
     isBounded &&= isSmall || (job.parent === undefined && !isKeptAsData(job, "completed"));
+    if (!isSmall && yieldsToOtherFlows(state, job, context)) context.leaveRoom(state.childResultBytes);
     finish(queue, job, { state: "completed", token, result, resultError }, context);
     return true;
   });
@@ -267,14 +267,15 @@ function failAttempt(
     endCancelledAttempt(queue, active, context);
     return "failed";
   }
-  const { delayMs, reason, stack, cause, isUnrecoverable, progress } = failure;
+  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, progress } = failure;
   const job = { ...active, reason, stack, cause };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
-  const isUnstarted = isScheduleWaiting(queue, job, context);
-  if (hasAttempt || isUnstarted) {
-    const next = enqueued(isUnstarted ? withoutAttempt(job) : job, delayMs, context);
-    transition(queue, isUnstarted ? "returned" : "attempt-failed", next, context);
+  const isUncounted =
+    isScheduleWaiting(queue, job, context) || (lacksRoom === true && yieldsToOtherFlows(queue.state, job, context));
+  if (hasAttempt || isUncounted) {
+    const next = enqueued(isUncounted ? withoutAttempt(job) : job, delayMs, context);
+    transition(queue, isUncounted ? "returned" : "attempt-failed", next, context);
     return stateOf(next);
   }
   // Finishing a job must work when the quota is used up, see `ackAll`.

@@ -1,23 +1,11 @@
 /**
- * The links between parents and children, and the results and errors that a parent stores of its finished children,
- * called their outcomes. Outcomes are deleted when the parent completes or is deleted.
+ * The results and errors that a parent stores of its finished children, called their outcomes. Outcomes are deleted when
+ * the parent completes or is deleted.
  */
 
 import { sizeOf } from "../../../machine/size.ts";
 import type { Row, Table } from "../../../machine/typed/tables.ts";
-import {
-  type ChildLink,
-  type ChildOutcome,
-  type Children,
-  type FinishedJob,
-  isFinished,
-  type JobData,
-  type OfJob,
-  type OpenJob,
-  type ParentLink,
-  type StoredJob,
-} from "../records.ts";
-import type { State } from "./state.ts";
+import type { ChildLink, ChildOutcome, Children } from "../records.ts";
 
 type Outcomes = Table<ChildOutcome & Row>;
 
@@ -67,30 +55,4 @@ export function setOutcome(
 export function dropOutcomes(table: Outcomes, queue: string, children: Children): Children {
   for (const index of children.jobs.keys()) table.delete(queue, idOf(children, index));
   return { ...newChildren(children.key, children.jobs, 0), pending: 0 };
-}
-
-/** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
-export type Parent = (OpenJob | (FinishedJob & { readonly data: JobData })) & { readonly children: Children };
-
-/** Returns the parent of a job. Returns undefined if the parent has completed, or no longer exists. */
-export function findParent(state: State, link: ParentLink): Parent | undefined {
-  const job = state.findJob(link);
-  const isCompleted = job !== undefined && isFinished(job) && job.state === "completed";
-  return job?.children?.key === link.key && !isCompleted ? (job as Parent) : undefined;
-}
-
-/** Returns a child, unless the history has dropped it or another job has taken its id. */
-export function findChild(state: State, children: Children, link: OfJob): StoredJob | undefined {
-  const job = state.findJob(link);
-  return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;
-}
-
-/** Yields the unfinished descendants of a job, each before its own children. The caller may change the jobs in between. */
-export function* openDescendants(state: State, { children }: StoredJob): Generator<readonly [queue: string, OpenJob]> {
-  for (const link of children?.jobs ?? []) {
-    const child = findChild(state, children as Children, link);
-    if (child === undefined) continue;
-    if (!isFinished(child)) yield [link.queue, child];
-    yield* openDescendants(state, child);
-  }
 }

@@ -5,6 +5,7 @@
  */
 
 import { groupOf, isInFlow, type JobLimits, type OpenJob, stateOf, type WaitingFor } from "../records.ts";
+import { hasManyResults } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
 import { addStart, lastExpiryMs, NO_STARTS, nextRoomMs, reachedLimit, recentStarts, roomOf } from "./limits.ts";
 import type { Context, GroupRow, QueueState } from "./state.ts";
@@ -80,7 +81,7 @@ export function nextJob(queue: QueueState, context: Context): OpenJob | undefine
   const { turns, flows, lists, state } = queue;
   const id = turns.get(turns.minKey() as number) as string;
   const job = lists.waiting.firstOf(id);
-  if (job?.parent === undefined || state.childResultBytes <= context.historyBytes) return job;
+  if (job?.parent === undefined || !hasManyResults(state, context)) return job;
   updateGroup(queue, { ...groupRow(queue, id), turn: null }, context);
   return lists.waiting.firstOf(flows.get(flows.minKey() as number) as string);
 }

@@ -12,8 +12,9 @@ import {
 } from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
 import { pendingSchedule } from "./attempts.ts";
-import { dropOutcomes, openDescendants } from "./children.ts";
+import { dropOutcomes } from "./children.ts";
 import { endDeduplication } from "./deduplication.ts";
+import { openDescendants } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
 import { openQueue } from "./settle.ts";
@@ -23,7 +24,7 @@ import { transition } from "./transition.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 
-interface OfGroup extends OfQueue {
+export interface OfGroup extends OfQueue {
   /** Default: the whole queue. "" selects the jobs without a group. */
   readonly group?: string | undefined;
 }

@@ -12,7 +12,8 @@ import {
   type OfJob,
   type StoredJob,
 } from "../records.ts";
-import { findChild, findParent, outcomeOf, type Parent, setOutcome } from "./children.ts";
+import { outcomeOf, setOutcome } from "./children.ts";
+import { findChild, findParent, type Parent } from "./flows.ts";
 import { hasIdentity, positionOf } from "./job-list.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";

@@ -17,7 +17,8 @@ import {
   stateOf,
 } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
-import { dropOutcomes, findParent, setOutcome } from "./children.ts";
+import { dropOutcomes, setOutcome } from "./children.ts";
+import { findParent } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
 import { newJob } from "./job-rows.ts";
 import { openQueue } from "./settle.ts";

@@ -1,0 +1,62 @@
+/** Follows the links between the parents and children of a flow, and decides which flows get memory for results. */
+
+import {
+  type Children,
+  type FinishedJob,
+  isFinished,
+  type JobData,
+  type OfJob,
+  type OpenJob,
+  type ParentLink,
+  type StoredJob,
+} from "../records.ts";
+import type { Context, State } from "./state.ts";
+
+/** Up to this size, the result and the progress of a job take less memory than the end of its attempt frees. */
+export const SMALL_RESULT_BYTES = 64;
+
+/** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
+export type Parent = (OpenJob | (FinishedJob & { readonly data: JobData })) & { readonly children: Children };
+
+/** Returns the parent of a job. Returns undefined if the parent has completed, or no longer exists. */
+export function findParent(state: State, link: ParentLink): Parent | undefined {
+  const job = state.findJob(link);
+  const isCompleted = job !== undefined && isFinished(job) && job.state === "completed";
+  return job?.children?.key === link.key && !isCompleted ? (job as Parent) : undefined;
+}
+
+/** Returns a child, unless the history has dropped it or another job has taken its id. */
+export function findChild(state: State, children: Children, link: OfJob): StoredJob | undefined {
+  const job = state.findJob(link);
+  return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;
+}
+
+/** Yields the unfinished descendants of a job, each before its own children. The caller may change the jobs in between. */
+export function* openDescendants(state: State, { children }: StoredJob): Generator<readonly [queue: string, OpenJob]> {
+  for (const link of children?.jobs ?? []) {
+    const child = findChild(state, children as Children, link);
+    if (child === undefined) continue;
+    if (!isFinished(child)) yield [link.queue, child];
+    yield* openDescendants(state, child);
+  }
+}
+
+/** Returns true while the results of children take so much memory that flows which have begun have to finish first. */
+export const hasManyResults = (state: State, { historyBytes }: Context): boolean =>
+  state.childResultBytes > historyBytes;
+
+/**
+ * Returns true if the result of a child has to leave room for other flows, because it would be the first result of its
+ * flow. Otherwise a fast queue could begin so many flows that a slow queue has no room to finish any.
+ */
+export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
+  job.parent !== undefined && hasManyResults(state, context) && !storesResults(state, job);
+
+/** Returns true if a job or one of its ancestors stores results that are not small. */
+function storesResults(state: State, job: StoredJob | undefined): boolean {
+  if (job === undefined) return false;
+  const { children, parent } = job;
+  if (children !== undefined && children.resultBytes > SMALL_RESULT_BYTES * (children.jobs.length - children.pending))
+    return true;
+  return parent !== undefined && storesResults(state, findParent(state, parent));
+}
