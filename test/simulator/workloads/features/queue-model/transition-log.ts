@@ -6,8 +6,8 @@
 import type { JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
 import type { FailureCause, JobState } from "../../../../../src/features/queue/records.ts";
 import type { QueueChange, TransitionType } from "../../../../../src/features/queue/transitions.ts";
-import type { FeatureContext } from "../feature.ts";
-import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
+import type { WorkloadContext } from "../../../workload.ts";
+import type { LogObserver, MachineReader, ObservedMachineEvent } from "../log-observer.ts";
 import { OPEN_STATES } from "./model-job.ts";
 
 export interface LoggedTransition {
@@ -57,12 +57,13 @@ const TABLE: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   failed: { failed: "updated", waiting: "retried", "waiting-children": "retried", null: "removed" },
 };
 
+type Context = Pick<WorkloadContext, "report"> & { readonly log: LogObserver };
 type Listener = (event: ObservedMachineEvent, emitted: readonly LoggedTransition[], machine: MachineReader) => void;
 
 const countOpen = (state: JobState | null): number => Number(state !== null && OPEN_STATES.includes(state));
 
 export class TransitionLog {
-  readonly #context: Pick<FeatureContext, "log" | "report">;
+  readonly #context: Context;
   readonly #listeners: Listener[] = [];
   /** By the serial of the job. A job gets a new serial when it is retried. */
   readonly #states = new Map<number, JobState | null>();
@@ -70,7 +71,7 @@ export class TransitionLog {
   readonly #openJobs = new Map<string, number>();
   #revision = 0;
 
-  constructor(context: Pick<FeatureContext, "log" | "report">) {
+  constructor(context: Context) {
     this.#context = context;
   }
 
