@@ -1,5 +1,6 @@
 /** The tracing span of an attempt. It ends when the outcome of the attempt is known. */
 
+import { withResolvers } from "../../../platform/runtime/resolvers.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/tracing.ts";
 import type { AssignedJob } from "../records.ts";
 
@@ -7,7 +8,7 @@ type Context = TraceContexts["conclave.job"];
 
 export class JobSpan {
   readonly #context: Context;
-  readonly #ended = Promise.withResolvers<void>();
+  readonly #ended = withResolvers();
 
   /** Returns null if tracing is off. */
   static start(queue: string, { id, attempt, traceparent }: Omit<AssignedJob, "data">): JobSpan | null {

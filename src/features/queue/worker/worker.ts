@@ -7,6 +7,7 @@ import { checkOptions } from "../../../platform/options.ts";
 import { onAbort } from "../../../platform/runtime/abort.ts";
 import { bindCallbacks, bindContext } from "../../../platform/runtime/async-context.ts";
 import { ShortLivedSet } from "../../../platform/runtime/collections.ts";
+import { type Resolvers, withResolvers } from "../../../platform/runtime/resolvers.ts";
 import { Turns } from "../../shared/turns.ts";
 import { Failures } from "./failures.ts";
 import type { Job } from "./job.ts";
@@ -59,7 +60,7 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #jobs = new ShortLivedSet<TakenJob<T>>();
   /** Runs a slot in the async context of `work`, also if another request resumes the worker. */
   readonly #startSlot = bindContext(() => this.#runSlot());
-  readonly #ended = Promise.withResolvers<void>();
+  readonly #ended = withResolvers();
   readonly #removeListener: (() => void) | undefined;
   /** Aborted and replaced to make the slots that wait for a job check whether they are still needed. */
   #taking = new AbortController();
@@ -68,7 +69,7 @@ export class FunctionWorker<T> implements QueueWorker {
   #slots = 0;
   /** Like `#slots`, but also counts the slots that only wait for their last acknowledgement. */
   #unfinishedSlots = 0;
-  #pause: PromiseWithResolvers<void> | null = null;
+  #pause: Resolvers<void> | null = null;
   #isClosing = false;
 
   constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
@@ -111,7 +112,7 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   pause(): Promise<void> {
-    this.#pause ??= Promise.withResolvers();
+    this.#pause ??= withResolvers();
     const { promise } = this.#pause;
     this.#adjustSlots();
     return promise;
