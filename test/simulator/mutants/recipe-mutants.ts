@@ -183,7 +183,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
-        find: "    for (const { key, bytes } of effects.emitted) changes.add({ key, bytes, revision: changes.lastRevision + 1 });",
+        find: "      changes.add({ key, bytes: bytes.slice(), revision: changes.lastRevision + 1 });",
         replace: "",
       },
       {
