@@ -126,6 +126,11 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     },
   ],
   "src/guides/how-to/monitor-a-cluster.md": [
+    {
+      begin: 'import { createServer } from "node:http"',
+      after: 'await client.queue("mails").push(1);',
+      check: async (url) => assert.match(await (await fetch(url)).text(), 'queue="mails"'),
+    },
     { begin: 'import pino from "pino"', check: (_url, running) => running.text(/"msg":"leader-elected"/) },
     {
       begin: 'import { context, trace } from "@opentelemetry/api"',

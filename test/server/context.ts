@@ -112,6 +112,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
       ask: () => Promise.reject(new Error("nothing is asked in this test")),
       tellOnce: () => {},
       getConnectFailure: () => null,
+      getMetrics: () => "",
       stopForGood: (failure) => void context.failures.push(failure),
       stopAsDiverged: () => state.stepReplica("stop"),
     },

@@ -3,6 +3,7 @@
 import * as assert from "uvu/assert";
 import { sumOf } from "../../../src/features/queue/machine/overview.ts";
 import { JOB_STATES } from "../../../src/features/queue/records.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
 import { TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
@@ -114,6 +115,16 @@ test("100 queues have a label, the others share one, and only an empty and idle 
   machine.advance(HOUR_MS / 2);
   for (const queue of ["q120", "q121"]) machine.push("c", 0, queue);
   assert.equal([waiting("q7"), waiting("q8"), waiting("q120"), waiting("q121")], [undefined, 1, 3, undefined]);
+});
+
+test.virtual("a client reads the metrics of queues from the leader, also after the leader has changed", async () => {
+  await using cluster = await testCluster();
+  await cluster.client.queue("mails").push(1);
+  await cluster.kill((await cluster.leader()).id);
+  await cluster.client.queue("mails").push(2);
+  const text = await cluster.client.cluster.metrics();
+  assert.match(text, /^conclave_server_is_leader 1$/m);
+  assert.match(text, /^conclave_queue_jobs\{queue="mails",state="waiting"\} 2$/m);
 });
 
 test.run();

@@ -84,6 +84,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "ClusterAdmin.members(options)": (o) => client.cluster.members(o),
     "ClusterAdmin.change(options)": (o) => client.cluster.change([], o),
     "ClusterAdmin.transferLeadership(options)": (o) => client.cluster.transferLeadership(null, o),
+    "ClusterAdmin.metrics(options)": (o) => client.cluster.metrics(o),
     "ClusterAdmin.compareStates(options)": (o) => client.cluster.compareStates(o),
     "ClusterAdmin.recordBackup(options)": (o) => client.cluster.recordBackup(o),
     "ClusterAdmin.revokeSecret(options)": (o) => client.cluster.revokeSecret("a", o),

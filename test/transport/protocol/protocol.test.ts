@@ -57,6 +57,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "end-poll": fc.record({ type: literal("end-poll"), id: count }),
   subscribe: fc.record({ type: literal("subscribe") }),
   status: fc.record({ type: literal("status") }),
+  metrics: fc.record({ type: literal("metrics") }),
   recording: fc.record({ type: literal("recording"), after: count }),
   "record-backup": fc.record({ type: literal("record-backup") }),
   "revoke-secret": fc.record({ type: literal("revoke-secret"), id: name }),
@@ -126,6 +127,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     lastTerm: count,
     lastIndex: count,
   }),
+  metrics: fc.record({ type: literal("metrics"), text: fc.string() }),
   recording: fc.record({ type: literal("recording"), json: fc.string() }),
   members: fc.record({
     type: literal("members"),
