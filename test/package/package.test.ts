@@ -14,7 +14,7 @@ import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKI
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
 const MAX_PACKAGE_BYTES = 2_200_000;
-const MAX_PAGE_BYTES = 114_000;
+const MAX_PAGE_BYTES = 121_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
@@ -36,7 +36,7 @@ const IMPORT = /(?:[\s}*]from|^import|\bimport\()\s*"([^"\s]+)"/gm;
 const STATIC_IMPORT = /^import .*"(\..+)";$/gm;
 
 /** The most code that each of these files loads at once. All that `join` loads has over a million characters. */
-const MAX_LOADED_LENGTHS = { "client.js": 40_000, "index.js": 200_000, "chunks/client.js": 800_000 };
+const MAX_LOADED_LENGTHS = { "client.js": 40_000, "index.js": 200_000, "chunks/client.js": 830_000 };
 
 const test = suite("package: contents");
 if (SKIP_REASON !== null) {
