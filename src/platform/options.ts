@@ -164,10 +164,15 @@ export function suggestName(
   names: readonly string[],
   advice = `The known names are ${names.join(", ")}.`,
 ): string {
-  // `timeout` is Bull's name for `maxRunMs`. The similar `timeoutMs` only limits the call that adds the job.
-  const nearest = word === "timeout" && names.includes("maxRunMs") ? "maxRunMs" : nearestName(word, names);
+  const nearest = names.find((name) => name === NAMES_OF_BULL.get(word)) ?? nearestName(word, names);
   return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
+
+/** Our names for options of Bull and BullMQ. `timeoutMs` is more like `timeout`, but only limits the call itself. */
+const NAMES_OF_BULL = new Map([
+  ["timeout", "maxRunMs"],
+  ["jobId", "id"],
+]);
 
 /**
  * Returns the name that was probably meant, or null if none is similar. A prefix of a name counts as a match, and case

@@ -98,7 +98,7 @@ test("a job gets its usual back-off if `backoff` returns undefined, and with a w
 });
 
 test.virtual.slow(
-  "a child whose result has no room waits for memory without running again, but not for ever",
+  "a child whose result has no room waits for memory without running again, but not forever",
   async () => {
     await using cluster = await testCluster(SMALL);
     const { client } = cluster;
@@ -146,14 +146,31 @@ test("`onCompleted` is called once for each completed job, also after its own `a
   const queue = cluster.client.queue("done");
   await queue.pushBulk(["throw", "ack", "return"].map((id) => ({ id, data: null, attempts: 1 })));
   const completed: string[] = [];
-  const worker = queue.work((job) => (job.id === "throw" ? fail() : job.id === "ack" ? job.ack() : null), {
-    onCompleted: ({ id }) => completed.push(id) && fail(),
+  const worker = queue.work((job) => (job.id === "throw" ? fail() : job.id === "ack" ? job.ack({ result: 1 }) : 2), {
+    onCompleted: ({ id }, result) => completed.push(`${id} ${result}`) && fail(),
     onError() {},
   });
   await queue.result("return");
   await worker.close();
-  assert.equal(completed, ["ack", "return"]);
+  assert.equal(completed, ["ack 1", "return 2"]);
   assert.match(warnings.join(), "onCompleted");
+});
+
+test("`nack` in a worker has the worker's back-off, and `updateData` after a timeout names the timeout", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("q");
+  await queue.pushBulk([
+    { id: "nack", data: null },
+    { id: "hang", data: null, maxRunMs: 10, attempts: 1 },
+  ]);
+  const { promise, resolve } = Promise.withResolvers<unknown>();
+  const run = (job: Job<unknown>) =>
+    job.id === "nack" ? job.nack() : sleep(5_000).then(() => resolve(codeOf(job.updateData(1))));
+  collectWarnings("q");
+  await using _worker = queue.work(run, { backoffMs: 60_000, onError() {} });
+  assert.is(await promise, "TIMEOUT");
+  const job = await queue.getJob("nack");
+  assert.equal([job?.state, job?.attemptsMade], ["delayed", 1]);
 });
 
 test("a kept job whose result has no room completes without its result", async () => {

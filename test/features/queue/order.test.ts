@@ -134,7 +134,7 @@ test.virtual(
       [...Array(1_700).keys(), 1_701],
     );
     await Promise.all([queue.drain(), queue.push(-1, { id: 1_699 })]);
-    assert.is((await queue.getJob(1_699))?.data, -1, "a push after a drain is no duplicate of a drained job");
+    assert.is((await queue.getJob(1_699))?.data, -1, "a push after a drain is not a duplicate of a drained job");
   },
 );
 

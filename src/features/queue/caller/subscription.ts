@@ -65,7 +65,7 @@ class Subscriber {
       await this.#delivered;
       if (this.#signal.aborted || hasCode(error, "CLOSED")) return;
       if (!hasCode(error, "COMPACTED")) {
-        const text = `A subscription has ended, and gets no more events: ${messageOf(error)}`;
+        const text = `A subscription has ended, and no longer gets events: ${messageOf(error)}`;
         return warnOfQueue(this.#client.environment, "subscription-ended", this.#queue, text);
       }
     }

@@ -68,8 +68,8 @@ const LIST_EXTRA_BYTES = 1_100;
 
 export class JobHistory {
   /**
-   * The number of failed jobs by queue that the running command has deleted before their 14 days were over. This is no
-   * index: `settle.ts` reports and clears it.
+   * The number of failed jobs by queue that the running command has deleted before their 14 days were over. This is not
+   * an index: `settle.ts` reports and clears it.
    */
   readonly evictions = new Map<string, number>();
   /** The jobs in optional lists, and the jobs that count as data. */

@@ -255,7 +255,7 @@ export class QueueState {
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
   /** The jobs that have an identity, in any state. */
   readonly identified = new JobList<OpenJob>(ORDERS.identity);
-  /** The transitions of the running command. This is no index: `settle.ts` emits and clears it. */
+  /** The transitions of the running command. This is not an index: `settle.ts` emits and clears it. */
   readonly transitions: Transition[] = [];
   /** The number of drains during which no job may start. */
   drains = 0;

@@ -18,7 +18,7 @@ const WATCH_AFTER_MS = 50;
 const LINGER_MS = 1_000;
 const MAX_RECENT = 1_000;
 
-/** What this file needs of the class `Hold`. */
+/** The part of the class `Hold` that this file needs. */
 interface Hold {
   readonly job: OfTakenJob;
   readonly delivery: { readonly requestedMs: number; readonly revision: number };

@@ -8,7 +8,7 @@ import type { ChildResult } from "./child-results.ts";
 
 /** Options of `nack`. */
 export interface NackOptions extends CallOptions {
-  /** The delay before the next attempt. Default: the delay that the job's `backoff` option gives, or 0 without it. */
+  /** The delay before the next attempt. Default: as after an error, which with `take` is 0 unless the job has `backoff`. */
   readonly delayMs?: number;
   /** Why the attempt has failed, for `failedReason`. At most 1,000 characters are kept. */
   readonly reason?: string;

@@ -5,13 +5,14 @@ import { Backoff, isRetryable } from "../../../platform/retry.ts";
 import { bindContext } from "../../../platform/runtime/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
-import { type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
+import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
 import type { Completions } from "./completions.ts";
 import { type Failures, type Thrown, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import { type TakenJob, toBriefReason, toReason } from "./taken-job.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
+import type { WorkOptions } from "./work-options.ts";
 
 const NO_ROOM = toBriefReason("The memory quota is used up. Remove finished jobs, or raise `quotaBytes`.");
 
@@ -28,7 +29,7 @@ export class Runner<T> {
   readonly threads: ThreadPool | null = null;
   readonly #options: RunnerOptions;
   readonly #failures: Failures<T>;
-  readonly #onCompleted: ((job: Job<T>) => unknown) | undefined;
+  readonly #onCompleted: WorkOptions<T>["onCompleted"];
   /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
   readonly #call: (job: TakenJob<T>) => Promise<Outcome>;
 
@@ -36,7 +37,7 @@ export class Runner<T> {
     options: RunnerOptions,
     run: ((job: Job<T>) => unknown) | URL,
     failures: Failures<T>,
-    onCompleted?: (job: Job<T>) => unknown,
+    onCompleted: WorkOptions<T>["onCompleted"],
   ) {
     this.#options = options;
     this.#failures = failures;
@@ -68,7 +69,7 @@ export class Runner<T> {
     const failures = this.#failures;
     try {
       const resultError = await this.#acknowledge(job, returned);
-      if (this.#onCompleted !== undefined) void this.#reportCompleted(job);
+      void this.#reportCompleted(job);
       if (resultError === undefined) return;
       const text = `The result of a job is missing, although the job is completed. ${resultError}`;
       if (!failures.hasOnError) failures.warn("job-result-missing", text);
@@ -128,16 +129,17 @@ export class Runner<T> {
   /** Ends a job whose function has called `ack`, `nack` or `moveToDelayed`. */
   async #endAfterOwnCall(job: TakenJob<T>, thrown: Thrown | null): Promise<void> {
     const hasReportedFailure = await job.whenEnded();
-    if (job.isCompleted) void this.#reportCompleted(job);
+    void this.#reportCompleted(job);
     if (hasReportedFailure || thrown === null) return;
     const text = `Job "${job.id}" has thrown an error after its attempt had ended: ${thrown.reason}`;
     if (!this.#failures.hasOnError) this.#failures.warn("job-late-error", text, thrown.stack);
     void this.#failures.report(thrown.error, job);
   }
 
-  async #reportCompleted(job: Job<T>): Promise<void> {
+  async #reportCompleted(job: TakenJob<T>): Promise<void> {
+    if (this.#onCompleted === undefined || job.completion === null) return;
     try {
-      await this.#onCompleted?.(job);
+      await this.#onCompleted(job, decodeData("result", job.completion.result));
     } catch (bug) {
       this.#failures.warn("on-completed-failed", `onCompleted of a queue's worker has failed: ${messageOf(bug)}`);
     }

@@ -12,14 +12,13 @@ import { checkOptions } from "../../../platform/options.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { QueueClientOptions } from "../context.ts";
-import { encodeData, encodeJobData, readData } from "../data.ts";
+import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toDuration } from "../options.ts";
 import {
   type Ack,
   type AssignedJob,
   BRIEF_REASON_LENGTH,
-  type JobResult,
   type JobState,
   MAX_PROGRESS_BYTES,
   type OfTaker,
@@ -80,7 +79,7 @@ export class TakenJob<T> implements Job<T> {
   /** Set while the function of a worker runs. */
   #onAbandon: (() => void) | null = null;
   #isAbandoned = false;
-  #isCompleted = false;
+  #completion: EncodedResult | null = null;
   /** The number of acknowledgements that the cluster has not answered yet. */
   #openAcks = 0;
   /** Set by the first call that ends the attempt. See `whenEnded`. */
@@ -179,9 +178,9 @@ export class TakenJob<T> implements Job<T> {
     return this.#isAbandoned;
   }
 
-  /** True once the cluster has confirmed the acknowledgement. */
-  get isCompleted(): boolean {
-    return this.#isCompleted;
+  /** The result that the cluster has stored. Null unless the job is completed. */
+  get completion(): EncodedResult | null {
+    return this.#completion;
   }
 
   get hasParent(): boolean {
@@ -254,10 +253,7 @@ export class TakenJob<T> implements Job<T> {
   }
 
   /** Completes the job with an encoded result. `send` sends the acknowledgement, either alone or in a batch. */
-  async complete(
-    outcome: Pick<JobResult, "result" | "resultError">,
-    send: (ack: Ack) => Promise<boolean>,
-  ): Promise<void> {
+  async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>): Promise<void> {
     this.#signal.suspend();
     this.#openAcks++;
     let isDone = false;
@@ -266,7 +262,7 @@ export class TakenJob<T> implements Job<T> {
       this.#hold.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
       this.#ending ??= false;
-      this.#isCompleted = true;
+      this.#completion = outcome;
       this.#span?.end("completed");
     } finally {
       this.#openAcks--;
@@ -331,12 +327,13 @@ export class TakenJob<T> implements Job<T> {
 
   async #nack(given: NackOptions): Promise<void> {
     checkOptions("job.nack", given, NACK_OPTIONS);
-    const { delayMs = this.backoffMs(0), reason: givenReason, isUnrecoverable, ...options } = given;
-    if (Number.isNaN(delayMs)) throw invalidArgument("delayMs of job.nack must not be NaN.");
+    const { delayMs: givenMs, reason: givenReason, isUnrecoverable, ...options } = given;
+    if (Number.isNaN(givenMs)) throw invalidArgument("delayMs of job.nack must not be NaN.");
     const stopped = this.failIfStopped();
     if (stopped !== null || this.#isAbandoned) return void (await stopped);
     const reason = toReason(givenReason || NO_REASON);
     const thrown = { error: new ConclaveError("JOB_FAILED", reason), reason, isUnrecoverable };
+    const delayMs = givenMs ?? this.#getFailures().delayMs(this, thrown);
     const reported = this.#sendFailure(thrown, { delayMs }, options).then((state) => {
       const isFinal = state === "failed" && !this.isCancelled;
       if (isFinal) this.#getFailures().reportAttempt(this, thrown, true);
@@ -378,7 +375,7 @@ export class TakenJob<T> implements Job<T> {
     const { queue, id, token } = this.#hold.job;
     const request = { queue, id, token, data: encodeJobData(data) };
     const isStored = !this.hasEnded && (await translateRejections(this.#client.machine().updateData(request, options)));
-    if (!isStored) throw this.#error("LOST");
+    if (!isStored) throw this.interruption ?? this.#error("LOST");
     this.data = data;
   }
 

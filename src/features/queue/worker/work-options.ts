@@ -14,17 +14,17 @@ export interface WorkOptions<T> {
   readonly backoffMs?: number;
   /**
    * Returns the delay in milliseconds before the next attempt, or undefined for the job's usual back-off. It is called
-   * after an error or a timeout, if the job has attempts left. If it throws or returns anything else, the process gets a
-   * warning, and the job gets its usual back-off.
+   * after an error, a timeout or `nack`, if the job has attempts left. A negative delay counts as 0. If it throws or
+   * returns anything else, the process gets a warning, and the job gets its usual back-off.
    */
   backoff?(error: unknown, job: Job<T>): number | undefined;
   /** The default for jobs without the option `maxRunMs`. It counts from the start of the function. Default: no limit. */
   readonly maxRunMs?: number;
   /**
-   * Called when the cluster has stored that a job of this worker is completed. A worker that is killed can miss the call.
-   * If `onCompleted` fails, the process gets a warning.
+   * Called with the stored result, when the cluster has stored that a job of this worker is completed. A worker that is
+   * killed can miss the call. If `onCompleted` fails, the process gets a warning.
    */
-  onCompleted?(job: Job<T>): void;
+  onCompleted?(job: Job<T>, result: unknown): void;
   /**
    * Called with each error that the job's function throws, for each timeout, when a job is lost, when `nack` makes a job
    * fail for good, and when a result can't be stored. It is not called for a cancelled job. If `onError` itself fails,
