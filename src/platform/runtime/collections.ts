@@ -102,6 +102,10 @@ export class ShortLivedMap<Key, Value> {
     return this.#map.delete(key);
   }
 
+  entries(): Iterable<[Key, Value]> {
+    return this.#map.entries();
+  }
+
   values(): Iterable<Value> {
     return this.#map.values();
   }

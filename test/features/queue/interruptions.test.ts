@@ -199,4 +199,50 @@ test("unknown options named `timeout` suggest `maxRunMs` wherever that option ex
     assert.match(await queue.result("1", bull).then(String, String), 'Did you mean "timeoutMs"?');
   }));
 
+test("a function that hangs after its own `ack` frees its slot at `maxRunMs`, and its signal is not aborted", () =>
+  withClient(async (client) => {
+    const warnings = collectWarnings("acks");
+    const queue = client.queue("acks");
+    const signals: AbortSignal[] = [];
+    await using _worker = queue.work((job) => (signals.push(job.signal) === 1 ? job.ack().then(hang) : null), {
+      maxRunMs: 100,
+    });
+    await queue.push(null);
+    await queue.result(await queue.push(null));
+    assert.not(signals[0]?.aborted);
+    assert.match(warnings.join(), "has ended its attempt, but is still running");
+  }));
+
+test("`nack` and `moveToDelayed` with an aborted signal leave the job with its worker", () =>
+  withClient(async (client) => {
+    const queue = client.queue("keeps", { maxAttempts: 1 });
+    const options = { delayMs: 0, signal: AbortSignal.abort() };
+    await using _worker = queue.work(async (job) => [
+      await codeOf(job.nack(options)),
+      await codeOf(job.moveToDelayed(options)),
+    ]);
+    assert.equal(await queue.result(await queue.push(null)), ["ABORTED", "ABORTED"]);
+  }));
+
+test("`onCompleted` reports a job that is acknowledged after its cancellation, or while its worker closes", () =>
+  withClient(async (client) => {
+    const queue = client.queue<string>("completes");
+    const seen: unknown[] = [];
+    const run = async (job: Job<string>): Promise<unknown> => {
+      if (job.data === "close") {
+        void worker.close({ timeoutMs: 0 });
+        return "closed";
+      }
+      await Promise.all([queue.cancel(job.id), whenAborted(job.signal)]);
+      return job.ack({ result: "paid" });
+    };
+    const worker = queue.work(run, {
+      onCompleted: (_, result) => seen.push(result),
+      onError: (error) => seen.push(codeIn(error)),
+    });
+    for (const data of ["cancel", "close"]) await queue.result(await queue.push(data));
+    await worker.close();
+    assert.equal(seen, ["paid", "closed"]);
+  }));
+
 test.run();

@@ -164,7 +164,10 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "The signal of a job is not aborted if the job ends normally.",
     ...JOBS,
     caughtBy: ["jobs-stop"],
-    edits: [{ file: "features/queue/worker/taken-job.ts", find: 'if (end === "finished") return null;', replace: "" }],
+    edits: [
+      { file: "features/queue/worker/taken-job.ts", find: 'if (end === "finished") return null;', replace: "" },
+      { file: "features/queue/worker/job-signal.ts", find: "this.#suspensions++;", replace: "" },
+    ],
   },
   {
     name: "similar-jobs-overlap",

@@ -61,6 +61,7 @@ export class Runner<T> {
     else if (job.hasEnded) await this.#endAfterOwnCall(job, thrown);
     else if (thrown !== null) await job.fail(thrown);
     else return outcome as EncodedResult;
+    void this.#reportCompleted(job); // The function might have called `ack`.
     return null;
   }
 
@@ -115,8 +116,13 @@ export class Runner<T> {
   /** Ends a job whose signal was aborted. Its result does not count, because it might be incomplete. */
   async #endInterrupted(job: TakenJob<T>, interruption: ConclaveError, thrown: Thrown | null): Promise<void> {
     const { code } = interruption;
-    // `close` gives up on running functions on purpose, so that needs no warning.
-    if (job.isAbandoned && code !== "RELEASED") this.#warnOfAbandoned(job, interruption);
+    // `close` gives up on running functions on purpose, so that needs no warning. If the interruption itself was thrown,
+    // the job has only waited for a thread.
+    if (job.isAbandoned && code !== "RELEASED" && thrown?.error !== interruption) {
+      const text = `The function of job "${job.id}" is still running ${MAX_STOP_MS} ms after its signal was aborted.`;
+      const remedy = "Pass `job.signal` to the calls that the function awaits, and check it in long loops.";
+      this.#warnOfAbandoned(text, remedy, interruption.message);
+    }
     const stopped = job.failIfStopped();
     if (stopped !== null) {
       if (code === "TIMEOUT" && thrown !== null && !job.isAbandoned && !hasCode(thrown.error, "TIMEOUT"))
@@ -128,9 +134,11 @@ export class Runner<T> {
 
   /** Ends a job whose function has called `ack`, `nack` or `moveToDelayed`. */
   async #endAfterOwnCall(job: TakenJob<T>, thrown: Thrown | null): Promise<void> {
-    const hasReportedFailure = await job.whenEnded();
-    void this.#reportCompleted(job);
-    if (hasReportedFailure || thrown === null) return;
+    if (job.isAbandoned) {
+      const text = `The function of job "${job.id}" has ended its attempt, but is still running after \`maxRunMs\`.`;
+      this.#warnOfAbandoned(text, "Return after `ack`, `nack` or `moveToDelayed`.");
+    }
+    if ((await job.whenEnded()) || thrown === null || job.isAbandoned) return;
     const text = `Job "${job.id}" has thrown an error after its attempt had ended: ${thrown.reason}`;
     if (!this.#failures.hasOnError) this.#failures.warn("job-late-error", text, thrown.stack);
     void this.#failures.report(thrown.error, job);
@@ -158,14 +166,12 @@ export class Runner<T> {
     );
   }
 
-  #warnOfAbandoned({ id }: Job<T>, { message }: ConclaveError): void {
-    const text = `The function of job "${id}" is still running ${MAX_STOP_MS} ms after its signal was aborted.`;
+  #warnOfAbandoned(text: string, remedy: string, detail?: string): void {
     const effect =
       this.threads === null
         ? "The worker no longer waits for it, so it can overlap later jobs."
         : "Its thread is stopped.";
-    const remedy = "Pass `job.signal` to the calls that the function awaits, and check it in long loops.";
-    this.#failures.warn("job-abandoned", `${text} ${effect} ${remedy}`, message);
+    this.#failures.warn("job-abandoned", `${text} ${effect} ${remedy}`, detail);
   }
 }
 

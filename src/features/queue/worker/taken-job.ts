@@ -6,9 +6,11 @@
  * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.
  */
 
+import { abortedError } from "../../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
+import { isAborted } from "../../../platform/runtime/abort.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { QueueClientOptions } from "../context.ts";
@@ -78,6 +80,7 @@ export class TakenJob<T> implements Job<T> {
   #timer: Timer | null = null;
   /** Set while the function of a worker runs. */
   #onAbandon: (() => void) | null = null;
+  #hasReturnedInTime: (() => boolean) | undefined;
   #isAbandoned = false;
   #completion: EncodedResult | null = null;
   /** The number of acknowledgements that the cluster has not answered yet. */
@@ -102,7 +105,7 @@ export class TakenJob<T> implements Job<T> {
     this.#assigned = rest;
     this.#maxRunMs = assigned.maxRunMs;
     const job = { queue: taker.queue, taker: taker.taker, id, serial, token };
-    this.#hold = new Hold(client, job, request, () => this.#onHoldChange());
+    this.#hold = new Hold(client, job, request, () => this.#update());
     client.openJobs.holders.add(this);
   }
 
@@ -217,15 +220,21 @@ export class TakenJob<T> implements Job<T> {
     this.#hold.keep();
   }
 
-  /** Starts to count `maxRunMs`. @param onAbandon is called if a worker's function ignores an interruption */
-  start(onAbandon: (() => void) | null = null): this {
+  /**
+   * Starts to count `maxRunMs`.
+   *
+   * @param onAbandon is called if a worker's function ignores an interruption, or hangs after it has ended the attempt
+   * @param hasReturnedInTime for a function in a thread, whose result can arrive late if this thread is busy
+   */
+  start(onAbandon: (() => void) | null = null, hasReturnedInTime?: () => boolean): this {
     this.#onAbandon = onAbandon;
+    this.#hasReturnedInTime = hasReturnedInTime;
     const maxRunMs = this.#maxRunMs ?? NEVER;
     if (maxRunMs === NEVER || this.interruption !== null) return this;
     this.#timeoutAtMs = this.#client.environment.clock.nowMs() + maxRunMs;
     this.#setTimer(maxRunMs, () => {
       this.#timeoutAtMs = -NEVER; // A real timer can fire a fraction of a millisecond early.
-      this.#signal.check();
+      this.#update();
     });
     return this;
   }
@@ -262,13 +271,13 @@ export class TakenJob<T> implements Job<T> {
       this.#hold.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
       this.#ending ??= false;
-      this.#completion = outcome;
+      this.#completion ??= outcome;
       this.#span?.end("completed");
     } finally {
       this.#openAcks--;
       if (!isDone) {
         this.#signal.resume();
-        this.#onHoldChange();
+        this.#update();
       }
     }
   }
@@ -331,6 +340,7 @@ export class TakenJob<T> implements Job<T> {
     if (Number.isNaN(givenMs)) throw invalidArgument("delayMs of job.nack must not be NaN.");
     const stopped = this.failIfStopped();
     if (stopped !== null || this.#isAbandoned) return void (await stopped);
+    if (isAborted(options.signal)) throw abortedError(options.signal);
     const reason = toReason(givenReason || NO_REASON);
     const thrown = { error: new ConclaveError("JOB_FAILED", reason), reason, isUnrecoverable };
     const delayMs = givenMs ?? this.#getFailures().delayMs(this, thrown);
@@ -352,6 +362,7 @@ export class TakenJob<T> implements Job<T> {
       await stopped;
       throw this.interruption;
     }
+    if (isAborted(options.signal)) throw abortedError(options.signal);
     this.#ending ??= false;
     this.#hold.stop("finished");
     this.#signal.suspend();
@@ -385,15 +396,17 @@ export class TakenJob<T> implements Job<T> {
     if (isCancelled) return this.#error("ABORTED");
     if (end !== null) return this.#error(end === "lost" ? "LOST" : "RELEASED");
     const isLate = this.#timeoutAtMs !== NEVER && this.#client.environment.clock.nowMs() >= this.#timeoutAtMs;
-    return isLate ? this.#error("TIMEOUT") : null;
+    return isLate && this.#hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
   }
 
-  #onHoldChange(): void {
+  /** Reacts to a change of the hold, and to the end of `maxRunMs`. */
+  #update(): void {
     const { end } = this.#hold;
     if (end !== null) this.#client.openJobs.holders.delete(this);
     const { interruption } = this;
     if (end === null) return;
-    if (interruption === null || this.#onAbandon === null) this.#timer?.cancel();
+    if (this.#onAbandon === null) this.#timer?.cancel();
+    else if (interruption === null && this.#timeoutAtMs === -NEVER) this.#setTimer(MAX_STOP_MS, () => this.#abandon());
     // An acknowledgement that is on its way might still complete the job.
     if (end === "lost" && this.#openAcks === 0) this.#span?.end("lost", interruption ?? this.#error("LOST"));
   }

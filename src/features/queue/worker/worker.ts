@@ -2,15 +2,17 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import { waitAtMost } from "../../../client/lease.ts";
 import { hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { onAbort } from "../../../platform/runtime/abort.ts";
 import { bindCallbacks, bindContext } from "../../../platform/runtime/async-context.ts";
-import { ShortLivedSet } from "../../../platform/runtime/collections.ts";
+import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections.ts";
 import { type Resolvers, withResolvers } from "../../../platform/runtime/resolvers.ts";
 import { Turns } from "../../shared/turns.ts";
 import { Failures } from "./failures.ts";
 import type { Job } from "./job.ts";
+import { MAX_STOP_MS } from "./job-signal.ts";
 import { Runner, type RunnerOptions } from "./runner.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { WORK_OPTIONS, type WorkOptions } from "./work-options.ts";
@@ -56,8 +58,8 @@ export class FunctionWorker<T> implements QueueWorker {
    * and time out if that takes too long.
    */
   readonly #turns: Turns;
-  /** The jobs that this worker has taken, until their attempts have ended. */
-  readonly #jobs = new ShortLivedSet<TakenJob<T>>();
+  /** The jobs that this worker has taken, until their attempts have ended. Each has its completion, once that is sent. */
+  readonly #jobs = new ShortLivedMap<TakenJob<T>, Promise<void> | null>();
   /** Runs a slot in the async context of `work`, also if another request resumes the worker. */
   readonly #startSlot = bindContext(() => this.#runSlot());
   readonly #ended = withResolvers();
@@ -91,7 +93,12 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     // A paused worker has no call that would fail when the client closes.
-    this.#removeListener = environment.closed && onAbort(environment.closed, () => this.#stop());
+    this.#removeListener =
+      environment.closed &&
+      onAbort(environment.closed, () => {
+        this.#stop();
+        void this.#runner.threads?.close(); // A function might hang after it has ended its attempt.
+      });
   }
 
   get concurrency(): number {
@@ -131,9 +138,7 @@ export class FunctionWorker<T> implements QueueWorker {
     if (timeoutMs === undefined) return this.#ended.promise;
     await new Promise<void>((resolve, reject) => {
       const timer = this.#source.environment.clock.setTimer(timeoutMs, () => {
-        void Promise.all([...this.#jobs].map((job) => job.release())).then(() =>
-          resolve(this.#runner.threads?.close()),
-        );
+        void this.#releaseJobs().then(() => resolve(this.#runner.threads?.close()));
       });
       this.#ended.promise.then(resolve, reject).finally(() => timer.cancel());
     });
@@ -143,9 +148,17 @@ export class FunctionWorker<T> implements QueueWorker {
     return this.close();
   }
 
+  /** Gives all jobs back. A job whose completion is on its way first gets a moment for the answer. */
+  async #releaseJobs(): Promise<void> {
+    const releases = Array.from(this.#jobs.entries(), async ([job, completed]) => {
+      if (completed !== null) await waitAtMost(this.#source.environment, MAX_STOP_MS, completed);
+      await job.release();
+    });
+    await Promise.all(releases);
+  }
+
   #stop(): void {
     this.#isClosing = true;
-    this.#removeListener?.();
     this.#adjustSlots();
   }
 
@@ -166,7 +179,9 @@ export class FunctionWorker<T> implements QueueWorker {
   #resolveIfIdle(): void {
     if (this.#unfinishedSlots > 0) return;
     this.#pause?.resolve();
-    if (this.#isClosing) this.#ended.resolve(this.#runner.threads?.close());
+    if (!this.#isClosing) return;
+    this.#removeListener?.();
+    this.#ended.resolve(this.#runner.threads?.close());
   }
 
   /** Runs one job after the other, until the slot is no longer needed. */
@@ -188,6 +203,7 @@ export class FunctionWorker<T> implements QueueWorker {
         this.#jobs.delete(job);
         completions.delete(completed);
       });
+      this.#jobs.set(job, completed);
       completions.add(completed);
       // Asks for the next job in the same tick as the acknowledgement, so that both share one commit. That job can run
       // while a result waits for memory, which matters if it is the parent that frees the memory.
@@ -209,18 +225,23 @@ export class FunctionWorker<T> implements QueueWorker {
         await loaded;
       }
       const job = await this.#source.take(signal);
-      this.#jobs.add(job);
+      this.#jobs.set(job, null);
       job.keep(this.#failures, this.#maxRunMs);
       return job;
     } catch (error) {
       if (signal.aborted) return null;
       this.#stop();
-      if (hasCode(error, "CLOSED")) return null;
-      if (!(await this.#failures.report(error, null))) this.#ended.reject(error);
-      // Warns too, because `onError` might be written only for errors of jobs, and hide this error.
-      else this.#failures.warn("worker-stopped", `A worker has stopped, and takes no more jobs: ${messageOf(error)}`);
+      if (!hasCode(error, "CLOSED")) void this.#reportStop(error); // Not awaited, because `onError` might await `close`.
       return null;
     }
+  }
+
+  /** Rejects on purpose if `onError` fails, so that the error is not lost. */
+  async #reportStop(error: unknown): Promise<void> {
+    if (!this.#failures.hasOnError) return this.#ended.reject(error);
+    if (!(await this.#failures.report(error, null))) throw error;
+    // Warns too, because `onError` might be written only for errors of jobs, and hide this error.
+    this.#failures.warn("worker-stopped", `A worker has stopped, and takes no more jobs: ${messageOf(error)}`);
   }
 
   #canStart(job: TakenJob<T>): boolean {

@@ -57,6 +57,12 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(data));
   },
   thread: () => threadId,
+  /** Returns as soon as the main thread says on this channel that it begins to block. */
+  untilBlocked({ data, progress }) {
+    const channel = new BroadcastChannel(String(data));
+    void progress("started");
+    return new Promise<void>((resolve) => channel.addEventListener("message", () => resolve(channel.close())));
+  },
   /** Ends as its data says. Its progress says whether the signal of the previous such job is aborted. */
   async end(job) {
     await job.progress(earlierSignal?.aborted === true);

@@ -179,4 +179,29 @@ if (!("Bun" in globalThis || "Deno" in globalThis)) {
     }));
 }
 
+test.slow(
+  "a job that ends in time in its thread is completed, although the main thread is blocked beyond `maxRunMs`",
+  () =>
+    withQueue(async ({ queue, onError }) => {
+      await using _worker = queue.work(MODULE, { maxRunMs: 3_000, onError });
+      const id = await queue.push("blocked", { name: "untilBlocked", attempts: 1 });
+      await hasStarted(queue, id);
+      const channel = new BroadcastChannel("blocked");
+      channel.postMessage(null);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
+      channel.close();
+      await queue.result(id);
+    }),
+);
+
+test("`onError` can close the worker that has stopped", () =>
+  withQueue(async ({ queue }) => {
+    collectWarnings("pdf");
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const worker = queue.work(new URL("./missing.ts", import.meta.url), {
+      onError: () => worker.close().then(resolve),
+    });
+    await promise;
+  }));
+
 test.run();

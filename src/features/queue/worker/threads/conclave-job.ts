@@ -140,7 +140,8 @@ const functions: ThreadFunctions = {
   },
 
   async run(sent) {
-    const { stage } = sent;
+    const { stage, maxRunMs = 0 } = sent;
+    const timeoutAtMs = clock.nowMs() + maxRunMs;
     lastStage = stage;
     Atomics.store(stage, 0, Stage.started);
     const signal = createSignal(sent);
@@ -157,6 +158,7 @@ const functions: ThreadFunctions = {
       signal.suspend();
       return encodeThrown(error);
     } finally {
+      if (clock.nowMs() < timeoutAtMs) Atomics.store(stage, 0, Stage.endedInTime);
       progress.flush();
     }
   },

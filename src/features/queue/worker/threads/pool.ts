@@ -106,7 +106,10 @@ class JobThread {
     };
     const removeListener = onAbort(signal, update);
     [this.#job, this.#updateExpiry] = [job, update];
-    job.start(() => this.stop(IGNORED_SIGNAL, signal.reason));
+    job.start(
+      () => this.stop(IGNORED_SIGNAL, signal.reason),
+      () => Atomics.load(stage, 0) === Stage.endedInTime,
+    );
     update();
     try {
       const sent = { id, name, group, data, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, expiry, stage };

@@ -12,9 +12,9 @@ export const NO_EXPIRY = 2n ** 62n;
 
 /**
  * How far a job has got in its thread. `interrupted` means that leftovers of an earlier job, such as a timer, have
- * ended the thread.
+ * ended the thread. `endedInTime` means that the function has ended before `maxRunMs`.
  */
-export const Stage = { sent: 0, started: 1, interrupted: 2 } as const;
+export const Stage = { sent: 0, started: 1, interrupted: 2, endedInTime: 3 } as const;
 
 export interface SentJob {
   readonly id: string;
