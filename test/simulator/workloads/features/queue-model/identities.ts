@@ -31,7 +31,7 @@ export class Identities {
     let similar = waiting;
     if (replace) for (const older of this.#jobsOf(id)) older.isOutdated = true;
     else if (recent !== undefined) similar = this.#jobs.get(recent.job);
-    else if (ttlMs === 0) similar = newest;
+    else if (ttlMs === 0 && !newest?.isCancelled) similar = newest;
     if (ttlMs > 0) {
       const untilMs = recent === undefined || extend ? this.#context.log.elapsedMs + ttlMs : recent.untilMs;
       this.#recent.set(id, { job: (similar ?? job).id, untilMs });
@@ -46,6 +46,13 @@ export class Identities {
   isSuperseded(job: ModelJob): boolean {
     const id = identityOf(job);
     return job.isOutdated || (id !== undefined && !job.options.mayOverlap && this.#openJobsOf(id).length > 0);
+  }
+
+  /** Returns true if `retryAll` has to skip a failed job for a newer failed job of its identity. */
+  hasNewerFailure(job: ModelJob): boolean {
+    const id = identityOf(job);
+    if (id === undefined || job.options.mayOverlap) return false;
+    return this.#jobsOf(id).some(({ state, order }) => state === "failed" && order > job.order);
   }
 
   /** Called for a job that will never run, and so must not keep similar jobs from being added. */

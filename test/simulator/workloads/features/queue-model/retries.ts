@@ -74,7 +74,7 @@ export class Retries {
   }
 
   #planCandidate({ job, end }: Candidate): ModelJob[] {
-    const causes = job.end === end ? this.#plan(job) : [];
+    const causes = job.end === end && !this.#jobs.identities.hasNewerFailure(job) ? this.#plan(job) : [];
     return causes === "JOB_NOT_FOUND" || causes.some(wasCancelled) ? [] : causes;
   }
 
