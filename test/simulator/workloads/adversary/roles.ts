@@ -30,7 +30,7 @@ const ADMIN_GRANT = { right: "admin", allow: "all" };
 const ALL_NAMES = { allow: { keys: [""], topics: [""], actors: [""] } };
 
 const FOR_ALL: readonly NodeMessage["type"][] = ["subscribe", "members", "end-poll"];
-const READING: readonly NodeMessage["type"][] = [...FOR_ALL, "status", "queries", "poll"];
+const READING: readonly NodeMessage["type"][] = [...FOR_ALL, "status", "metrics", "queries", "poll"];
 const WRITING: readonly NodeMessage["type"][] = [...READING, "open-session", "keep-session", "renew-lease", "commands"];
 const LISTENING: readonly TopicRequest["type"][] = [
   ...(["subscribe", "subscribe-answers", "subscribe-broadcasts", "unsubscribe"] as const),
