@@ -42,11 +42,12 @@ test("a token for a prefix can read only the keys and changes below it", () =>
     await admin.put("b/secret", "1");
     const user = await connect({ accessToken: tokenFor("ann", { keys: ["a/"] }) });
     await admin.put("a/1", "1");
+    const { entries, revision } = await user.list("a/");
     assert.equal(
-      (await user.list("a/")).entries.map(({ key }) => key),
+      entries.map(({ key }) => key),
       ["a/1"],
     );
-    const watch = user.watch("a/");
+    const watch = user.watch("a/", { fromRevision: revision + 1 });
     const change = watch.next();
     await admin.put("a/1", "2");
     assert.is((await change).value?.key, "a/1");
