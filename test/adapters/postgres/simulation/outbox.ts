@@ -61,13 +61,11 @@ export class OutboxDatabase extends MemoryDatabase {
     });
     if (found.length === 0) return [{ receipt: null, last_value: this.#use }];
     // With its own id, the queue would drop a second copy of a job that still waits, and hide the mistake.
-    return found
-      .slice(0, MAX_ROWS)
-      .map((row) => ({
-        ...row,
-        id: `${row.id} ${this.reads}`,
-        has_more: found.length >= MAX_ROWS,
-        last_value: this.#use,
-      }));
+    return found.slice(0, MAX_ROWS).map((row) => ({
+      ...row,
+      id: `${row.id} ${this.reads}`,
+      has_more: found.length >= MAX_ROWS,
+      last_value: this.#use,
+    }));
   }
 }
