@@ -203,13 +203,15 @@ test("a function that hangs after its own `ack` frees its slot at `maxRunMs`, an
   withClient(async (client) => {
     const warnings = collectWarnings("acks");
     const queue = client.queue("acks");
-    const signals: AbortSignal[] = [];
-    await using _worker = queue.work((job) => (signals.push(job.signal) === 1 ? job.ack().then(hang) : null), {
+    const jobs: Job<unknown>[] = [];
+    await using _worker = queue.work((job) => (jobs.push(job) === 1 ? job.ack().then(hang) : null), {
       maxRunMs: 100,
     });
     await queue.push(null);
     await queue.result(await queue.push(null));
-    assert.not(signals[0]?.aborted);
+    const [hung] = jobs as [Job<unknown>];
+    assert.not(hung.signal.aborted);
+    assert.equal([await codeOf(hung.ack()), await codeOf(hung.moveToDelayed({ delayMs: 1 }))], ["LOST", "LOST"]);
     assert.match(warnings.join(), "has ended its attempt, but is still running");
   }));
 

@@ -328,7 +328,7 @@ export class TakenJob<T> implements Job<T> {
     // Otherwise the cluster decides. It completes a job that was cancelled, but is still active.
     if (interruption?.code === "TIMEOUT" || this.#isAbandoned) {
       await this.failIfStopped();
-      throw interruption;
+      throw interruption ?? this.#error("LOST");
     }
     const outcome = result === undefined ? {} : { result: encodeData("result", result) };
     await this.complete(outcome, (ack) => this.#client.machine().ack(ack, options));
@@ -360,7 +360,7 @@ export class TakenJob<T> implements Job<T> {
     const stopped = this.failIfStopped();
     if (stopped !== null || this.#isAbandoned) {
       await stopped;
-      throw this.interruption;
+      throw this.interruption ?? this.#error("LOST");
     }
     if (isAborted(options.signal)) throw abortedError(options.signal);
     this.#ending ??= false;
