@@ -4,9 +4,13 @@ import { messageOf } from "../../../platform/errors.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { describeThrown, formatStack } from "../../../platform/stack.ts";
 import { warnOfQueue } from "../context.ts";
+import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
+import { type Backoff, BRIEF_REASON_LENGTH } from "../records.ts";
 import type { Job } from "./job.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";
+
+const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
 
 /** A value that has made an attempt fail. */
 export interface Thrown {
@@ -23,6 +27,12 @@ export const toThrown = (error: unknown): Thrown => ({
   stack: formatStack(error),
   isUnrecoverable: isUnrecoverable(error),
 });
+
+/** Shortens an error message to the length that the cluster stores. */
+export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();
+
+/** Shortens an error message to the length that the cluster stores even if the memory quota is used up. */
+export const toBriefReason = (text: string): string => text.slice(0, BRIEF_REASON_LENGTH).toWellFormed();
 
 /** Never throws, although the job's function might have thrown null, or an object whose getters throw. */
 function isUnrecoverable(error: unknown): boolean {
@@ -49,10 +59,17 @@ export class Failures<T> {
     return this.#options.onError !== undefined;
   }
 
-  /** Returns the delay before the next attempt of a job. */
-  delayMs(job: Job<T> & { backoffMs(firstMs: number): number }, { error, isUnrecoverable }: Thrown): number {
+  /** Returns the delay before the next attempt of a job. @param backoff the option of the job */
+  delayMs(job: Job<T>, backoff: Backoff | undefined, { error, isUnrecoverable }: Thrown): number {
     const isFinal = isUnrecoverable === true || job.attempt >= job.maxAttempts;
-    return (isFinal ? undefined : this.#askBackoff(error, job)) ?? job.backoffMs(this.#options.backoffMs ?? 1_000);
+    return (isFinal ? undefined : this.#askBackoff(error, job)) ?? this.#usualDelayMs(job.attempt, backoff);
+  }
+
+  #usualDelayMs(attempt: number, backoff: Backoff | undefined): number {
+    const { type, delayMs, jitter = 0 } = backoff ?? { type: "exponential", delayMs: this.#options.backoffMs ?? 1_000 };
+    const doubledMs = Math.min(delayMs * 2 ** Math.min(attempt - 1, 64), MAX_DOUBLED_MS);
+    const fullMs = type === "fixed" ? delayMs : Math.max(delayMs, doubledMs);
+    return jitter === 0 ? fullMs : fullMs * (1 - jitter * this.#environment.random.next());
   }
 
   #askBackoff(error: unknown, job: Job<T>): number | undefined {

@@ -7,10 +7,10 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
 import type { Completions } from "./completions.ts";
-import { type Failures, type Thrown, toThrown } from "./failures.ts";
+import { type Failures, type Thrown, toBriefReason, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
-import { type TakenJob, toBriefReason, toReason } from "./taken-job.ts";
+import type { TakenJob } from "./taken-job.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
 import type { WorkOptions } from "./work-options.ts";
 

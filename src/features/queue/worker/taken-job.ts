@@ -15,12 +15,10 @@ import type { Timer } from "../../../platform/runtime/environment.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
-import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toDuration } from "../options.ts";
 import {
   type Ack,
   type AssignedJob,
-  BRIEF_REASON_LENGTH,
   type JobState,
   MAX_PROGRESS_BYTES,
   type OfTaker,
@@ -29,7 +27,7 @@ import {
   type TakeOptions,
 } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
-import { Failures, type Thrown } from "./failures.ts";
+import { Failures, type Thrown, toBriefReason, toReason } from "./failures.ts";
 import { type Delivery, Hold } from "./hold.ts";
 import {
   ACK_OPTIONS,
@@ -45,7 +43,6 @@ import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./
 import { ProgressSender } from "./progress.ts";
 import { JobSpan } from "./span.ts";
 
-const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
 const NEVER = Number.POSITIVE_INFINITY;
 const NO_REASON = "`nack` was called without a reason";
 
@@ -295,18 +292,6 @@ export class TakenJob<T> implements Job<T> {
     return this.fail({ error, reason: error.message }, error.code === "TIMEOUT" ? "timeout" : undefined);
   }
 
-  /**
-   * Returns the delay before the next attempt.
-   *
-   * @param firstMs for a job without the option `backoff`: the delay after the first attempt, which then doubles
-   */
-  backoffMs(firstMs: number): number {
-    const { type, delayMs, jitter = 0 } = this.#assigned.backoff ?? { type: "exponential", delayMs: firstMs };
-    const doubledMs = Math.min(delayMs * 2 ** Math.min(this.attempt - 1, 64), MAX_DOUBLED_MS);
-    const fullMs = type === "fixed" ? delayMs : Math.max(delayMs, doubledMs);
-    return jitter === 0 ? fullMs : fullMs * (1 - jitter * this.#client.environment.random.next());
-  }
-
   /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
   async release(): Promise<void> {
     if (this.#client.openJobs.holders.has(this)) await this.releaseUnstarted();
@@ -343,7 +328,7 @@ export class TakenJob<T> implements Job<T> {
     if (isAborted(options.signal)) throw abortedError(options.signal);
     const reason = toReason(givenReason || NO_REASON);
     const thrown = { error: new ConclaveError("JOB_FAILED", reason), reason, isUnrecoverable };
-    const delayMs = givenMs ?? this.#getFailures().delayMs(this, thrown);
+    const delayMs = givenMs ?? this.#getFailures().delayMs(this, this.#assigned.backoff, thrown);
     const reported = this.#sendFailure(thrown, { delayMs }, options).then((state) => {
       const isFinal = state === "failed" && !this.isCancelled;
       if (isFinal) this.#getFailures().reportAttempt(this, thrown, true);
@@ -425,7 +410,7 @@ export class TakenJob<T> implements Job<T> {
   /** Returns true if it has reported the failure. A cancellation is not reported. */
   async #failAndReport(thrown: Thrown, cause: "timeout" | undefined): Promise<boolean> {
     const failures = this.#getFailures();
-    const delayMs = this.isCancelled ? 0 : failures.delayMs(this, thrown);
+    const delayMs = this.isCancelled ? 0 : failures.delayMs(this, this.#assigned.backoff, thrown);
     // If the cluster does not answer, another worker gets the job after its visibility timeout.
     const options = { timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
     const state = await this.#sendFailure(thrown, { delayMs, cause }, options).catch(() => null);
@@ -487,9 +472,3 @@ export class TakenJob<T> implements Job<T> {
     return interruptionError(code, this.id, this.#maxRunMs);
   }
 }
-
-/** Shortens an error message to the length that the cluster stores. */
-export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();
-
-/** Shortens an error message to the length that the cluster stores even if the memory quota is used up. */
-export const toBriefReason = (text: string): string => text.slice(0, BRIEF_REASON_LENGTH).toWellFormed();
