@@ -248,10 +248,9 @@ export class WorkQueue<T> implements Queue<T> {
     const drain = async (): Promise<number> => {
       let step = await this.#machine.drain(request, options);
       while (!step.isDone) {
-        step = (await this.#machine.continueDrain({ queue: this.name, id: step.id }, options)) ?? {
-          ...step,
-          isDone: true,
-        };
+        const next = await this.#machine.continueDrain({ queue: this.name, id: step.id }, options);
+        if (next === null) break;
+        step = next;
       }
       return step.removed;
     };
