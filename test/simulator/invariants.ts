@@ -100,7 +100,8 @@ export const INVARIANTS = {
     "A job of a flow keeps its place in its group. While the results of children fill the memory, the oldest flow goes first.",
   "job-events":
     "Each change of a job's state is allowed by the table, and has one event. Subscribers get the events in order, or `onGap`.",
-  "jobs-kept": "A finished job is kept as its own options say. Only the default retention gives way, with a warning.",
+  "jobs-kept":
+    "A finished job is kept as its own options say. Only jobs without them are deleted early, with a warning.",
   "jobs-stop":
     "A cancelled job and its descendants get no further attempt. `cancel` and `maxRunMs` abort the signal, and a normal end does not.",
   "identity-exclusive":

@@ -41,13 +41,13 @@ export function* openDescendants(state: State, { children }: StoredJob): Generat
   }
 }
 
-/** Returns true while the results of children take so much memory that flows which have begun have to finish first. */
+/** Returns true while the stored results of children exceed `historyBytes`. Flows that have begun then go first. */
 export const hasManyResults = (state: State, { historyBytes }: Context): boolean =>
   state.childResultBytes > historyBytes;
 
 /**
  * Returns true if the result of a child has to leave room for other flows, because it would be the first result of its
- * flow. Otherwise a fast queue could begin so many flows that a slow queue has no room to finish any.
+ * flow. Otherwise a fast queue could fill the memory with the results of flows that a slow queue can't finish.
  */
 export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
   job.parent !== undefined && hasManyResults(state, context) && !storesResults(state, job);
