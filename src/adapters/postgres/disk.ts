@@ -4,8 +4,9 @@
  */
 
 import { ByteWriter } from "../../platform/codec/bytes.ts";
-import type { Disk, DiskFile, FolderLock, OpenMode } from "../../platform/runtime/environment.ts";
+import type { Clock, Disk, DiskFile, FolderLock, OpenMode } from "../../platform/runtime/environment.ts";
 import type { Epoch } from "./epoch.ts";
+import { FileReader } from "./reader.ts";
 
 /**
  * A file's buffer is written when it reaches this size, even without a flush. The limit is small because an append to
@@ -13,15 +14,10 @@ import type { Epoch } from "./epoch.ts";
  */
 const MAX_BUFFER_BYTES = 512 * 1024;
 /**
- * The maximum bytes that one statement deletes. It is limited, because an append to the log might have to wait for that
- * statement.
+ * One statement deletes this many bytes, plus the bytes that were appended since the previous such statement. That
+ * keeps up with any rate of writes. It is not more, because an append to the log might have to wait for the statement.
  */
-const MAX_DELETE_BYTES = 1024 * 1024;
-/**
- * Files are read in pieces of this size. Smaller pieces would need more round trips, and larger pieces would delay
- * heartbeats.
- */
-const READ_BYTES = 2 * 1024 * 1024;
+const DELETE_BYTES = 1024 * 1024;
 
 interface File {
   readonly id: number;
@@ -42,18 +38,22 @@ const nameOf = (path: string): string => path.slice(path.lastIndexOf("/") + 1);
 export class TableDisk implements Disk {
   readonly isAppendOnly = true;
   readonly #epoch: Epoch;
+  readonly #reader: FileReader;
   readonly #files = new Map<string, File>();
   #lastId = 0;
-  /** The most recently read bytes. They stay valid, because files only grow. */
-  #window: { readonly file: File; readonly start: number; readonly bytes: Uint8Array } | null = null;
+  /** The most recently queued deletion. Files are deleted one after the other, to leave room for other writes. */
+  #deleted: Promise<void> = Promise.resolve();
+  /** See `DELETE_BYTES`. */
+  #appendedBytes = 0;
 
-  private constructor(epoch: Epoch) {
+  private constructor(epoch: Epoch, clock: Clock) {
     this.#epoch = epoch;
+    this.#reader = new FileReader(epoch, clock);
   }
 
   /** @throws as `Epoch` does, like all methods */
-  static async open(epoch: Epoch): Promise<TableDisk> {
-    const disk = new TableDisk(epoch);
+  static async open(epoch: Epoch, clock: Clock): Promise<TableDisk> {
+    const disk = new TableDisk(epoch, clock);
     for (const row of await epoch.readFiles()) {
       const file: File = { ...row, buffer: null, written: Promise.resolve(), openCount: 0 };
       disk.#lastId = Math.max(disk.#lastId, file.id);
@@ -138,18 +138,7 @@ export class TableDisk implements Disk {
 
   async #read(file: File, start: number, end: number): Promise<Uint8Array> {
     await this.#flush(file);
-    if (start >= end) return new Uint8Array(0);
-    const last = this.#window;
-    const known =
-      last?.file === file && last.start <= start ? last.bytes.subarray(start - last.start) : new Uint8Array(0);
-    if (known.byteLength >= end - start) return known.slice(0, end - start);
-    const pieces = new ByteWriter(end - start + READ_BYTES).raw(known);
-    for (let from = start + known.byteLength; from < end; from += READ_BYTES) {
-      pieces.raw(await this.#epoch.read(file.id, from, from + READ_BYTES));
-    }
-    const bytes = pieces.finish();
-    this.#window = { file, start, bytes };
-    return bytes.slice(0, end - start);
+    return start < end ? this.#reader.read({ file: file.id, start, end }) : new Uint8Array(0);
   }
 
   async #append(file: File, offset: number, chunks: readonly Uint8Array[]): Promise<void> {
@@ -159,6 +148,7 @@ export class TableDisk implements Disk {
     file.buffer ??= new ByteWriter(bytes);
     for (const chunk of chunks) file.buffer.raw(chunk);
     file.size += bytes;
+    this.#appendedBytes += bytes;
     if (file.buffer.length >= MAX_BUFFER_BYTES) await this.#flush(file);
   }
 
@@ -175,11 +165,17 @@ export class TableDisk implements Disk {
    * continues.
    */
   #deleteIfUnused({ id, name, size, openCount }: File): void {
-    const deleteFrom = async (end: number): Promise<void> => {
-      const start = Math.max(0, end - MAX_DELETE_BYTES);
-      await this.#epoch.write({ type: "delete", file: id, start });
-      if (start > 0) await deleteFrom(start);
-    };
-    if (name === null && openCount === 0) deleteFrom(size).catch(() => {});
+    if (name === null && openCount === 0) this.#deleted = this.#deleted.then(() => this.#delete(id, size));
+  }
+
+  async #delete(file: number, size: number): Promise<void> {
+    let start = size;
+    // Earlier appends do not count, because they could make the first statement delete a whole large file.
+    this.#appendedBytes = 0;
+    do {
+      start = Math.max(0, start - DELETE_BYTES - this.#appendedBytes);
+      this.#appendedBytes = 0;
+      await this.#epoch.write({ type: "delete", file, start }).catch(() => {});
+    } while (start > 0 && !this.#epoch.lost.aborted);
   }
 }

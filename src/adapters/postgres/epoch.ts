@@ -9,7 +9,7 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { onAbort, sleep } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Connection } from "./connection.ts";
-import { type Change, type Fence, type FileRow, fenceAfter, type Tables } from "./tables.ts";
+import { type Change, type Fence, type FileRange, type FileRow, fenceAfter, type Tables } from "./tables.ts";
 
 /** The holder writes at least this often, to show that it runs. */
 const HEARTBEAT_MS = 750;
@@ -111,8 +111,8 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   }
 
   /** See `Tables.read`. */
-  read(file: number, start: number, end: number): Promise<Uint8Array> {
-    return this.#orLose(this.#tables.read(this.#fence, file, start, end, this.lost));
+  read(ranges: readonly FileRange[]): Promise<Uint8Array[]> {
+    return this.#orLose(this.#tables.read(this.#fence, ranges, this.lost));
   }
 
   /**

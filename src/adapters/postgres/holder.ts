@@ -90,7 +90,7 @@ export async function startHolder(
     }
   };
   try {
-    const disk = await TableDisk.open(epoch);
+    const disk = await TableDisk.open(epoch, environment.clock);
     const { confirm } = epoch;
     const shared = { disk, folder: options.dataDir, needsNewGeneration: options.isRecovery, confirm, prepare };
     const network = offerDirectLinks(relay, port);

@@ -11,7 +11,7 @@
  * | `direct.ts` | replaces a link through the database by a WebSocket, if the holder has a port |
  * | `relay.ts`, `messages.ts` | carry the links between the processes through a table |
  * | `lock.ts` | follows the holder, decides when to take over, and notices if the database goes back in time |
- * | `disk.ts` | stores the files of the node's log and snapshots as rows |
+ * | `disk.ts`, `reader.ts` | store the files of the node as rows, and read many parts of them in one statement |
  * | `epoch.ts` | makes the holder's writes, one at a time, each once, and none after a takeover |
  * | `tables.ts` | has the SQL of the files above |
  * | `barrier.ts` | delays the calls of queues until the jobs of committed transactions are in their queues |

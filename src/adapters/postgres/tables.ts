@@ -69,6 +69,13 @@ export interface FileRow {
   readonly size: number;
 }
 
+/** The bytes of a file from `start` up to `end`. */
+export interface FileRange {
+  readonly file: number;
+  readonly start: number;
+  readonly end: number;
+}
+
 /** The effect of a write, in addition to renewing the lock. */
 export type Change =
   | { readonly type: "renew" | "release" }
@@ -254,22 +261,24 @@ export class Tables {
     );
   }
 
-  /** Returns the bytes from `start` up to `end`; null if another process has taken over. */
-  async read(fence: Fence, file: number, start: number, end: number, signal: AbortSignal): Promise<Uint8Array | null> {
+  /** Returns the bytes of each of one or more ranges; null if another process has taken over. */
+  async read(fence: Fence, ranges: readonly FileRange[], signal: AbortSignal): Promise<Uint8Array[] | null> {
     const s = this.schema;
-    const part = "substring(bytes FROM greatest($4 - start, 0)::int + 1 FOR ($5 - greatest(start, $4))::int)";
-    const first = `SELECT max(start) FROM ${s}.blocks WHERE file = $3 AND start <= $4`;
+    const part = "substring(bytes FROM greatest(low - start, 0)::int + 1 FOR (high - greatest(start, low))::int)";
+    const first = `SELECT max(start) FROM ${s}.blocks WHERE file = id AND start <= low`;
+    // Uses base64, because the driver would otherwise get the bytes as hexadecimal digits, which takes twice as long.
+    // The subqueries hide the number of ranges from the planner, whose estimate would otherwise start the slow JIT.
     const text = `
       SELECT (
         SELECT encode(string_agg(${part}, '' ORDER BY start), 'base64') FROM ${s}.blocks
-        WHERE file = $3 AND start >= (${first}) AND start < $5
+        WHERE file = id AND start >= (${first}) AND start < high
       ) AS bytes
-      FROM ${s}.cluster WHERE ${IS_STILL_HELD}`;
-    const [row] = await this.connection.run(signal, (query) =>
-      query(text, [fence.writes, fence.holder, file, start, end]),
-    );
-    // Uses base64, because the driver would otherwise get the bytes as hexadecimal digits, which takes twice as long.
-    return row === undefined ? null : decodeBase64(String(row["bytes"] ?? ""));
+      FROM unnest((SELECT $3::bigint[]), (SELECT $4::bigint[]), (SELECT $5::bigint[]))
+        WITH ORDINALITY AS ranges(id, low, high, place)
+      WHERE EXISTS (SELECT FROM ${s}.cluster WHERE ${IS_STILL_HELD}) ORDER BY place`;
+    const columns = (["file", "start", "end"] as const).map((column) => ranges.map((range) => range[column]));
+    const rows = await this.connection.run(signal, (query) => query(text, [fence.writes, fence.holder, ...columns]));
+    return rows.length === 0 ? null : rows.map(({ bytes }) => decodeBase64(String(bytes ?? "")));
   }
 }
 

@@ -157,7 +157,7 @@ export class MemoryDatabase {
     return [{}];
   }
 
-  async #read(text: string, [a, b, id, start, end]: unknown[]): Promise<Row[]> {
+  async #read(text: string, [a, b, ...columns]: unknown[]): Promise<Row[]> {
     const { cluster, epochs, files } = this.tables;
     if (text.includes("SELECT version")) return [{ version: 1 }];
     if (text.includes("$1 <= writes")) return cluster.writes < Number(a) ? [] : [{}];
@@ -171,9 +171,10 @@ export class MemoryDatabase {
     }
     if (!text.includes("writes >= $1") || cluster.writes < Number(a) || cluster.holder !== b) return [];
     if (text.includes("AS bytes")) {
-      const bytes = files.get(id)?.bytes.subarray(Number(start), Number(end)) ?? Buffer.alloc(0);
-      await sleep(bytes.length / this.bytesPerMs);
-      return [{ bytes: bytes.toString("base64") }];
+      const [ids = [], starts = [], ends = []] = columns as number[][];
+      const parts = ids.map((id, i) => files.get(id)?.bytes.subarray(starts[i], ends[i]) ?? Buffer.alloc(0));
+      await sleep(Buffer.concat(parts).length / this.bytesPerMs);
+      return parts.map((bytes) => ({ bytes: bytes.toString("base64") }));
     }
     return [{ id: null }, ...[...files].map(([id, { name, bytes }]) => ({ id, name, size: bytes.length }))];
   }
