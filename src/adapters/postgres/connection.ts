@@ -51,6 +51,11 @@ export class Connection {
   failedMs = Number.NEGATIVE_INFINITY;
   /** True if no pooler is in between. Notifications then arrive, and other processes see when the session ends. */
   hasOwnSession = false;
+  /**
+   * Extends all timeouts during a slow start. A timeout ends the session, which other processes take for a crash of the
+   * holder.
+   */
+  graceMs = 0;
   readonly #driver: Driver;
   readonly #schema: string;
   readonly #environment: Pick<Environment, "clock" | "random">;
@@ -127,7 +132,7 @@ export class Connection {
       const isNew = this.#client === null;
       const client = this.#client ?? this.#createClient();
       const wait = <Result>(answer: Promise<Result>, bytes = 0): Promise<Result> => {
-        const timer = this.#giveUpIfSilent(client, this.#timeoutMs + bytes / MIN_BYTES_PER_MS);
+        const timer = this.#giveUpIfSilent(client, this.#timeoutMs + this.graceMs + bytes / MIN_BYTES_PER_MS);
         return Promise.race([answer, givenUp]).finally(timer.cancel);
       };
       if (isNew) await wait(client.connect());

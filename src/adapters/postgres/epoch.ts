@@ -36,16 +36,24 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   readonly #clock: Clock;
   readonly #lost = new AbortController();
   readonly lost: AbortSignal = this.#lost.signal;
+  /** How long this holder had not written, if it has lost the lock to another process before `settle` has ended. */
+  startSilenceMs: number | null = null;
   #fence: Fence;
   #last: Promise<unknown> = Promise.resolve();
   /** The newest write in the queue, as long as it has not started. */
   #waiting: Write | null = null;
   #isHandedOver = false;
+  #isSettled = false;
+  /** The time (`clock.nowMs`) at which the most recent successful write was sent. */
+  #wroteMs: number;
+  /** The time at which a write most recently ended a silence of over `MAX_SILENCE_MS`. */
+  #lateMs = Number.NEGATIVE_INFINITY;
 
   private constructor(tables: Tables, clock: Clock, fence: Fence, closing: AbortSignal) {
     this.#tables = tables;
     this.#clock = clock;
     this.#fence = fence;
+    this.#wroteMs = clock.nowMs();
     const giveUp = (): void => void sleep(clock, MAX_SILENCE_MS, this.lost).then(() => this.lose());
     onAbort(this.lost, onAbort(closing, giveUp));
     if (closing.aborted) giveUp();
@@ -106,6 +114,17 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   /** See `SharedStorage.confirm`. This is a write, because an old primary can still answer a read after a failover. */
   readonly confirm = (): Promise<void> => this.write(RENEW);
 
+  /** Ends the start, and so its grace period, as soon as this holder has done without it for `MAX_SILENCE_MS`. */
+  async settle(): Promise<void> {
+    await this.confirm();
+    while (this.#clock.nowMs() - this.#lateMs < MAX_SILENCE_MS) {
+      await sleep(this.#clock, HEARTBEAT_MS, this.lost);
+      await this.confirm();
+    }
+    await this.write({ type: "settle" });
+    this.#isSettled = true;
+  }
+
   readFiles(): Promise<FileRow[]> {
     return this.#orLose(this.#tables.readFiles(this.#fence, this.lost));
   }
@@ -136,7 +155,8 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   }
 
   /** Aborts `lost`. Returns the error for the writes that fail because of that. */
-  lose(): ConclaveError {
+  lose(startSilenceMs: number | null = null): ConclaveError {
+    if (!this.lost.aborted) this.startSilenceMs = startSilenceMs;
     this.#lost.abort();
     return new ConclaveError("DATA_LOCKED", "This process no longer holds the lock in the database.");
   }
@@ -153,15 +173,22 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     // After an unknown outcome, a renewal shows whether the write has taken effect, because it succeeds only directly
     // after that write.
     for (let next = change; ; next = RENEW) {
+      const sentMs = this.#clock.nowMs();
       const outcome = await this.#orLose(this.#tables.write(this.#fence, next, this.lost));
-      if (outcome === "fenced") throw this.lose();
+      if (outcome === "fenced") throw this.#loseToOther();
       this.#fence = fenceAfter(this.#fence, next);
+      if (this.#clock.nowMs() - this.#wroteMs > MAX_SILENCE_MS) this.#lateMs = this.#clock.nowMs();
+      if (outcome === "done") this.#wroteMs = sentMs;
       if (change.type === "release") this.lose();
       if (outcome === "done" || change.type === "release") return;
     }
   }
 
   async #orLose<T>(answer: Promise<T | null>): Promise<T> {
-    return (await answer.catch(() => null)) ?? Promise.reject(this.lose());
+    return (await answer.catch(() => null)) ?? Promise.reject(this.#loseToOther());
+  }
+
+  #loseToOther(): ConclaveError {
+    return this.lose(this.#isSettled ? null : this.#clock.nowMs() - this.#wroteMs);
   }
 }

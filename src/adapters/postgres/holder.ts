@@ -7,6 +7,7 @@ import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions, ModuleMeta, Shape } from "../../join/node-interface.ts";
 import { createClient } from "../../join/takeover/client.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Loopback } from "../../platform/runtime/loopback.ts";
 import { encodeError, type SentError } from "../../platform/runtime/thread/bridge.ts";
@@ -29,6 +30,7 @@ export interface HolderOptions {
   readonly schema: string;
   /** See `HeldDatabaseLock`. */
   readonly isRecovery: boolean;
+  readonly graceMs: number;
   /** Null if the node listens only in the database. For `url`, see `DirectPort`. */
   readonly direct: { readonly url: string | null } | null;
   /**
@@ -37,7 +39,8 @@ export interface HolderOptions {
   takeEpoch(): Promise<Fence>;
   /** Resolves when the process no longer wants to hold the lock. */
   untilClosing(): Promise<void>;
-  onLost(): void;
+  /** See `Epoch.startSilenceMs`. */
+  onLost(startSilenceMs: number | null): void;
   /** See `Connection.failure`. */
   onDatabaseFailure(failure: SentError | null): void;
 }
@@ -62,7 +65,8 @@ export async function startHolder(
   const closing = new AbortController();
   void options.untilClosing().then(() => closing.abort());
   const epoch = Epoch.resume(tables, environment.clock, await options.takeEpoch(), closing.signal);
-  const stopReporting = onAbort(epoch.lost, () => options.onLost());
+  const stopReporting = onAbort(epoch.lost, () => options.onLost(epoch.startSilenceMs));
+  tables.connection.graceMs = options.graceMs;
   // Separate connections, so that messages do not wait for the flush of a write, and so that neither waits while a
   // transaction of the program has locked the outbox.
   const [forMessages, forOutbox] = [tables.connectAgain(), tables.connectAgain()];
@@ -79,6 +83,13 @@ export async function startHolder(
   const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });
   const mover = new Mover(outbox, environment.clock);
   const { prepare } = new Barrier(outbox, mover, environment.clock, stopped.signal);
+  /** Ends the start when the node has applied its log, which is the case once it answers a read of any key. */
+  const settle = async (client: Client): Promise<void> => {
+    const { signal } = stopped;
+    await retryUntilAvailable(environment, () => client.get("started", { signal }), signal);
+    await epoch.settle();
+    tables.connection.graceMs = 0;
+  };
   const close = async (): Promise<void> => {
     try {
       stopped.abort();
@@ -86,6 +97,7 @@ export async function startHolder(
       await node?.close();
     } finally {
       stopReporting();
+      tables.connection.graceMs = 0;
       await epoch.release();
     }
   };
@@ -106,6 +118,7 @@ export async function startHolder(
     forMover = createClient(route, { ...environment, processName: undefined }, {});
     forOutbox.listen(tables.schema, () => mover.wake());
     void mover.run(forMover, stopped.signal);
+    settle(forMover).catch(() => {}); // It fails only if the node stops.
     return { ...node, close };
   } catch (error) {
     await close();

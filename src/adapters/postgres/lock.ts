@@ -3,6 +3,11 @@
  * been silent for too long. Taking over from a holder that still runs is safe, because that holder's writes then fail
  * (`epoch.ts`).
  *
+ * A start can be silent for long, as with a starved host or a slow link, and each new holder would then be replaced in
+ * turn. So a process that was replaced during its start, although it was alive, writes into the lock how long it was
+ * silent. The following starts get that time as a grace period, until one of them has ended (`Epoch.settle`). A dead
+ * process writes nothing, so crashes never make a takeover slower.
+ *
  * This class also notices if the database goes back in time. Each new holder records in the table `epochs` at which
  * index the log ended when it took over. Each process remembers the most recent holder that it has seen, and the
  * highest index in that holder's answers. If that holder is missing from `epochs`, or a later holder has started below
@@ -24,6 +29,9 @@ import { type ClusterRow, MAX_EPOCHS, type Tables } from "./tables.ts";
 /** How often a process looks at the lock: while it is connected to the node, and while it is not. */
 const POLL_MS = 1_000;
 const SEARCH_MS = 100;
+/** A grace period is this many times the silence that has cost a start its lock, up to the maximum. */
+const GRACE_FACTOR = 1.5;
+const MAX_GRACE_MS = 300_000;
 
 export interface HeldDatabaseLock extends HeldNodeLock {
   readonly epoch: Epoch;
@@ -31,6 +39,8 @@ export interface HeldDatabaseLock extends HeldNodeLock {
   readonly isRecovery: boolean;
   /** A lower bound for the time between the previous holder's last write and the takeover. */
   readonly idleMs: number;
+  /** The grace period at the time of the takeover. */
+  readonly graceMs: number;
   /** Aborted when this process no longer wants to hold the lock. */
   readonly closing: AbortSignal;
   /**
@@ -67,6 +77,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
    * free, because the process looks for a holder only after its own node has stopped.
    */
   #own: string | null = null;
+  /** The lock that this process has held since it last looked for a holder. */
+  #held: HeldDatabaseLock | null = null;
   /** The most recent time at which this process has seen a new write, by `clock.nowMs`. */
   #changedMs = Number.NEGATIVE_INFINITY;
   /** The time (`clock.nowMs`) since which the current connection has shown a free lock; null while the lock is held. */
@@ -90,6 +102,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   async findHolder(signal: AbortSignal): Promise<Holder | null> {
     const { clock } = this.#environment;
     this.#wake = new AbortController();
+    await this.#reportSlowStart(signal);
     const before = this.#row;
     const { holder, url, status, writes, hasSessionEnded, ...row } = await this.#look(signal);
     const idleMs = Math.abs(row.idleMs);
@@ -102,11 +115,22 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const isFenced = status === "recover" && url !== null;
     // An ended session is not a sign of a crash right after an outage, which ends the sessions of all processes.
     const hasEnded = hasSessionEnded && clock.nowMs() - failedMs > MAX_SILENCE_MS;
-    const isSilent = silentMs > (hasEnded ? ENDED_SILENCE_MS : MAX_SILENCE_MS);
+    const isSilent = silentMs > (hasEnded ? ENDED_SILENCE_MS : MAX_SILENCE_MS + row.graceMs);
     if (holder === null || holder === this.#own || isFenced || isSilent) return this.#handleFree();
     this.#freeSinceMs = null;
     const waitMs = (): number => (this.#isConnected && !hasEnded && silentMs < POLL_MS ? POLL_MS : SEARCH_MS);
     return { name: holder, url, waitForChange: (given) => sleep(clock, waitMs(), given, this.#wake.signal) };
+  }
+
+  /** Raises the grace period if this process has just lost the lock during its start. */
+  async #reportSlowStart(signal: AbortSignal): Promise<void> {
+    const held = this.#held;
+    this.#held = null;
+    if (held === null || held.epoch.startSilenceMs === null) return;
+    // The measurement can be too short, because it starts again when the node's thread gets the lock.
+    const silenceMs = Math.max(held.epoch.startSilenceMs, MAX_SILENCE_MS + held.graceMs);
+    const graceMs = Math.min(Math.ceil(GRACE_FACTOR * silenceMs), MAX_GRACE_MS);
+    await this.#tables.raiseGrace(graceMs, signal).catch(() => {}); // The next look reports a missing table.
   }
 
   /**
@@ -145,8 +169,9 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const addCommitted = (index: number): void => {
       if (this.#known?.holder === holder) this.#committedIndex = index;
     };
-    const isRecovery = seen?.status === "recover";
-    return { epoch, isRecovery, idleMs, lost, closing: signal, publish, setNodeFailure, addCommitted, release };
+    const facts = { isRecovery: seen?.status === "recover", idleMs, graceMs: seen?.graceMs ?? 0 };
+    this.#held = { ...facts, epoch, lost, closing: signal, publish, setNodeFailure, addCommitted, release };
+    return this.#held;
   }
 
   findObstacle(): ConclaveError | null {

@@ -52,6 +52,8 @@ export interface ClusterRow extends Fence {
   readonly hasSessionEnded: boolean;
   /** The time since the latest write, by the clock of the database. Negative if that clock was set back. */
   readonly idleMs: number;
+  /** The additional silence that the holder is allowed, because its start is slow: see `lock.ts`. */
+  readonly graceMs: number;
   /** When the tables were created, or most recently recovered. */
   readonly foundedMs: number;
   /**
@@ -83,6 +85,8 @@ export type Change =
   /** The node has read its log, and not yet appended to it. */
   | { readonly type: "begin"; readonly lastIndex: number }
   | { readonly type: "publish"; readonly url: string }
+  /** The start of the node is over, and so is its grace period. */
+  | { readonly type: "settle" }
   | { readonly type: "create"; readonly file: number; readonly name: string }
   | { readonly type: "append"; readonly file: number; readonly start: number; readonly bytes: Uint8Array }
   /** Renames a file. Any other file with the new name loses its name, and so is deleted. */
@@ -168,7 +172,7 @@ export class Tables {
   readCluster(known: Fence | null, signal: AbortSignal | null): Promise<ClusterRow | null> {
     const s = this.schema;
     const text = `
-      SELECT epoch, holder, writes, status, url, pg_is_in_recovery()::int AS is_standby,
+      SELECT epoch, holder, writes, status, url, grace_ms, pg_is_in_recovery()::int AS is_standby,
         pg_try_advisory_xact_lock_shared(${SESSION_LOCK}, session)::int AS has_session_ended,
         extract(epoch FROM clock_timestamp() - written_at) * 1000 AS idle_ms,
         extract(epoch FROM founded_at) * 1000 AS founded_ms,
@@ -186,6 +190,7 @@ export class Tables {
         url: row["url"] as string | null,
         hasSessionEnded: Number(row["has_session_ended"]) === 1,
         idleMs: Number(row["idle_ms"]),
+        graceMs: Number(row["grace_ms"]),
         foundedMs: Number(row["founded_ms"]),
         startIndex: row["start_index"] === null ? null : Number(row["start_index"]),
         hasHolder: Number(row["holders"]) > 0,
@@ -208,6 +213,15 @@ export class Tables {
       RETURNING ${COMMIT_DURABLY}`;
     const values = [known.epoch, known.holder, seen.startIndex, seen.hasHolder, seen.foundedMs + 1];
     return (await this.connection.run(signal, (query) => query(text, values))).length > 0;
+  }
+
+  /**
+   * Raises the grace period, unless the holder's start is over. Makes only one attempt, because slow commits of the
+   * holder could keep the row locked for all attempts.
+   */
+  async raiseGrace(graceMs: number, signal: AbortSignal): Promise<void> {
+    const text = `UPDATE ${this.schema}.cluster SET grace_ms = $1 WHERE grace_ms < $1 AND ${LIMIT_WAIT}`;
+    await this.connection.run(signal, async (query, isRepeated) => isRepeated || query(text, [graceMs]));
   }
 
   /**
@@ -308,7 +322,10 @@ function statementOf(change: Change, s: string): { set?: string; also?: string[]
     case "renew":
       return {};
     case "acquire":
-      return { set: ", epoch = epoch + 1, holder = $5, url = NULL", values: [change.holder] };
+      return {
+        set: ", epoch = epoch + 1, holder = $5, url = NULL, grace_ms = coalesce(grace_ms, 0)",
+        values: [change.holder],
+      };
     case "begin":
       return {
         set: ", status = 'running', founded_at = CASE status WHEN 'recover' THEN now() ELSE founded_at END",
@@ -320,6 +337,8 @@ function statementOf(change: Change, s: string): { set?: string; also?: string[]
       };
     case "publish":
       return { set: ", url = $5", values: [change.url] };
+    case "settle":
+      return { set: ", grace_ms = NULL" };
     case "release":
       return { set: ", holder = NULL, url = NULL" };
     case "create":
@@ -357,8 +376,8 @@ const endStuckWrite = (s: string): string => `
 
 /**
  * `writes` is the primary key of `cluster`, so that a write finds the row at once. A scan would be slow while a long
- * transaction of the program keeps many old versions of the row alive. Blocks are stored uncompressed, so that a part
- * of a block can be read.
+ * transaction of the program keeps many old versions of the row alive. `grace_ms` is null once the holder's start is
+ * over. Blocks are stored uncompressed, so that a part of a block can be read.
  */
 const createTables = (s: string): string => `
   DO $$ BEGIN IF to_regnamespace('${s}') IS NULL THEN CREATE SCHEMA ${s}; END IF; END $$;
@@ -371,7 +390,8 @@ const createTables = (s: string): string => `
     session int,
     status text NOT NULL CHECK (status IN ('running', 'rolled-back', 'recover')),
     written_at timestamptz NOT NULL,
-    founded_at timestamptz NOT NULL
+    founded_at timestamptz NOT NULL,
+    grace_ms int
   );
   CREATE TABLE ${s}.epochs (epoch bigint PRIMARY KEY, holder text NOT NULL, last_index bigint NOT NULL);
   CREATE TABLE ${s}.files (id bigint PRIMARY KEY, name text);

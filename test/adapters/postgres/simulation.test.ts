@@ -14,7 +14,7 @@ import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
-import { MemoryDatabase } from "./simulation/database.ts";
+import { type Kind, MemoryDatabase } from "./simulation/database.ts";
 import { simulate } from "./simulation/random.ts";
 import { Replica, type ReplicaOptions } from "./simulation/replica.ts";
 
@@ -260,6 +260,91 @@ test.virtual.slow("a holder keeps the lock while it reads a large log slowly", a
   await first.close();
   await add(node);
   assert.is(database.tables.cluster.epoch, 2);
+});
+
+/** Starts replicas, and lets each start of their node block them at a write, except for the first holder's start. */
+async function startBlocking(host: VirtualHost, count: number, blockedAt: Kind, blockMs: number) {
+  const { database, start } = createCluster(host);
+  const [first] = await start();
+  const all: [ClusterNode, Replica][] = [];
+  while (all.length < count) all.push(await start());
+  for (const [, replica] of all) {
+    replica.getLoss = (kind) => {
+      if (kind === blockedAt) replica.freeze(blockMs);
+      return null;
+    };
+  }
+  await first.close();
+  return { database, start, all };
+}
+
+for (const [count, blockedAt, blockMs] of [
+  [2, "begin", 5_000],
+  [2, "publish", 40_000],
+  [5, "begin", 10_000],
+] as const) {
+  test(`one of ${count} replicas runs the node, although each start blocks ${blockMs} ms at "${blockedAt}"`, async (host) => {
+    const { database, all } = await startBlocking(host, count, blockedAt, blockMs);
+    for (const [i, [node]] of all.entries()) assert.is(await add(node), i + 1);
+    assert.ok(database.tables.cluster.epoch <= count + 2, `epoch ${database.tables.cluster.epoch}`);
+  });
+}
+
+test("after a slow start, a holder that is cut off is replaced after 3 s again", async (host) => {
+  const { start, all } = await startBlocking(host, 2, "begin", 20_000);
+  for (const [node] of all) await add(node);
+  const [next] = await start();
+  await sleep(5_000);
+  for (const [, replica] of all) replica.getLoss = () => "silence";
+  await next.client.put("a", "1", { timeoutMs: 4_000 });
+});
+
+test("a holder that crashes in its grace period is replaced after 1 s", async (host) => {
+  const { database, start, all } = await startBlocking(host, 2, "begin", 20_000);
+  while (!database.tables.cluster.grace_ms) await sleep(100);
+  for (const [, replica] of all) replica.kill();
+  const [next] = await start();
+  await next.client.put("a", "1", { timeoutMs: 100 });
+});
+
+test("holders that are lost during their starts do not make the next takeover slower", async (host) => {
+  const { database, launch, start } = createCluster(host);
+  database.hasPooler = true;
+  for (let i = 0; i < 4; i++) {
+    const replica = launch();
+    await new Promise<void>((resolve) => {
+      replica.getLoss = (kind) => {
+        if (kind === "create") resolve();
+        return null;
+      };
+    });
+    replica.kill();
+  }
+  const [next] = await start();
+  await next.client.put("a", "1", { timeoutMs: 100 });
+});
+
+test("a holder that returns from a long pause gets no grace period for a holder that is starting", async (host) => {
+  const { database, all } = await startBlocking(host, 2, "begin", 0);
+  for (const [node] of all) await add(node);
+  await sleep(1_000);
+  for (const [node, replica] of all) {
+    if (node.isLeader) replica.freeze(20_000);
+    else replica.getLoss = () => (database.tables.cluster.epoch > 2 ? "silence" : null);
+  }
+  await sleep(24_000);
+  assert.is(database.tables.cluster.epoch, 4);
+});
+
+test("a node starts although each read of its log takes longer than the timeout of a connection", async (host) => {
+  const { database, start } = createCluster(host);
+  const [first] = await start();
+  const [node] = await start();
+  await start();
+  await first.client.put("text", "x".repeat(100_000));
+  database.bytesPerMs = 10;
+  await first.close();
+  assert.is(await add(node), 1);
 });
 
 test("join fails if the database goes away at any write of the first start", async (host) => {

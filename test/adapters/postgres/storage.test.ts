@@ -100,6 +100,33 @@ test.slow("a holder that is cut off from the database neither writes, nor renews
   assert.not(old.isLeader);
 });
 
+test.slow("a holder that is replaced during its start gives the next start a grace period", async () => {
+  const { start, server, sql } = await createStore();
+  const first = await start();
+  await using toOne = await DatabaseProxy.start(server.url);
+  await using toOther = await DatabaseProxy.start(server.url);
+  const silenced: DatabaseProxy[] = [];
+  const startSlowly = (proxy: DatabaseProxy): Promise<ClusterNode> => {
+    const onEvent: Options["onEvent"] = ({ type }) => {
+      if (type !== "recovered" || silenced.length === 2) return;
+      silenced.push(proxy);
+      proxy.silence();
+    };
+    return start({ onEvent, thread: false }, proxy.url);
+  };
+  await using one = await startSlowly(toOne);
+  await using other = await startSlowly(toOther);
+  await first.close();
+  const isGrace = async (test: string) => (await sql(`SELECT FROM $.cluster WHERE grace_ms ${test}`)).length > 0;
+  await eventually("the second start replaces the first", () => silenced.length === 2);
+  silenced[0]?.reset();
+  await eventually("the first holder reports its silence", () => isGrace(`> ${MAX_SILENCE_MS}`));
+  silenced[1]?.reset();
+  for (const [i, { client }] of [one, other].entries())
+    assert.is(await client.counter("calls").add(1, LONG_TIMEOUT), i + 1);
+  await eventually("the grace period ends", () => isGrace("IS NULL"));
+});
+
 test.slow("a write takes effect once, and the holder goes on, wherever its connection breaks", async () => {
   const { start, server, sql } = await createStore();
   await using proxy = await DatabaseProxy.start(server.url);

@@ -13,6 +13,7 @@ const createTables = (nowMs: number) => ({
     status: "running",
     writtenMs: nowMs,
     founded_ms: nowMs,
+    grace_ms: null as number | null,
   },
   epochs: [] as { readonly epoch: number; readonly holder: unknown; readonly lastIndex: number }[],
   files: new Map<unknown, { name: unknown; bytes: Buffer }>(),
@@ -24,6 +25,7 @@ const TEXTS = {
   acquire: "epoch = epoch + 1",
   begin: "status = 'running',",
   publish: "url = $5",
+  settle: "grace_ms = NULL",
   release: "holder = NULL",
   create: "files SELECT $5",
   append: "blocks SELECT $5",
@@ -43,6 +45,8 @@ function change({ cluster, epochs, files }: Tables, kind: Kind, [a, b, c]: unkno
     kind === "mark" ? { status: "rolled-back" } : { writes: cluster.writes + 1, writtenMs: nowMs },
   );
   if (kind === "acquire") Object.assign(cluster, { epoch: cluster.epoch + 1, holder: a, url: null });
+  if (kind === "acquire") cluster.grace_ms ??= 0;
+  if (kind === "settle") cluster.grace_ms = null;
   if (kind === "release") Object.assign(cluster, { holder: null, url: null });
   if (kind === "publish") cluster.url = a;
   if (kind === "begin") {
@@ -112,6 +116,9 @@ export class MemoryDatabase {
       this.messages = this.messages.filter(
         ({ sentMs }) => Math.abs(Date.now() + this.clockOffsetMs - sentMs) <= Number(values[0]),
       );
+    const { cluster } = this.tables;
+    if (text.includes("SET grace_ms = $1") && cluster.grace_ms !== null)
+      cluster.grace_ms = Math.max(cluster.grace_ms, Number(values[0]));
     const kind = kindOf(text);
     if (kind === undefined) return this.#read(text, values);
     const written = this.#writing.then(() =>

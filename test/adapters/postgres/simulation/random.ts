@@ -137,7 +137,7 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     history.isWorking = prng.chance(0.7);
     await sleep(2_000);
     const kept = Math.max(0, database.commits.length - Math.ceil(prng.skewed(0, 100)));
-    mayStop = database.goBackTo(kept).some((kind) => kind !== "renew");
+    mayStop = database.goBackTo(kept).some((kind) => kind !== "renew" && kind !== "settle");
     history.isChecked = !mayStop;
     if (prng.chance(0.5)) replace(pick(), true);
     mustStop = [...members].some(({ wroteAfter }) => wroteAfter >= kept);
