@@ -299,6 +299,17 @@ test("after a slow start, a holder that is cut off is replaced after 3 s again",
   await next.client.put("a", "1", { timeoutMs: 4_000 });
 });
 
+test("a holder keeps its grace period while its host stays starved", async (host) => {
+  const { database, all } = await startBlocking(host, 2, "publish", 5_000);
+  await Promise.race(all.map(([node]) => add(node)));
+  const { epoch } = database.tables.cluster;
+  for (let i = 0; i < 5; i++) {
+    for (const [node, replica] of all) if (node.isLeader) replica.freeze(5_000);
+    await sleep(6_000);
+  }
+  assert.is(database.tables.cluster.epoch, epoch);
+});
+
 test("a holder that crashes in its grace period is replaced after 1 s", async (host) => {
   const { database, start, all } = await startBlocking(host, 2, "begin", 20_000);
   while (!database.tables.cluster.grace_ms) await sleep(100);
@@ -342,7 +353,7 @@ test("a node starts although each read of its log takes longer than the timeout 
   const [node] = await start();
   await start();
   await first.client.put("text", "x".repeat(100_000));
-  database.bytesPerMs = 10;
+  Object.assign(database, { bytesPerMs: 10, connectMs: 500 });
   await first.close();
   assert.is(await add(node), 1);
 });

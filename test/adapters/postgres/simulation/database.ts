@@ -79,6 +79,8 @@ export class MemoryDatabase {
   readonly commits: { readonly kind: Kind; redo(): void }[] = [];
   /** For this time a write locks the row, and can't be seen. */
   commitMs = 0;
+  /** The time that a new connection needs. */
+  connectMs = 0;
   clockOffsetMs = 0;
   /** How fast files are read. */
   bytesPerMs = Number.POSITIVE_INFINITY;

@@ -71,6 +71,7 @@ export class Replica {
           if (!this.database.hasPooler && isReachable())
             void wait(1).then(() => this.emit("notification", { channel }));
         });
+        if (this.database.connectMs > 0) await sleep(this.database.connectMs);
       }
 
       async end(): Promise<void> {
