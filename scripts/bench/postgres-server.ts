@@ -242,8 +242,12 @@ export class PostgresServer implements AsyncDisposable {
     return standby;
   }
 
-  /** Starts PgBouncer in transaction mode. It ends with this server at the latest. */
-  async startPgBouncer(settings: Readonly<Record<string, string>> = {}): Promise<PgBouncer> {
+  /**
+   * Starts PgBouncer in transaction mode. It ends with this server at the latest.
+   *
+   * @param databases more lines for the section `[databases]`
+   */
+  async startPgBouncer(settings: Readonly<Record<string, string>> = {}, databases: string[] = []): Promise<PgBouncer> {
     const program = findProgram("pgbouncer", "pgbouncer");
     const server = await Server.create("pgbouncer.pid");
     this.#bouncers.push(server);
@@ -259,7 +263,14 @@ export class PostgresServer implements AsyncDisposable {
         ...settings,
       };
       const lines = Object.entries(all).map(([name, value]) => `${name} = ${value}`);
-      const text = ["[databases]", `* = host=${HOST} port=${this.port}`, "[pgbouncer]", ...lines, ""].join("\n");
+      const text = [
+        "[databases]",
+        ...databases,
+        `* = host=${HOST} port=${this.port}`,
+        "[pgbouncer]",
+        ...lines,
+        "",
+      ].join("\n");
       await server.start(program, [await server.write("pgbouncer.ini", text)], /process up/);
     });
     const close = (): Promise<void> => server.close();

@@ -180,6 +180,10 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     },
     { begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\nimport pg from "pg"' },
     {
+      begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\n// The URL',
+      before: "process.env.CONCLAVE_DATABASE_URL = process.env.DATABASE_URL;",
+    },
+    {
       begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst address',
       before: `
         import { connect, createSecret } from "conclave";

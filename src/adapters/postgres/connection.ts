@@ -11,7 +11,7 @@ import { onAbort } from "../../platform/runtime/abort.ts";
 import type { Environment, Timer } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/warning.ts";
 import type { Driver, DriverClient, Row } from "./driver.ts";
-import { isConflict, isMissingTable, toDatabaseError } from "./errors.ts";
+import { isConflict, isMissingTable, Timeout, toDatabaseError } from "./errors.ts";
 
 export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]>;
 
@@ -153,7 +153,8 @@ export class Connection {
       if (error instanceof ConclaveError) throw error;
       if (error instanceof Timeout) this.#allow(2 * this.#timeoutMs);
       const { name, isUrlAmbiguous } = this.#driver.data;
-      const failure = toDatabaseError(error, { name, isUrlAmbiguous, schema: this.#schema, user });
+      const { hasOwnSession } = this;
+      const failure = toDatabaseError(error, { name, isUrlAmbiguous, schema: this.#schema, user, hasOwnSession });
       this.failedMs = this.#environment.clock.nowMs();
       this.#setFailure(failure);
       throw failure;
@@ -226,8 +227,6 @@ export class Connection {
     this.#client = null;
   }
 }
-
-class Timeout extends Error {}
 
 const countBytes = (values: readonly unknown[] = []): number =>
   values.reduce((sum: number, value) => sum + (value instanceof Uint8Array ? value.byteLength : 0), 0);

@@ -17,7 +17,12 @@ export interface Session {
   readonly schema: string;
   /** Undefined until the connection is open. */
   readonly user: string | undefined;
+  /** See `Connection`. */
+  readonly hasOwnSession: boolean;
 }
+
+/** The failure of a connection that has been silent for too long. */
+export class Timeout extends Error {}
 
 export const invalidUrl = (): ConclaveError =>
   invalidArgument(
@@ -32,6 +37,11 @@ const HIDDEN_REASON =
 const TLS =
   "Put sslmode=verify-full into the URL, and for a private authority also sslrootcert=FILE. sslmode=no-verify " +
   "encrypts without checking the server.";
+
+const OWN_POOL =
+  "If the URL leads to a pooler such as PgBouncer, transactions of your program might use all sessions of the pool. " +
+  'Give Conclave a pool of its own: see "Behind PgBouncer" in the guide to PostgreSQL. Otherwise check that the ' +
+  "database runs.";
 
 /** The remedies for rejections, by the code or the text of the error. PgBouncer and `pg` itself have only texts. */
 const REMEDIES: readonly (readonly [RegExp, string | ((session: Session) => string)])[] = [
@@ -92,7 +102,13 @@ export function toDatabaseError(cause: unknown, session: Session): ConclaveError
       options,
     );
   }
-  const check = "Check its address, that it runs, and that it has free connections.";
+  // A pooler accepts the login itself, and then lets statements wait for a free session. PgBouncer ends that wait with
+  // an error after its `query_wait_timeout`.
+  const isPooled = session.user !== undefined && !session.hasOwnSession;
+  const check =
+    isPooled && (cause instanceof Timeout || text === "query_wait_timeout")
+      ? OWN_POOL
+      : "Check its address, that it runs, and that it has free connections.";
   return new ConclaveError("DATABASE_UNREACHABLE", `${session.name} can't be reached: ${reason}. ${check}`, options);
 }
 

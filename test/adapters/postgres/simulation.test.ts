@@ -283,7 +283,7 @@ for (const [count, blockedAt, blockMs] of [
   [2, "publish", 40_000],
   [5, "begin", 10_000],
 ] as const) {
-  test(`one of ${count} replicas runs the node, although each start blocks ${blockMs} ms at "${blockedAt}"`, async (host) => {
+  test(`one of ${count} replicas runs the node, although starts block ${blockMs} ms at ${blockedAt}`, async (host) => {
     const { database, all } = await startBlocking(host, count, blockedAt, blockMs);
     for (const [i, [node]] of all.entries()) assert.is(await add(node), i + 1);
     assert.ok(database.tables.cluster.epoch <= count + 2, `epoch ${database.tables.cluster.epoch}`);
