@@ -85,7 +85,7 @@ test.slow("concurrent small reads of many files share statements, and fetch only
   );
 });
 
-test.slow("a scan reads ahead, and a large read at another place does not", async () => {
+test.slow("a scan reads ahead, and small reads and a read at another place do not", async () => {
   await using store = await openDisk();
   const [content, partBytes] = [randomBytes(2 * MAX_READ_BYTES), 200_000];
   await store.write("file", content);
@@ -95,15 +95,18 @@ test.slow("a scan reads ahead, and a large read at another place does not", asyn
     assert.ok(content.subarray(at, at + partBytes).equals(await file.read(at, partBytes)));
   }
   await file.read(MIB, partBytes);
+  for (const at of [0, 3_000]) await file.read(at, 3_000);
   assert.equal(
     store.statements.map(({ answerBytes }) => answerBytes),
-    [partBytes, MAX_READ_BYTES, MAX_READ_BYTES - partBytes, partBytes],
+    [partBytes, MAX_READ_BYTES, MAX_READ_BYTES - partBytes, partBytes, 3_000, 3_000],
   );
 });
 
 test.slow("the database reads few pages for a small part of a large block", async () => {
   await using store = await openDisk();
-  await store.write("file", Buffer.from(randomBytes(2 * MIB).toString("hex")), 4 * MIB);
+  // Each part is repeated, so that PostgreSQL could compress the block.
+  const parts = Array.from({ length: (2 * MIB) / 256 }, () => randomBytes(256)).flatMap((part) => [part, part]);
+  await store.write("file", Buffer.concat(parts), 4 * MIB);
   await (await store.disk.open("file", "reading")).read(4 * MIB - 5_000, 3_000);
   const last = store.statements.at(-1);
   const [row = {}] = await store.sql(`EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) ${last?.text}`, last?.values);
