@@ -1,6 +1,13 @@
 /** The errors that calls of a client fail with. */
 
-import { ConclaveError, type ErrorCode, invalidArgument, messageOf, QUOTA_REMEDY } from "../platform/errors.ts";
+import {
+  ConclaveError,
+  DISK_QUOTA_REMEDY,
+  type ErrorCode,
+  invalidArgument,
+  messageOf,
+  QUOTA_REMEDY,
+} from "../platform/errors.ts";
 import { describeOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";
 
 export const abortedError = (signal: AbortSignal): ConclaveError =>
@@ -58,9 +65,9 @@ const KEPT_JOBS =
   ' Finished jobs that `removeOnComplete` or `removeOnFail` keeps count too, and `drain({ states: ["completed", "failed"] })` deletes them.';
 
 /** The error of a command for which the quota has no room. */
-export function quotaExceeded({ machine, name }: QuotaOwner): ConclaveError {
-  const message = `The quota of the cluster has no room for more data of ${describeOwner({ machine, name })}.`;
-  const details = { machine, name };
-  const remedy = QUOTA_REMEDY + (machine === "queues" ? KEPT_JOBS : "");
+export function quotaExceeded({ machine, name, isDisk }: QuotaOwner): ConclaveError {
+  const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no room for more data of ${describeOwner({ machine, name })}.`;
+  const details = { machine, name, quota: isDisk ? "disk" : "memory" };
+  const remedy = (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) + (machine === "queues" ? KEPT_JOBS : "");
   return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${remedy}`, { details });
 }

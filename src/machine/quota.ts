@@ -10,9 +10,13 @@
  * Commands that have to work when memory is full, such as taking a job, can exceed that limit by a reserve.
  * Optional data, such as a history, gets 10 % of the free room. All fractions of the quota are in this file, and
  * `guides/reference/limits.md` explains them.
+ *
+ * The disk quota bounds the same state together with its payloads. It only rejects commands of machines that have
+ * payloads. Each of their names gets 90 % of the room that all other data leaves, with the same reserve and history.
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
+import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
 import type { QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
@@ -53,14 +57,18 @@ export interface Claim {
   readonly machine: string;
   /**
    * Returns the name that grows, such as that of a queue, with its size before the command. Default: the whole machine.
+   *
+   * @param hasPayloads true if the size has to include payloads
    */
-  readonly share?: () => Share | null;
+  readonly share?: (hasPayloads?: boolean) => Share | null;
   /** Lets the command pass without room, within the reserve of the machine. See `CommandContext.useReserve`. */
   readonly usesReserve?: boolean;
   /** Raises that reserve to `OVERDRAFT_SHARE`. */
   readonly mayOverdraw?: boolean;
   /** The room that has to be left after the command. */
   readonly spareBytes?: number;
+  /** Set by a machine that has payloads: their growth, and the room on the disk that has to be left after it. */
+  readonly disk?: { readonly payloadGrowth: number; readonly spareBytes: number } | undefined;
   /** The timers and attachments that the command changes, if its growth does not include them. */
   readonly timers?: DeferredChanges;
   readonly attachments?: DeferredChanges;
@@ -76,6 +84,8 @@ export interface Share {
 export interface Room {
   /** The largest size of each history of changes or of finished jobs, and of each rate limiter. */
   readonly historyBytes: number;
+  /** The largest size of the payloads in such a history. */
+  readonly historyPayloadBytes: number;
   /** The largest size of all caches together. */
   readonly cacheBytes: number;
 }
@@ -118,7 +128,11 @@ export const limiterReserveOf = (quotaBytes: number): number => quotaBytes * RES
 /** A quota that rejects nothing. */
 export const UNLIMITED: Quota = {
   bytes: Number.POSITIVE_INFINITY,
-  room: { historyBytes: Number.POSITIVE_INFINITY, cacheBytes: Number.POSITIVE_INFINITY },
+  room: {
+    historyBytes: Number.POSITIVE_INFINITY,
+    historyPayloadBytes: Number.POSITIVE_INFINITY,
+    cacheBytes: Number.POSITIVE_INFINITY,
+  },
   admit: () => {},
 };
 
@@ -144,6 +158,8 @@ export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReser
 export interface Usage {
   /** Returns the size of the whole state. Caches do not count, because they can be evicted. */
   usedBytes(): number;
+  /** Returns that size together with the payloads. */
+  diskBytes(): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;
 }
@@ -159,6 +175,10 @@ const withAdmit = (quota: Quota, admit: Quota["admit"]): Quota => ({
   },
 });
 
+/** In a full cluster, a history keeps 1 % of a quota, which fits into the reserve of its machine. */
+const historyShareOf = (quotaBytes: number, freeBytes: number): number =>
+  Math.max(freeBytes, quotaBytes * SMALL_SHARE) * SMALL_SHARE;
+
 export class ReplicaQuota implements Quota {
   /** The quota for the command of a timer, which uses the reserve. */
   readonly forTimer: Quota = withAdmit(this, (growth: number, ownBytes: number, claim: Claim = ROOT) =>
@@ -166,6 +186,8 @@ export class ReplicaQuota implements Quota {
   );
   /** The quota for the command of a lease that has ended, which is never rejected. */
   readonly forAttachment: Quota = withAdmit(this, UNLIMITED.admit);
+  /** The size of the disk quota. */
+  diskBytes = DEFAULT_DISK_QUOTA_BYTES;
   readonly #usage: Usage;
   #bytes = NO_QUOTA.bytes;
   #usedReserves = new Map<string, UsedReserve>();
@@ -198,8 +220,8 @@ export class ReplicaQuota implements Quota {
   get room(): Room {
     const freeBytes = Math.max(0, this.#bytes - this.#usage.usedBytes());
     return {
-      // In a full cluster, a history keeps 1 % of the quota, which fits into the reserve of its machine.
-      historyBytes: Math.max(freeBytes, this.#bytes * SMALL_SHARE) * SMALL_SHARE,
+      historyBytes: historyShareOf(this.#bytes, freeBytes),
+      historyPayloadBytes: historyShareOf(this.diskBytes, this.diskBytes - this.#usage.diskBytes()),
       cacheBytes: freeBytes * LARGE_SHARE,
     };
   }
@@ -210,6 +232,7 @@ export class ReplicaQuota implements Quota {
     const timers = this.#usage.timers();
     const attachments = this.#usage.attachments();
     const bytes = growth + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
+    this.#admitToDisk(bytes, claim);
     if (bytes <= 0) return;
     const machineBytes = ownBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);
     const rejectedName = this.#findNameWithoutRoom(bytes + spareBytes, machineBytes, share);
@@ -223,6 +246,22 @@ export class ReplicaQuota implements Quota {
     }
     if (usedBytes === 0) this.#usedReserves.delete(machine);
     else this.#usedReserves.set(machine, { bytes: usedBytes, machineBytes: machineBytes + bytes });
+  }
+
+  /**
+   * A command that uses the reserve always passes unless it adds payloads. So workers drain a queue even if the quota has
+   * fallen below its size. @throws OverQuota
+   */
+  #admitToDisk(memoryGrowth: number, { machine, share, usesReserve, disk }: Claim): void {
+    if (disk === undefined) return;
+    const growth = usesReserve ? disk.payloadGrowth : disk.payloadGrowth + memoryGrowth;
+    if (growth <= 0) return;
+    const neededBytes = this.#usage.diskBytes() + growth + disk.spareBytes;
+    if (neededBytes <= this.diskBytes * (usesReserve ? 1 + RESERVE_SHARE : LARGE_SHARE)) return;
+    const { name = "", bytes = 0 } = share?.(true) ?? {};
+    const nameBytes = bytes + growth + disk.spareBytes;
+    if (!usesReserve && nameBytes <= LARGE_SHARE * (this.diskBytes - (neededBytes - nameBytes))) return;
+    throw new OverQuota({ machine, name: 2 * nameBytes >= neededBytes ? name : "", isDisk: true });
   }
 
   /**

@@ -1,5 +1,6 @@
 /** The session of one client: it makes a retried command take effect only once (thesis, 6.3). */
 
+import { bytesInHoles } from "../platform/codec/payload.ts";
 import type { Tree } from "../platform/runtime/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";
@@ -87,8 +88,9 @@ export function dropBefore(session: Session, floor: number): void {
   if (floor > session.next) session.next = floor;
 }
 
-/** Returns the memory of a stored outcome. */
+/** Returns the memory of a stored outcome. Its payloads count in full, because that also bounds the size of answers. */
 export function bytesOf(outcome: Outcome): number {
-  if (outcome.type === "applied") return OUTCOME_BYTES + BINARY_BYTES + outcome.result.byteLength;
+  if (outcome.type === "applied")
+    return OUTCOME_BYTES + BINARY_BYTES + outcome.result.byteLength + bytesInHoles(outcome.holes);
   return OUTCOME_BYTES + (outcome.type === "over-quota" ? sizeOfText(outcome.name) : 0);
 }

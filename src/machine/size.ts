@@ -7,6 +7,7 @@
  * the heap.
  */
 
+import { PayloadHandle } from "../platform/codec/payload.ts";
 import { isLeaf, isObject, type PlainObject } from "../platform/codec/plain-value.ts";
 
 /** The size of an object or array without its content. */
@@ -20,6 +21,8 @@ const COLLECTION_BYTES = 192;
 const ENTRY_BYTES = 48;
 /** A typed array and its buffer, without the bytes. */
 export const BINARY_BYTES = 224;
+/** The handle of a payload. `server/snapshots/snapshot-rule.ts` bounds the payloads that are not on the disk yet. */
+const HANDLE_BYTES = 64;
 /**
  * V8 shares the keys that a program's code names between all objects with the same keys. Keys that come from data, such
  * as ids, are not shared. They are recognized by their count, their length and their characters.
@@ -47,13 +50,16 @@ export const sizeOfText = (text: string, isTwoByte = isTwoByteText(text)): numbe
 
 /** Returns the size of a value with all that it contains. */
 export const sizeOf = (value: unknown): number =>
-  isObject(value) && !isLeaf(value) ? sizeOfContainer(value) : shallowSizeOf(value);
+  isObject(value) && !isLeaf(value) && !(value instanceof PayloadHandle)
+    ? sizeOfContainer(value)
+    : shallowSizeOf(value);
 
 /** Returns the size of a value without the values in it, and of a Map or Set without its entries. */
 export function shallowSizeOf(value: unknown): number {
   if (typeof value === "string") return sizeOfText(value);
   if (typeof value === "bigint") return sizeOfText(value.toString(32));
   if (!isObject(value)) return 0;
+  if (value instanceof PayloadHandle) return HANDLE_BYTES;
   if (Array.isArray(value)) return OBJECT_BYTES + ELEMENT_BYTES * value.length;
   if (value instanceof Map || value instanceof Set) return COLLECTION_BYTES;
   if (isLeaf(value)) return "byteLength" in value ? BINARY_BYTES + value.byteLength : 2 * OBJECT_BYTES;

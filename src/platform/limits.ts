@@ -68,6 +68,10 @@ export interface Limits extends LimitSettings {
   readonly maxLogCacheBytes: number;
   /** The size at which the log starts a new file. Compaction removes whole files. */
   readonly maxSegmentBytes: number;
+  /** Payload files with less live data are merged. It is also the least space for which a snapshot is written. */
+  readonly smallPayloadFileBytes: number;
+  /** The pause after a node has verified all of its payload files, until it verifies them again. */
+  readonly verifyPayloadsAfterMs: number;
 }
 
 const KiB = 1024;
@@ -75,6 +79,8 @@ const MiB = 1024 * KiB;
 
 /** The lowest allowed quota for the replicated state. The largest value must fit into it. */
 export const MIN_QUOTA_BYTES = 4 * MiB;
+/** The disk quota of a storage whose free space is unknown, such as PostgreSQL. */
+export const DEFAULT_DISK_QUOTA_BYTES = 2_048 * MiB;
 /** The maximum number of commands that a client has sent without an answer yet. */
 export const MAX_CLIENT_WINDOW = 2_048;
 /**
@@ -154,6 +160,8 @@ export const deriveLimits = (settings: LimitSettings): Limits => ({
   maxAppendBytesInFlight: 4 * MiB,
   maxLogCacheBytes: 4 * MiB,
   maxSegmentBytes: Math.min(8 * MiB, Math.ceil(settings.maxLogBytes / MIN_SEGMENTS)),
+  smallPayloadFileBytes: Math.min(MiB, Math.ceil(settings.maxLogBytes / 64)),
+  verifyPayloadsAfterMs: 6 * 3_600_000,
 });
 
 export const DEFAULT_LIMITS: Limits = deriveLimits(DEFAULT_LIMIT_SETTINGS);

@@ -3,6 +3,7 @@
 import { type Entry, EntryKind, type LogIndex, logIndex, NO_INDEX } from "../raft/index.ts";
 import type { Applied } from "../transport/protocol/outcome.ts";
 import type { NodeContext } from "./context.ts";
+import type { SnapshotRule } from "./snapshots/snapshot-rule.ts";
 
 const MAX_SLICE_BYTES = 256 * 1024;
 /** How long one turn of the node (see `node.ts`) spends on applying entries, and how long on answering reads. */
@@ -15,9 +16,8 @@ export interface AppliedEntry {
 }
 
 export class Applier {
-  /** The total time spent on applying entries. */
-  workMs = 0;
   readonly #context: NodeContext;
+  readonly #snapshotRule: Pick<SnapshotRule, "workMs" | "canApply">;
   #commitIndex: LogIndex = NO_INDEX;
   /** The number of calls of `pause` without a `resume`. No entry is applied unless it is 0. */
   #pauses = 0;
@@ -25,8 +25,9 @@ export class Applier {
   /** Committed entries that were read from the disk. */
   #entriesRead: readonly Entry[] = [];
 
-  constructor(context: NodeContext) {
+  constructor(context: NodeContext, snapshotRule: Pick<SnapshotRule, "workMs" | "canApply">) {
     this.#context = context;
+    this.#snapshotRule = snapshotRule;
   }
 
   get appliedIndex(): LogIndex {
@@ -59,7 +60,7 @@ export class Applier {
   *run(): Generator<AppliedEntry> {
     const { clock, replica, requestAdvance } = this.#context;
     const endMs = clock.nowMs() + MAX_TURN_MS;
-    while (!this.#isReading && !this.isCurrent && !this.isPaused) {
+    while (!this.#isReading && !this.isCurrent && !this.isPaused && this.#snapshotRule.canApply) {
       const entries = this.#getNext();
       if (entries === null) {
         this.#read();
@@ -71,8 +72,9 @@ export class Applier {
         const startMs = clock.nowMs();
         const applied = replica.apply(entry.index, payload, entry.term);
         const nowMs = clock.nowMs();
-        this.workMs += nowMs - startMs;
+        this.#snapshotRule.workMs += nowMs - startMs;
         yield { entry, applied };
+        if (!this.#snapshotRule.canApply) return; // The end of the next snapshot requests another turn.
         if (nowMs < endMs) continue;
         if (!this.isCurrent) requestAdvance();
         return;

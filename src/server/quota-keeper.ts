@@ -1,6 +1,6 @@
 /**
  * Keeps the quota of the replicated state (`machine/quota.ts`) at the size that fits the smallest member, and warns
- * before it is reached. When a node connects, it names the largest quota that it can hold, and the leader proposes the
+ * before that quota or the disk quota is reached. When a node connects, it names the largest quota that it can hold, and the leader proposes the
  * lowest of these values. As long as the value of any member is unknown, the leader can lower the quota, but does not
  * raise it.
  */
@@ -43,10 +43,8 @@ export class QuotaKeeper {
   #offers = new Map<string, number>();
   /** The quota that this leader has most recently proposed. It might not be applied yet. */
   #proposed: number | null = null;
-  /** The warning that is in effect, and the used share of the quota below which it ends. */
-  #warning: { readonly endShare: number; hasRejected: boolean } | null = null;
-  /** The data that had no room, for the first command that the quota has rejected since the previous `run`. */
-  #rejected: QuotaOwner | undefined;
+  readonly #memoryWarning = new QuotaWarning();
+  readonly #diskWarning = new QuotaWarning();
 
   constructor(context: NodeContext) {
     this.#context = context;
@@ -92,32 +90,56 @@ export class QuotaKeeper {
     if (applied?.type !== "outcomes") return;
     for (const outcome of applied.outcomes) {
       if (outcome.type !== "over-quota") continue;
-      this.#rejected ??= outcome;
+      (outcome.isDisk ? this.#diskWarning : this.#memoryWarning).rejected ??= outcome;
       if (raft.role.name === "leader") this.rejectedCount++;
     }
   }
 
-  /**
-   * Emits the warnings about the quota, after entries were applied. A very large command can be rejected before the
-   * used share has reached `WARNING_SHARE`.
-   */
+  /** Emits the warnings about both quotas, after entries were applied. */
   run(): void {
     const { replica, onEvent } = this.#context;
-    const rejected = this.#rejected;
-    this.#rejected = undefined;
-    const { stateBytes, quotaBytes } = replica;
-    const share = stateBytes / quotaBytes;
+    const { stateBytes, quotaBytes, payloadBytes, diskQuotaBytes } = replica;
+    this.#memoryWarning.update(stateBytes / quotaBytes, (change, owner) => {
+      onEvent(
+        change === "exceeded"
+          ? { type: "quota-exceeded", ...owner }
+          : { type: `quota-${change}`, stateBytes, quotaBytes },
+      );
+    });
+    const diskBytes = stateBytes + payloadBytes;
+    this.#diskWarning.update(diskBytes / diskQuotaBytes, (change, owner) => {
+      onEvent(
+        change === "exceeded"
+          ? { type: "disk-quota-exceeded", ...owner }
+          : { type: `disk-quota-${change}`, diskBytes, diskQuotaBytes },
+      );
+    });
+  }
+}
+
+/** Decides when to warn about one quota. */
+class QuotaWarning {
+  /** The data that had no room, for the first command that the quota has rejected since the previous `update`. */
+  rejected: QuotaOwner | undefined;
+  /** The warning that is in effect, and the used share of the quota below which it ends. */
+  #warning: { readonly endShare: number; hasRejected: boolean } | null = null;
+
+  /** A very large command can be rejected before the used share has reached `WARNING_SHARE`. */
+  update(share: number, report: (change: "nearly-used" | "exceeded" | "has-room", owner: QuotaOwner) => void): void {
+    const isRejecting = this.rejected !== undefined;
+    const owner = { machine: this.rejected?.machine ?? "", name: this.rejected?.name ?? "" };
+    this.rejected = undefined;
     if (this.#warning === null) {
-      if (share < WARNING_SHARE && rejected === undefined) return;
+      if (share < WARNING_SHARE && !isRejecting) return;
       this.#warning = { endShare: RELIEF_FACTOR * Math.min(share, WARNING_SHARE), hasRejected: false };
-      if (share >= WARNING_SHARE) onEvent({ type: "quota-nearly-used", stateBytes, quotaBytes });
+      if (share >= WARNING_SHARE) report("nearly-used", owner);
     }
-    if (rejected !== undefined && !this.#warning.hasRejected) {
+    if (isRejecting && !this.#warning.hasRejected) {
       this.#warning.hasRejected = true;
-      onEvent({ type: "quota-exceeded", machine: rejected.machine, name: rejected.name });
-    } else if (rejected === undefined && share < this.#warning.endShare) {
+      report("exceeded", owner);
+    } else if (!isRejecting && share < this.#warning.endShare) {
       this.#warning = null;
-      onEvent({ type: "quota-has-room", stateBytes, quotaBytes });
+      report("has-room", owner);
     }
   }
 }

@@ -48,7 +48,9 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
   /** Collects the failures of a node with `discover` until `settle` ends, which then throws the first failure. */
   let startFailures: ConclaveError[] | null = given.discovery === undefined ? null : [];
   const onFatal = (error: ConclaveError): void => void (startFailures?.push(error) ?? given.onFatal(error));
-  let options: NodeOptions = { ...given, environment: { ...given.environment, disk }, onEvent, onFatal };
+  const space = givenDisk.space?.bind(givenDisk);
+  const ownEnvironment = { ...given.environment, disk: { ...disk, ...(space && { space }) } };
+  let options: NodeOptions = { ...given, environment: ownEnvironment, onEvent, onFatal };
   const { environment, dataDir: folder, cluster, id, forceNewCluster: confirmation } = options;
   const { clock, random } = environment;
   try {

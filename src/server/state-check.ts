@@ -6,13 +6,14 @@
  */
 
 import { Digest } from "../machine/index.ts";
+import type { SnapshotPiece } from "../platform/codec/payload.ts";
 import { busy, messageOf } from "../platform/errors.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import { type Configuration, type Entry, EntryKind, entryBytes, getConfiguration, hasQuorum } from "../raft/index.ts";
 import type { Peer } from "../transport/mailbox/index.ts";
 import type { NodeMessage, NodeStatus } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";
-import { MAX_SLICE_MS, PAUSE_MS } from "./snapshots/snapshot-writer.ts";
+import { MAX_SLICE_MS, PAUSE_MS } from "./snapshots/slices.ts";
 
 export type StateDigest = Extract<NodeMessage, { type: "state-digest" }>;
 
@@ -31,7 +32,7 @@ const BUSY_RETRY_MS = 250;
 interface Computation {
   readonly index: number;
   readonly form: string;
-  readonly pieces: Iterator<Uint8Array>;
+  readonly pieces: Iterator<SnapshotPiece>;
   readonly digest: Digest;
   timer: Timer | null;
 }

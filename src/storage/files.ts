@@ -1,7 +1,7 @@
 /** Errors of the disk and of damaged files, and files that are replaced atomically. */
 
 import { ConclaveError, messageOf } from "../platform/errors.ts";
-import type { Disk } from "../platform/runtime/environment.ts";
+import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 
 const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
   error instanceof Error && "code" in error && typeof error.code === "string" && codes.includes(error.code);
@@ -96,6 +96,24 @@ export interface DataFolder {
   readonly disk: Disk;
   readonly folder: string;
   readonly salt: number;
+}
+
+/** Opens a file for reading. @throws ConclaveError `DISK_FAILED` */
+export const openForReading = (disk: Disk, path: string): Promise<DiskFile> =>
+  disk.open(path, "reading").catch((error: unknown) => {
+    throw toDiskError(error, `${path} can't be read`);
+  });
+
+/** Calls `use` with a file that is open for reading. @throws ConclaveError `DISK_FAILED`, or that of `use` */
+export async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
+  const file = await openForReading(disk, path);
+  try {
+    return await use(file);
+  } catch (error) {
+    throw toDiskError(error, `${path} can't be read`);
+  } finally {
+    await file.close();
+  }
 }
 
 /** Returns the content of a file. */

@@ -8,6 +8,7 @@
  */
 
 import { type DataFolder, toDiskError } from "./files.ts";
+import type { PayloadStore } from "./payload-store.ts";
 import {
   type Pieces,
   readSnapshotInfo,
@@ -23,7 +24,7 @@ const DRAFT = /^new-cluster-.+\.snap$/;
 const draftName = (clusterId: string): string => `new-cluster-${clusterId}.snap`;
 
 /**
- * Writes the first snapshot of a new cluster durably, and reads it back.
+ * Writes the first snapshot of a new cluster durably, and reads it back. It lists the payload files of the old data.
  *
  * @throws ConclaveError `DISK_FULL`, `DISK_FAILED`, `DATA_CORRUPT` if it can't be read back; and what `pieces` throws
  */
@@ -32,13 +33,14 @@ export async function writeNewClusterSnapshot(
   clusterId: string,
   header: SnapshotHeader,
   pieces: Pieces,
+  payloads: PayloadStore,
 ): Promise<VerifiedSnapshot> {
   const path = `${folder}/${draftName(clusterId)}`;
   try {
     for (const name of await disk.list(folder)) if (DRAFT.test(name)) await disk.remove(`${folder}/${name}`);
     const file = await disk.open(path, "create");
     try {
-      await writeSnapshot(file, salt, header, pieces);
+      await payloads.write(header.index, (writer) => writeSnapshot(file, salt, header, pieces, undefined, writer));
     } finally {
       await file.close();
     }

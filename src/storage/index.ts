@@ -8,6 +8,7 @@
  * | `wal-0000000001.log` … | log entries, term, vote, commit index | `wal-format.ts` |
  * | `snapshot-0000000000000042.snap` | the state of the state machine at entry 42 | `snapshot-format.ts` |
  * | `snapshot-0000000000000042-TAG.part` | a snapshot that is being received | `snapshot-format.ts` |
+ * | `payloads-0000000000000042-TAG` | data, results and stacks of jobs, which snapshots refer to. With `.part`: being received | `payload-format.ts` |
  * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
  * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42, so the node does not start | `snapshot-store.ts` |
  * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/data-lock.ts` |
@@ -23,6 +24,7 @@
 
 export {
   type BackupHead,
+  copyPayloadFiles,
   encodeBackupHeader,
   readBackup,
   readBackupHead,
@@ -45,6 +47,8 @@ export {
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";
 export { watchForMissingFiles } from "./missing-files.ts";
 export type { ObservedMember } from "./observed-members.ts";
+export type { PayloadFileInfo } from "./payload-format.ts";
+export type { PayloadStore } from "./payload-store.ts";
 export {
   type Chunks,
   type Pieces,
@@ -52,7 +56,7 @@ export {
   type VerifiedSnapshot,
   verifySnapshot,
 } from "./snapshot-file.ts";
-export type { SnapshotHeader, SnapshotInfo } from "./snapshot-format.ts";
+export { type SnapshotHeader, type SnapshotInfo, totalBytesOf } from "./snapshot-format.ts";
 export type { IncomingSnapshot, SnapshotReceiver } from "./snapshot-receiver.ts";
 export { divergedError, type SnapshotOptions, SnapshotStore } from "./snapshot-store.ts";
 export { RESERVE_BYTES, Wal, type WalOptions } from "./wal.ts";

@@ -1,8 +1,19 @@
 /** Writes, reads and verifies one snapshot file, as a stream, so that the whole snapshot is never in memory. */
 
 import { ByteWriter } from "../platform/codec/bytes.ts";
+import type { SnapshotPiece } from "../platform/codec/payload.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
-import { dataError, toDiskError } from "./files.ts";
+import { dataError, openForReading, toDiskError, withFile } from "./files.ts";
+import {
+  decodePayloadList,
+  decodePlaces,
+  encodePayloadList,
+  encodePlaces,
+  MAX_PLACE_BYTES,
+  NO_PAYLOADS,
+  type PayloadFileInfo,
+} from "./payload-format.ts";
+import type { PayloadWriter } from "./payload-writer.ts";
 import {
   addChunk,
   CHUNK_HEADER_BYTES,
@@ -26,7 +37,7 @@ import {
 const BUFFER_BYTES = 256 * 1024;
 
 /** The state of a state machine, in pieces of any size. */
-export type Pieces = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
+export type Pieces = Iterable<SnapshotPiece> | AsyncIterable<SnapshotPiece>;
 
 /** A chunk of a file with its position, and the state of the reader after that chunk. */
 export interface ScannedChunk {
@@ -49,13 +60,19 @@ export interface VerifiedSnapshot extends SnapshotInfo {
   readonly pieces: number;
 }
 
-/** Writes a snapshot to an empty file, durably. Throws what the disk and the pieces throw. */
+/**
+ * Writes a snapshot to an empty file, durably. Its payload file is durable before that. Throws what the disk and the
+ * pieces throw.
+ *
+ * @param payloads required if the pieces have handles
+ */
 export async function writeSnapshot(
   file: DiskFile,
   salt: number,
   header: SnapshotHeader,
   pieces: Pieces,
   maxChunkBytes = MAX_CHUNK_BYTES,
+  payloads?: Pick<PayloadWriter, "add" | "finish">,
 ): Promise<SnapshotInfo> {
   const partBytes = Math.min(maxChunkBytes, MAX_CHUNK_BYTES);
   let progress = INITIAL_PROGRESS;
@@ -70,27 +87,40 @@ export async function writeSnapshot(
     await file.write(written, [bytes]);
     written += bytes.byteLength;
   };
+  /** Writes the buffer out before it would have to grow, because growing would copy it. */
+  const addToBuffer = async (kind: Chunk["kind"], content: Uint8Array): Promise<void> => {
+    const isFull = buffer.length + CHUNK_HEADER_BYTES + content.byteLength > BUFFER_BYTES;
+    if (isFull && buffer.length > 0) await writeBuffer();
+    add(kind, content);
+  };
   add(ChunkKind.header, encodeHeader(header));
   for await (const piece of pieces) {
+    if (!(piece instanceof Uint8Array)) {
+      if (payloads === undefined) throw new TypeError("a snapshot with payloads needs a writer for them");
+      const places = await payloads.add(piece);
+      const count = Math.ceil(partBytes / MAX_PLACE_BYTES);
+      while (places.length > 0) await addToBuffer(ChunkKind.places, encodePlaces(places.splice(0, count)));
+      continue;
+    }
     let rest = piece;
     while (rest.byteLength > partBytes) {
       add(ChunkKind.part, rest.subarray(0, partBytes));
       rest = rest.subarray(partBytes);
       await writeBuffer();
     }
-    // Writes the buffer out before it would have to grow, because growing would copy it.
-    const isFull = buffer.length + CHUNK_HEADER_BYTES + rest.byteLength > BUFFER_BYTES;
-    if (isFull && buffer.length > 0) await writeBuffer();
-    add(ChunkKind.piece, rest);
+    await addToBuffer(ChunkKind.piece, rest);
   }
+  const list = (await payloads?.finish()) ?? NO_PAYLOADS;
+  if (list.files.length + list.missingPayloads > 0) add(ChunkKind.files, encodePayloadList(list));
   add(ChunkKind.end, encodeEnd(progress));
   await writeBuffer();
   await file.sync();
-  return { ...header, configuration: header.configuration.slice(), bytes: written, checksum: progress.checksum };
+  const { checksum } = progress;
+  return { ...header, ...list, configuration: header.configuration.slice(), bytes: written, checksum };
 }
 
 /**
- * Reads only the first and the last chunk of a file.
+ * Reads only the first chunk of a file, the list of its payload files, and the last chunk.
  *
  * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`
  */
@@ -105,14 +135,21 @@ export function readSnapshotInfo(disk: Disk, path: string, salt: number): Promis
     if (last.type !== "chunk" || last.chunk.kind !== ChunkKind.end || last.end !== END_CHUNK_BYTES) {
       throw dataError(path, endOffset, "the end is missing");
     }
-    return { ...header, bytes, checksum: decodeEnd(last.chunk.content).checksum };
+    const { checksum, listBytes } = decodeEnd(last.chunk.content);
+    if (listBytes === 0) return { ...header, ...NO_PAYLOADS, bytes, checksum };
+    const listOffset = Math.max(endOffset - CHUNK_HEADER_BYTES - listBytes, 0);
+    const list = readChunk(salt, await file.read(listOffset, endOffset - listOffset), 0);
+    if (list.type !== "chunk" || list.chunk.kind !== ChunkKind.files) {
+      throw dataError(path, listOffset, "the list of payload files is invalid");
+    }
+    return { ...header, ...decodePayloadList(list.chunk.content), bytes, checksum };
   });
 }
 
 /**
- * Reads a whole file and checks every chunk.
+ * Reads a whole snapshot and checks every chunk. Does not check its payload files.
  *
- * @param start the offset of the snapshot in the file
+ * @param start see `scanChunks`
  * @throws ConclaveError `DATA_CORRUPT` with the offset of the first invalid chunk, `DATA_TOO_NEW`, `DISK_FAILED`
  */
 export function verifySnapshot(disk: Disk, path: string, salt: number, start = 0): Promise<VerifiedSnapshot> {
@@ -120,9 +157,9 @@ export function verifySnapshot(disk: Disk, path: string, salt: number, start = 0
     let progress = INITIAL_PROGRESS;
     let bytes = start;
     for await (const scanned of scanChunks(file, path, salt, start)) ({ progress, end: bytes } = scanned);
-    const { header, pieces, checksum } = progress;
+    const { header, payloads, pieces, checksum } = progress;
     if (header === null) throw dataError(path, start, "the file is empty");
-    return { ...header, bytes, checksum, pieces };
+    return { ...header, ...payloads, bytes, checksum, pieces };
   });
 }
 
@@ -130,14 +167,22 @@ export function verifySnapshot(disk: Disk, path: string, salt: number, start = 0
  * Returns the pieces that were written. The snapshot is complete and intact only if the iteration ends without an
  * error.
  *
- * @param start the offset of the snapshot in the file
+ * @param files the payload files that the snapshot lists
+ * @param start see `scanChunks`
  * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FAILED`
  */
-export async function* readSnapshot(disk: Disk, path: string, salt: number, start = 0): AsyncGenerator<Uint8Array> {
+export async function* readSnapshot(
+  disk: Disk,
+  path: string,
+  salt: number,
+  files: readonly PayloadFileInfo[] = [],
+  start = 0,
+): AsyncGenerator<SnapshotPiece> {
   const file = await openForReading(disk, path);
   try {
     let parts: Uint8Array[] = [];
     for await (const { chunk } of scanChunks(file, path, salt, start)) {
+      if (chunk.kind === ChunkKind.places) yield decodePlaces(chunk.content, files);
       if (chunk.kind === ChunkKind.part) parts.push(chunk.content);
       if (chunk.kind !== ChunkKind.piece) continue;
       yield parts.length === 0 ? chunk.content : concat([...parts, chunk.content]);
@@ -185,7 +230,7 @@ export function readChunks(disk: Disk, path: string, salt: number, offset: numbe
 /**
  * Reads the chunks of a file one after the other, and checks that they make up a whole snapshot.
  *
- * @param start the offset of the snapshot in the file
+ * @param start the offset of the snapshot in a backup, in which payload files follow it; 0 for a file of its own
  * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, or what the disk throws
  */
 export async function* scanChunks(file: DiskFile, path: string, salt: number, start = 0): AsyncGenerator<ScannedChunk> {
@@ -201,6 +246,7 @@ export async function* scanChunks(file: DiskFile, path: string, salt: number, st
     for (; result.type === "chunk"; result = readChunk(salt, bytes, offset)) {
       progress = addChecked(path, at + offset, progress, result.chunk);
       yield { chunk: result.chunk, offset: at + offset, end: at + result.end, progress };
+      if (start > 0 && progress.end !== null) return;
       offset = result.end;
     }
     if (result.type === "damaged") throw dataError(path, at + offset, "the checksum does not match");
@@ -223,22 +269,6 @@ function addChecked(path: string, offset: number, progress: SnapshotProgress, ch
     throw dataError(path, offset, error);
   }
 }
-
-async function withFile<T>(disk: Disk, path: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
-  const file = await openForReading(disk, path);
-  try {
-    return await use(file);
-  } catch (error) {
-    throw toDiskError(error, `${path} can't be read`);
-  } finally {
-    await file.close();
-  }
-}
-
-const openForReading = (disk: Disk, path: string): Promise<DiskFile> =>
-  disk.open(path, "reading").catch((error: unknown) => {
-    throw toDiskError(error, `${path} can't be read`);
-  });
 
 function concat(parts: readonly Uint8Array[]): Uint8Array {
   const whole = new ByteWriter(parts.reduce((sum, { byteLength }) => sum + byteLength, 0));

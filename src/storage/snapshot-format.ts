@@ -1,6 +1,8 @@
 /**
  * The format of a snapshot, on the disk and between nodes. It is a sequence of chunks: a header, the pieces of the state
- * machine's state, and an end. Numbers are little-endian; a u53 is a safe integer in 8 bytes.
+ * machine's state with the places of its payloads, the list of its payload files if it has any, and an end.
+ *
+ * Numbers are little-endian; a u53 is a safe integer in 8 bytes.
  *
  *     chunk   u32 CRC of the rest of the chunk, u32 length of the content, u32 number of the chunk, u8 kind, content
  *
@@ -8,7 +10,11 @@
  *     header  1: 8 bytes "CONCSNAP", u32 format version, u53 index and u53 term of the last entry, configuration
  *     piece   2: a piece, or its last part
  *     part    3: a part of a piece that continues in the next chunk
- *     end     4: u53 number of pieces, u53 their size, u32 CRC of the CRCs of all other chunks
+ *     places  6: the payloads to which the following pieces refer, see `payload-format.ts`
+ *     files   7: the payload files, see `payload-format.ts`
+ *     end     4: u53 number of pieces, u53 their size, u32 CRC of the CRCs of all other chunks, u32 length of `files`
+ *
+ * Between nodes and in a backup, the payload files follow the end chunk, in the order of the list.
  *
  * The CRCs start from a salt that is the same on all members of a cluster. So a node rejects the snapshots of other clusters.
  *
@@ -19,6 +25,7 @@ import { crc32 } from "node:zlib";
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkVersion } from "./files.ts";
+import { bytesOfFiles, decodePayloadList, NO_PAYLOADS, type PayloadList } from "./payload-format.ts";
 import type { EntryId } from "./wal-format.ts";
 
 const FORMAT_VERSION = 1;
@@ -26,7 +33,7 @@ const MAGIC = new TextEncoder().encode("CONCSNAP");
 export const CHUNK_HEADER_BYTES = 13;
 /** The largest content of a chunk. */
 export const MAX_CHUNK_BYTES = 256 * 1024;
-const END_BYTES = 20;
+const END_BYTES = 24;
 export const END_CHUNK_BYTES = CHUNK_HEADER_BYTES + END_BYTES;
 
 /** The last entry that a snapshot covers, and the configuration of the cluster at that entry. */
@@ -35,12 +42,16 @@ export interface SnapshotHeader extends EntryId {
   readonly configuration: Uint8Array;
 }
 
-export interface SnapshotInfo extends SnapshotHeader {
+export interface SnapshotInfo extends SnapshotHeader, PayloadList {
   /** The size of the file. */
   readonly bytes: number;
   /** The CRC in the end chunk. Two snapshots of a cluster with the same checksum are equal. */
   readonly checksum: number;
 }
+
+/** Returns the size of a snapshot with its payload files. */
+export const totalBytesOf = ({ bytes, files }: Pick<SnapshotInfo, "bytes" | "files">): number =>
+  bytes + bytesOfFiles(files);
 
 export const ChunkKind = {
   header: 1,
@@ -49,6 +60,8 @@ export const ChunkKind = {
   end: 4,
   /** The header of a backup, before the snapshot's own: see `backup-file.ts`. */
   backup: 5,
+  places: 6,
+  files: 7,
 } as const;
 type ChunkKind = (typeof ChunkKind)[keyof typeof ChunkKind];
 
@@ -76,8 +89,11 @@ export interface SnapshotProgress {
   readonly isWithinPiece: boolean;
   /** The CRC of the CRCs so far. */
   readonly checksum: number;
+  /** The content of the chunk `files`, and its length. */
+  readonly payloads: PayloadList;
+  readonly listBytes: number;
   /** The content of the end chunk; null before it. */
-  readonly end: { readonly pieces: number; readonly pieceBytes: number; readonly checksum: number } | null;
+  readonly end: Pick<SnapshotProgress, "pieces" | "pieceBytes" | "checksum" | "listBytes"> | null;
 }
 
 export const INITIAL_PROGRESS: SnapshotProgress = {
@@ -87,6 +103,8 @@ export const INITIAL_PROGRESS: SnapshotProgress = {
   pieceBytes: 0,
   isWithinPiece: false,
   checksum: 0,
+  payloads: NO_PAYLOADS,
+  listBytes: 0,
   end: null,
 };
 
@@ -131,8 +149,8 @@ export function encodeHeader({ index, term, configuration }: SnapshotHeader): Ui
   );
 }
 
-export const encodeEnd = ({ pieces, pieceBytes, checksum }: SnapshotProgress): Uint8Array =>
-  new ByteWriter(END_BYTES).u53(pieces).u53(pieceBytes).u32(checksum).finish();
+export const encodeEnd = ({ pieces, pieceBytes, checksum, listBytes }: SnapshotProgress): Uint8Array =>
+  new ByteWriter(END_BYTES).u53(pieces).u53(pieceBytes).u32(checksum).u32(listBytes).finish();
 
 /**
  * Adds the next chunk of a snapshot.
@@ -152,6 +170,10 @@ export function addChunk(progress: SnapshotProgress, chunk: Chunk): SnapshotProg
   if (kind === ChunkKind.end) return { ...next, end: decodeEnd(content) };
   const checksum = crc32(new ByteWriter(4).u32(chunk.crc).finish(), progress.checksum);
   if (kind === ChunkKind.header) return { ...next, checksum, header: decodeHeader(content) };
+  if (kind === ChunkKind.places) return { ...next, checksum };
+  if (kind === ChunkKind.files) {
+    return { ...next, checksum, payloads: decodePayloadList(content), listBytes: content.byteLength };
+  }
   const isWhole = kind === ChunkKind.piece;
   return {
     ...next,
@@ -182,6 +204,7 @@ export function decodeEnd(content: Uint8Array): NonNullable<SnapshotProgress["en
   const pieces = reader.u53();
   const pieceBytes = reader.u53();
   const checksum = reader.u32();
+  const listBytes = reader.u32();
   reader.end();
-  return { pieces, pieceBytes, checksum };
+  return { pieces, pieceBytes, checksum, listBytes };
 }

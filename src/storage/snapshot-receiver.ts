@@ -1,12 +1,16 @@
 /**
- * Receives a snapshot from another node. Every chunk is written to the disk as it arrives, so that an interrupted
- * transfer is resumed after the last complete chunk, even after a restart.
+ * Receives a snapshot from another node, and then those of its payload files that this node lacks. Every chunk is written
+ * to the disk as it arrives, so that an interrupted transfer is resumed after the last complete chunk, even after a
+ * restart.
  */
 
 import { crc32 } from "node:zlib";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { dataError, toDiskError } from "./files.ts";
+import { bytesOfFiles } from "./payload-format.ts";
+import type { PayloadReceiver } from "./payload-receiver.ts";
+import type { PayloadStore } from "./payload-store.ts";
 import { scanChunks } from "./snapshot-file.ts";
 import {
   addChunk,
@@ -20,7 +24,7 @@ import type { EntryId } from "./wal-format.ts";
 
 /** A snapshot that another node offers to send. */
 export interface IncomingSnapshot extends EntryId {
-  /** The size of its file. */
+  /** The size of its file and of its payload files. */
   readonly bytes: number;
   /**
    * Identifies the file. Another node's snapshot of the same entry can differ, and can't be used to resume a transfer.
@@ -52,6 +56,11 @@ interface Parts {
   readonly salt: number;
   readonly expected: IncomingSnapshot;
   readonly paths: ReceiverPaths;
+  readonly payloads: Pick<PayloadStore, "receive" | "addReceived">;
+  /** Called with the names of the snapshot's payload files, before any of them is received. */
+  readonly onListed: (files: readonly string[]) => Promise<void>;
+  /** Called when the snapshot has its final name, and when that name is durable. */
+  readonly onRenamed: (info: SnapshotInfo) => void;
   readonly onFinished: (info: SnapshotInfo) => void;
 }
 
@@ -59,7 +68,11 @@ export class SnapshotReceiver {
   readonly #parts: Parts;
   readonly #file: DiskFile;
   #progress: SnapshotProgress;
+  /** The size of the snapshot's own file so far. */
   #offset: number;
+  /** The number of the snapshot's payload files that this node has, counted from the start of the list. */
+  #completeFiles = 0;
+  #payloadFile: PayloadReceiver | null = null;
   #isClosed = false;
   /** The most recent call. Each call waits for the previous call, so that they run in order. */
   #running: Promise<unknown> = Promise.resolve();
@@ -78,7 +91,9 @@ export class SnapshotReceiver {
     try {
       const [progress, offset] = await readValidPart(file, parts);
       if ((await file.size()) > offset) await file.truncate(offset);
-      return new SnapshotReceiver(parts, file, progress, offset);
+      const receiver = new SnapshotReceiver(parts, file, progress, offset);
+      if (progress.end !== null) await receiver.#beginPayloads();
+      return receiver;
     } catch (error) {
       await file.close().catch(() => {});
       throw error;
@@ -87,7 +102,12 @@ export class SnapshotReceiver {
 
   /** The offset of the next chunk to request. */
   get offset(): number {
-    return this.#offset;
+    const complete = this.#progress.payloads.files.slice(0, this.#completeFiles);
+    return this.#offset + bytesOfFiles(complete) + (this.#payloadFile?.offset ?? 0);
+  }
+
+  get isOpen(): boolean {
+    return !this.#isClosed;
   }
 
   /**
@@ -95,10 +115,14 @@ export class SnapshotReceiver {
    *
    * @throws ConclaveError `DATA_CORRUPT` if any chunk is damaged or not the next one. None of the bytes are kept;
    * request them again from `offset`, which is 0 if the earlier chunks belong to another snapshot. `DATA_TOO_NEW`.
-   * `DISK_FULL`, `DISK_FAILED`; it can be called again. `CLOSED`
+   * `DISK_FULL`, `DISK_FAILED`, after which a new receiver can resume. `CLOSED`
    */
   write(bytes: Uint8Array): Promise<void> {
     return this.#run(async () => {
+      if (this.#payloadFile !== null) {
+        await this.#payloadFile.write(bytes);
+        return this.#skipCompleteFiles();
+      }
       const progress = this.#check(bytes);
       if (progress.end !== null && !isConsistent(progress)) {
         await this.#restart();
@@ -107,6 +131,7 @@ export class SnapshotReceiver {
       await this.#file.write(this.#offset, [bytes]);
       this.#progress = progress;
       this.#offset += bytes.byteLength;
+      if (progress.end !== null) await this.#beginPayloads();
     });
   }
 
@@ -117,32 +142,40 @@ export class SnapshotReceiver {
    */
   finish(): Promise<SnapshotInfo> {
     return this.#run(async () => {
-      const { disk, paths, expected, onFinished } = this.#parts;
-      const { header, end, checksum } = this.#progress;
-      if (header === null || end === null || this.#offset !== expected.bytes) {
-        throw this.#invalid(this.#offset, "the snapshot is incomplete");
+      const { disk, paths, expected, onRenamed, onFinished } = this.#parts;
+      const { header, payloads, end, checksum } = this.#progress;
+      if (
+        header === null ||
+        end === null ||
+        this.#completeFiles < payloads.files.length ||
+        this.offset !== expected.bytes
+      ) {
+        throw this.#invalid(this.offset, "the snapshot is incomplete");
       }
+      const info = { ...header, ...payloads, bytes: this.#offset, checksum };
       this.#isClosed = true;
       let path = paths.partial;
       try {
+        // A crash must not leave the snapshot without the names of its payload files.
+        if (payloads.files.length > 0) await disk.syncFolder(paths.folder);
         await disk.rename(paths.partial, paths.draft);
         path = paths.draft;
         await this.#file.sync();
         await this.#file.close();
         await disk.rename(paths.draft, paths.final);
+        onRenamed(info);
         await disk.syncFolder(paths.folder);
       } catch (error) {
         await this.#file.close().catch(() => {});
         await disk.remove(path).catch(() => {});
         throw error;
       }
-      const info = { ...header, bytes: this.#offset, checksum };
       onFinished(info);
       return info;
     });
   }
 
-  /** Closes the receiver and deletes the received data. */
+  /** Closes the receiver and deletes the received snapshot. Its payload files stay, because a newer one lists them too. */
   async abandon(): Promise<void> {
     const wasClosed = this.#isClosed;
     await this.close();
@@ -158,9 +191,26 @@ export class SnapshotReceiver {
     await this.#running;
     if (this.#isClosed) return;
     this.#isClosed = true;
-    await this.#file.close().catch((error: unknown) => {
+    await Promise.all([this.#file.close(), this.#payloadFile?.close()]).catch((error: unknown) => {
       throw toDiskError(error, `${this.#parts.paths.partial} can't be closed`);
     });
+  }
+
+  async #beginPayloads(): Promise<void> {
+    await this.#parts.onListed(this.#progress.payloads.files.map(({ name }) => name));
+    await this.#skipCompleteFiles();
+  }
+
+  /** Stores the payload file that is being received if it is complete, and opens the next one that this node lacks. */
+  async #skipCompleteFiles(): Promise<void> {
+    const { payloads } = this.#parts;
+    for (const info of this.#progress.payloads.files.slice(this.#completeFiles)) {
+      this.#payloadFile ??= await payloads.receive(info);
+      if (this.#payloadFile?.isComplete === false) return;
+      if (this.#payloadFile !== null) await payloads.addReceived(this.#payloadFile);
+      this.#payloadFile = null;
+      this.#completeFiles++;
+    }
   }
 
   #run<T>(act: () => Promise<T>): Promise<T> {
@@ -192,7 +242,7 @@ export class SnapshotReceiver {
       }
       at = result.end;
     }
-    const size = this.#offset + bytes.byteLength;
+    const size = this.#offset + bytes.byteLength + bytesOfFiles(progress.payloads.files);
     if (size > expected.bytes || (progress.end !== null && size < expected.bytes)) {
       throw this.#invalid(expected.bytes, "the size differs from the offered one");
     }

@@ -9,7 +9,7 @@ import { queues } from "../../features/queue/machine/machine.ts";
 import type { Descendant } from "../../features/queue/machine/producers.ts";
 import type { OutboxJob } from "../../features/queue/machine/receipts.ts";
 import { ROW_OPTIONS, type RowOptions } from "../../features/queue/options.ts";
-import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/records.ts";
+import { MAX_BYTES, MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/records.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf, shorten } from "../../platform/errors.ts";
@@ -303,7 +303,7 @@ function toOutboxJob({ receipt, queue, id, data: stored, options: json, ageMs }:
   const owner = "the column `options`";
   const options: RowOptions = JSON.parse(json);
   checkOptions(owner, options, ROW_OPTIONS);
-  const { maxItems = DEFAULT_MAX_ITEMS, maxBytes = DEFAULT_MAX_BYTES, delayMs = 0, traceparent = "" } = options;
+  const { maxItems = MAX_ITEMS, maxBytes = MAX_BYTES, delayMs = 0, traceparent = "" } = options;
   const isShort = typeof stored === "string" && stored.length <= MAX_TEXT_LENGTH;
   const data = isShort || stored instanceof Uint8Array ? stored : encodeValue(stored ?? undefined);
   decodeData("data", data);

@@ -55,7 +55,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { DEFAULT_MAX_BYTES, DEFAULT_MAX_ITEMS, type JobLimits, type QueueLimits } from "./records.ts";
+import { type JobLimits, MAX_BYTES, MAX_ITEMS, type QueueLimits } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";
@@ -76,12 +76,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
-    const {
-      visibilityTimeoutMs = 30_000,
-      maxAttempts = 5,
-      maxItems = DEFAULT_MAX_ITEMS,
-      maxBytes = DEFAULT_MAX_BYTES,
-    } = options;
+    const { visibilityTimeoutMs = 30_000, maxAttempts = 5, maxItems = MAX_ITEMS, maxBytes = MAX_BYTES } = options;
     const { defaultJobOptions = {} } = options;
     this.#client = client;
     this.name = name;

@@ -10,10 +10,11 @@
  * references, so a small input can't become huge when a program copies or prints it.
  */
 
+import { isDamagedPayload } from "../../platform/codec/payload.ts";
 import { isLeaf, isObject, type PlainObject, setProperty } from "../../platform/codec/plain-value.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, convertArgument, messageOf } from "../../platform/errors.ts";
-import { type JobData, MAX_DATA_BYTES, MAX_TEXT_LENGTH } from "./records.ts";
+import { type JobData, MAX_DATA_BYTES, MAX_TEXT_LENGTH, type Stored } from "./records.ts";
 
 const MARK = "\0";
 const [MAP, SET] = [`${MARK}Map`, `${MARK}Set`];
@@ -77,15 +78,23 @@ export function encodeResult(returned: unknown): EncodedResult {
   }
 }
 
+/** @param name such as `data of job "7"` */
+export const damagedError = (name: string): ConclaveError =>
+  new ConclaveError(
+    "DATA_CORRUPT",
+    `The ${name} was damaged on the disk, and no node has an intact copy. Add the job again, and check the disk.`,
+  );
+
 /**
  * Decodes the result of `encodeData` or `encodeJobData`.
  *
  * @param name names the value in error messages, such as `data of job "7"`
- * @throws ConclaveError `BAD_MESSAGE`
+ * @throws ConclaveError `BAD_MESSAGE`; `DATA_CORRUPT` if the cluster has no intact copy
  */
-export function decodeData<T>(name: string, data: JobData | undefined): T {
+export function decodeData<T>(name: string, data: Stored<JobData> | undefined): T {
+  if (isDamagedPayload(data)) throw damagedError(name);
   try {
-    const decoded = typeof data === "object" ? decodeUntrusted(data) : data;
+    const decoded = data instanceof Uint8Array ? decodeUntrusted(data) : data;
     if (decoded === undefined) return undefined as T;
     const [text, ...values] = Array.isArray(decoded) ? decoded : [decoded];
     if (typeof text !== "string") throw new TypeError("it has no JSON text");
@@ -97,7 +106,10 @@ export function decodeData<T>(name: string, data: JobData | undefined): T {
 }
 
 /** Like `decodeData`, but does not throw. Returns `[data, null]`, or `[undefined, message]` if the data is invalid. */
-export function readData<T>(name: string, data: JobData | undefined): readonly [data: T, problem: string | null] {
+export function readData<T>(
+  name: string,
+  data: Stored<JobData> | undefined,
+): readonly [data: T, problem: string | null] {
   try {
     return [decodeData<T>(name, data), null];
   } catch (error) {

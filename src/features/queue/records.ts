@@ -1,6 +1,7 @@
 /** The records of jobs in the replicated state. A job leaves out the fields that it does not need, to save memory. */
 
 import { textBytes } from "../../platform/codec/bytes.ts";
+import { MIN_PAYLOAD_BYTES, type PayloadHandle } from "../../platform/codec/payload.ts";
 
 export const JOB_STATES = ["waiting", "delayed", "waiting-children", "active", "completed", "failed"] as const;
 /** The state of a job. A job is `failed` if it has no attempt left, was cancelled, or has a failed child. */
@@ -103,10 +104,17 @@ export type WaitingFor =
  */
 export type JobData = string | Uint8Array;
 
+/**
+ * A value in the cluster, where large bytes are a payload on the disk. A client never gets the handle: it gets the bytes
+ * in its place, or a `DamagedPayload`.
+ */
+export type Stored<Value> = Value | PayloadHandle;
+
 /** The short form of a job in a batch that has the same options as the job before it. */
 export type SimilarJob = readonly [id: string, data: JobData, delayMs: number];
 
-export const byteLengthOf = (data: JobData): number => (typeof data === "string" ? textBytes(data) : data.byteLength);
+export const byteLengthOf = (data: Stored<JobData>): number =>
+  typeof data === "string" ? textBytes(data) : data.byteLength;
 
 /** The options of a request for a job. */
 export interface TakeOptions {
@@ -172,8 +180,9 @@ export interface Children {
   readonly delayMs: number;
   /** The memory of `jobs` and of the children's outcomes. It counts as memory of the parent. */
   readonly bytes: number;
-  /** The size of the children's results, which is part of `bytes`. */
+  /** The size of the children's results, and how much of that is payloads. */
   readonly resultBytes: number;
+  readonly payloadBytes: number;
 }
 
 /**
@@ -201,8 +210,8 @@ export interface JobRecord {
   readonly progress?: Uint8Array | undefined;
   /** The error message of the most recent failed attempt. */
   readonly reason?: string | undefined;
-  /** The stack of the most recent failed attempt's error, see `formatStack`. */
-  readonly stack?: string | undefined;
+  /** The stack of the most recent failed attempt's error, see `formatStack`. A long stack is stored as UTF-8. */
+  readonly stack?: Stored<string | Uint8Array> | undefined;
   /** The cause of the most recent failure. Left out for "error". */
   readonly cause?: FailureCause | undefined;
   /** The `id` of the option `deduplication`. Like `options.schedule`, it is an *identity* that several jobs can share. */
@@ -220,7 +229,7 @@ export interface JobRecord {
 
 /** A job that has not finished. Its state follows from its fields, see `stateOf`. */
 export interface OpenJob extends JobRecord {
-  readonly data: JobData;
+  readonly data: Stored<JobData>;
   /** The cluster's elapsed time at which the job's delay ends. Set only while the job is delayed. */
   readonly dueMs?: number | undefined;
   /**
@@ -241,7 +250,7 @@ export interface JobResult {
   readonly state: "completed" | "failed";
   /** The fencing token of the final attempt. 0 if the job has failed while it was not active. */
   readonly token: number;
-  readonly result?: Uint8Array | undefined;
+  readonly result?: Stored<Uint8Array> | undefined;
   /** Why the result is missing. */
   readonly resultError?: string | undefined;
 }
@@ -249,7 +258,7 @@ export interface JobResult {
 /** A job in the history. If a later job has reused its id, `id` is the result of `earlierIdOf`. */
 export interface FinishedJob extends JobRecord, JobResult {
   /** Undefined if the job was removed, and only its result or error is still kept. */
-  readonly data: JobData | undefined;
+  readonly data: Stored<JobData> | undefined;
   readonly finishedAt: number;
   /** The cluster's elapsed time at which the job finished, or was removed. Its age in the history counts from then. */
   readonly sinceMs: number;
@@ -321,7 +330,7 @@ export interface Report extends OfTakenJob {
 }
 
 /** The command that completes a job. */
-export type Ack = Report & Pick<JobResult, "result" | "resultError">;
+export type Ack = Report & Pick<JobResult, "resultError"> & { readonly result?: Uint8Array | undefined };
 
 /** The end of an attempt that has failed. */
 export interface Failure {
@@ -343,7 +352,7 @@ export interface AssignedJob extends StallRisk {
   readonly serial: number;
   readonly name: string | undefined;
   readonly group?: string;
-  readonly data: JobData;
+  readonly data: Stored<JobData>;
   readonly createdAt: number;
   readonly hasChildren?: true;
   readonly hasParent?: true;
@@ -397,16 +406,19 @@ export const EARLIER = "earlier:";
 /** Returns the id under which a finished job is kept after a new job has taken its id. */
 export const earlierIdOf = (id: string, serial: number): string => `${EARLIER}${serial}:${id}`;
 
-/** The default bounds of a queue. */
-export const DEFAULT_MAX_ITEMS = 100_000;
-export const DEFAULT_MAX_BYTES = 64 * 1024 * 1024;
+/**
+ * The highest bounds of a queue, which are also its defaults, so that only the quotas limit it. A Map of V8 has at most
+ * 16 million entries.
+ */
+export const MAX_ITEMS = 10_000_000;
+export const MAX_BYTES = Number.MAX_SAFE_INTEGER;
 /** The largest size of a job's data, and of its result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
 /** An error message up to this length, without a stack, can be stored even if the memory quota is used up. */
 export const BRIEF_REASON_LENGTH = 80;
-/** JSON up to this length is stored as a string, and longer JSON as bytes. See `JobData`. */
-export const MAX_TEXT_LENGTH = 1_024;
+/** JSON up to this length is stored as a string, and longer JSON as bytes, which become a payload. See `JobData`. */
+export const MAX_TEXT_LENGTH = MIN_PAYLOAD_BYTES - 1;
 /** The maximum number of jobs in a flow, and in all flows of one command together. */
 export const MAX_FLOW_SIZE = 1_000;
 /**

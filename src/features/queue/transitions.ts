@@ -3,7 +3,7 @@
  * with the same commit. The guide `reference/queues.md` draws this table.
  */
 
-import type { FailureCause, JobState } from "./records.ts";
+import type { FailureCause, JobState, Stored } from "./records.ts";
 
 /** The states between which a transition can move a job. Null means that the job does not exist. */
 interface Rule {
@@ -51,7 +51,7 @@ export type Transition = readonly [
 
 export interface TransitionDetails {
   /** The result of `completed`, or the value of `progress`. */
-  readonly value?: Uint8Array | undefined;
+  readonly value?: Stored<Uint8Array> | undefined;
   /** Set in place of a value that exceeds `MAX_EVENT_VALUE_BYTES`. A client that needs the value reads the job. */
   readonly isLarge?: true;
   readonly resultError?: string | undefined;

@@ -3,6 +3,7 @@
  * the command succeeds.
  */
 
+import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../platform/codec/payload.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { checkTimer } from "../deadlines.ts";
@@ -39,6 +40,9 @@ export class CommandEffects implements CommandContext {
   mayOverdraw = false;
   skipsQuota = false;
   spareBytes = 0;
+  sparePayloadBytes = 0;
+  /** The size of the payloads that the command has created. */
+  payloadBytes = 0;
   /** The highest number that was used for a fencing token. */
   serial: number;
   readonly #definition: AnyMachine;
@@ -62,6 +66,16 @@ export class CommandEffects implements CommandContext {
 
   get historyBytes(): number {
     return this.#quota.room.historyBytes;
+  }
+
+  get historyPayloadBytes(): number {
+    return this.#quota.room.historyPayloadBytes;
+  }
+
+  toPayload<T>(value: T): T | PayloadHandle {
+    if (!(value instanceof Uint8Array) || value.byteLength < MIN_PAYLOAD_BYTES) return value;
+    this.payloadBytes += value.byteLength;
+    return new PayloadHandle(this.fencingToken(), value.byteLength, value);
   }
 
   fencingToken(): number {
@@ -98,7 +112,8 @@ export class CommandEffects implements CommandContext {
     this.mayOverdraw = true;
   }
 
-  leaveRoom(bytes: number): void {
+  leaveRoom(bytes: number, payloadBytes: number): void {
+    this.sparePayloadBytes = payloadBytes;
     this.spareBytes = bytes;
   }
 

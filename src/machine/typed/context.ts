@@ -1,5 +1,6 @@
 /** The contexts that commands and queries receive. */
 
+import type { PayloadHandle } from "../../platform/codec/payload.ts";
 import type { TimerOptions } from "../machine.ts";
 import type { MachineWarning } from "../warnings.ts";
 
@@ -53,10 +54,17 @@ export interface CommandContext<Change = unknown> {
    * the reserve.
    */
   readonly historyBytes: number;
+  /** The same limit for the payloads in such a history, which count toward the disk quota. */
+  readonly historyPayloadBytes: number;
+  /**
+   * Returns a handle for bytes from `MIN_PAYLOAD_BYTES` on, and any other value as it is. The state can store the handle,
+   * but no command can read the bytes again. If a result has the handle, the client gets the bytes in its place.
+   */
+  toPayload<T>(value: T): T | PayloadHandle;
   /** With `useReserve`: raises the reserve for this command to half of the quota. */
   overdraw(): void;
-  /** Lets this command grow only if the quota would have room for this many more bytes, without the reserve. */
-  leaveRoom(bytes: number): void;
+  /** Lets this command grow only if the quotas would have room for this many more bytes, without the reserve. */
+  leaveRoom(bytes: number, payloadBytes: number): void;
   /** Exempts this command from the quota. The machine itself has to bound the data that such commands add. */
   skipQuota(): void;
   /**

@@ -7,7 +7,8 @@
  */
 
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
-import { readState, writeValue } from "../../platform/codec/value-codec.ts";
+import type { PayloadHandle } from "../../platform/codec/payload.ts";
+import { readState, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 import { packPieces } from "../pieces.ts";
 import type { Share } from "../quota.ts";
 import { sizeOf, sizeOfText } from "../size.ts";
@@ -28,6 +29,8 @@ export interface RowFormat<R> {
 export interface TableOptions<R> {
   /** Returns the memory of a row, with its places in the table and in indexes. By default, `size.ts` measures it. */
   readonly sizeOf?: (row: R) => number;
+  /** Returns the size of the payloads in a row. A table needs this option if its rows can have handles. */
+  readonly payloadBytesOf?: (row: R) => number;
   /** If true, the rows do not count towards their name's share of the quota. The machine itself has to bound them. */
   readonly isExempt?: boolean;
   /**
@@ -37,8 +40,8 @@ export interface TableOptions<R> {
    */
   // biome-ignore lint/suspicious/noConfusingVoidType: most tables have no such memory
   onChange?(name: string, before: R | undefined, after: R | undefined): number | void;
-  /** Returns a more compact format than that of plain values. */
-  newFormat?(name: string): RowFormat<R>;
+  /** Returns a more compact format than that of plain values. @param payloads see `ReplicaMachine.snapshot` */
+  newFormat?(payloads: PayloadHandle[]): RowFormat<R>;
 }
 
 /**
@@ -50,6 +53,7 @@ interface Part<R> {
   readonly rows: Map<string, R | undefined>;
   count: number;
   bytes: number;
+  payloadBytes: number;
 }
 
 interface RowChange<R extends Row = Row> {
@@ -59,6 +63,7 @@ interface RowChange<R extends Row = Row> {
   readonly before: R | undefined;
   readonly after: R | undefined;
   readonly growth: number;
+  readonly payloadGrowth: number;
 }
 
 /** The changes of the running command. */
@@ -119,6 +124,10 @@ export class Table<R extends Row> {
     return this.#parts.get(name)?.bytes ?? 0;
   }
 
+  payloadBytesOf(name: string): number {
+    return this.#parts.get(name)?.payloadBytes ?? 0;
+  }
+
   /** Yields the rows of a name, in the order in which their ids were added. */
   *valuesOf(name: string): Generator<R> {
     for (const row of this.#parts.get(name)?.rows.values() ?? []) if (row !== undefined) yield row;
@@ -133,10 +142,10 @@ export class Table<R extends Row> {
   write(name: string, id: string, after: R | undefined): RowChange<R> {
     let part = this.#parts.get(name);
     if (part === undefined) {
-      part = { name, rows: new Map(), count: 0, bytes: 0 };
+      part = { name, rows: new Map(), count: 0, bytes: 0, payloadBytes: 0 };
       this.#parts.set(name, part);
     }
-    const { sizeOf = sizeOfRow, onChange } = this.options;
+    const { sizeOf = sizeOfRow, payloadBytesOf, onChange } = this.options;
     const before = part.rows.get(id);
     part.rows.set(id, after);
     const added = Number(after !== undefined) - Number(before !== undefined);
@@ -145,7 +154,9 @@ export class Table<R extends Row> {
     growth += onChange?.(part.name, before, after) ?? 0;
     part.count += added;
     part.bytes += growth;
-    return { table: this, part, id, before, after, growth };
+    const payloadGrowth = ((after && payloadBytesOf?.(after)) ?? 0) - ((before && payloadBytesOf?.(before)) ?? 0);
+    part.payloadBytes += payloadGrowth;
+    return { table: this, part, id, before, after, growth, payloadGrowth };
   }
 
   /** For `Tables`: at the end of a command, removes the Map entry of a row that is still deleted. */
@@ -160,12 +171,18 @@ export class Table<R extends Row> {
   }
 }
 
-const plainFormat = <R>(): RowFormat<R> => {
-  const writing = { keyNumbers: new Map<string, number>(), isTrusted: true };
+/** Returns the options with which a format writes the values of rows. */
+export const writingRows = (payloads: PayloadHandle[]): WriteOptions => ({
+  isTrusted: true,
+  onPayload: (payload) => void payloads.push(payload),
+});
+
+const plainFormat = <R>(payloads: PayloadHandle[]): RowFormat<R> => {
+  const writing = { ...writingRows(payloads), keyNumbers: new Map<string, number>() };
   const keys: string[] = [];
   return {
     write: (writer, row) => writeValue(writer, row, writing),
-    read: (reader) => readState(reader, keys) as R,
+    read: (reader) => readState(reader, keys, payloads) as R,
   };
 };
 
@@ -187,17 +204,29 @@ export class Tables {
   readonly #tables: Table<Row>[] = [];
   readonly #journal: Journal = { changes: [], isOpen: false };
   #bytes = 0;
+  #payloadBytes = 0;
+  #canHavePayloads = false;
   #chargedName: string | null = null;
 
   addTable<R extends Row>(options: TableOptions<NoInfer<R>> = {}): Table<R> {
     const table = new Table(options, this.#journal as unknown as Journal<R>);
     this.#tables.push(table as unknown as Table<Row>);
+    this.#canHavePayloads ||= options.payloadBytesOf !== undefined;
     return table;
   }
 
   /** The size of all rows before the running command. */
   get bytes(): number {
     return this.#bytes;
+  }
+
+  /** The size of the payloads of all rows before the running command. */
+  get payloadBytes(): number {
+    return this.#payloadBytes;
+  }
+
+  get canHavePayloads(): boolean {
+    return this.#canHavePayloads;
   }
 
   /**
@@ -211,17 +240,21 @@ export class Tables {
   /**
    * Runs a command. If it throws, nothing has changed.
    *
-   * @param admit receives the growth of `bytes` after the command, and can throw to roll the command back
+   * @param admit receives the growth of `bytes` and of `payloadBytes`, and can throw to roll the command back
    */
-  change<T>(run: (state: this) => T, admit?: (growth: number) => void): T {
+  change<T>(run: (state: this) => T, admit?: (growth: number, payloadGrowth: number) => void): T {
     const journal = this.#journal.changes;
     this.#journal.isOpen = true;
     try {
       const result = run(this);
-      let growth = 0;
-      for (const change of journal) growth += change.growth;
-      admit?.(growth);
+      let [growth, payloadGrowth] = [0, 0];
+      for (const change of journal) {
+        growth += change.growth;
+        payloadGrowth += change.payloadGrowth;
+      }
+      admit?.(growth, payloadGrowth);
       this.#bytes += growth;
+      this.#payloadBytes += payloadGrowth;
       for (const change of journal) if (change.after === undefined) change.table.free(change);
       return result;
     } catch (error) {
@@ -248,10 +281,11 @@ export class Tables {
   }
 
   /** Returns by how much the running command has changed the size of each name that it has written. */
-  #growthByName(): Map<string, number> {
+  #growthByName(hasPayloads: boolean): Map<string, number> {
     const growths = new Map<string, number>();
-    for (const { table, part, growth } of this.#journal.changes) {
-      if (table.options.isExempt !== true) growths.set(part.name, (growths.get(part.name) ?? 0) + growth);
+    for (const { table, part, growth, payloadGrowth } of this.#journal.changes) {
+      if (table.options.isExempt === true) continue;
+      growths.set(part.name, (growths.get(part.name) ?? 0) + growth + (hasPayloads ? payloadGrowth : 0));
     }
     return growths;
   }
@@ -264,12 +298,17 @@ export class Tables {
   /**
    * Returns the name that must have room for the running command, and its size before the command. Without `chargeTo`,
    * that is the largest of the names that the command has written without shrinking them.
+   *
+   * @param hasPayloads true if sizes include payloads, as they do for the disk quota
    */
-  chargedShare(): Share | null {
-    const growths = this.#growthByName();
+  chargedShare(hasPayloads = false): Share | null {
+    const growths = this.#growthByName(hasPayloads);
     const shareOf = (name: string): Share => {
       let bytes = -(growths.get(name) ?? 0);
-      for (const table of this.#tables) if (table.options.isExempt !== true) bytes += table.bytesOf(name);
+      for (const table of this.#tables) {
+        if (table.options.isExempt !== true)
+          bytes += table.bytesOf(name) + (hasPayloads ? table.payloadBytesOf(name) : 0);
+      }
       return { name, bytes };
     };
     if (this.#chargedName !== null) return shareOf(this.#chargedName);
@@ -282,15 +321,15 @@ export class Tables {
   }
 
   /** Returns the present rows in pieces. Later commands do not affect them. Equal states give equal pieces. */
-  snapshot(): Iterable<Uint8Array> {
+  snapshot(payloads: PayloadHandle[] = []): Iterable<Uint8Array> {
     const copies = this.#tables.map((table) => ({ options: table.options, parts: table.copyParts() }));
     function* items(): Generator<(piece: ByteWriter) => void> {
       let count = 0;
       for (const [number, { options, parts }] of copies.entries()) {
-        const plain = plainFormat<Row>();
+        const plain = plainFormat<Row>(payloads);
         for (const [name, rows] of parts) {
           yield (piece) => piece.u8(Item.part).u8(number).shortText(name);
-          const format = options.newFormat?.(name) ?? plain;
+          const format = options.newFormat?.(payloads) ?? plain;
           for (const row of rows) yield (piece) => format.write(piece.u8(Item.row), row);
           count += rows.length;
         }
@@ -304,17 +343,19 @@ export class Tables {
    * Fills an empty state with the pieces of a snapshot. `add` and `finish` throw a RangeError or TypeError if the
    * pieces are invalid.
    */
-  load(): TablesLoader {
-    const plainFormats = this.#tables.map(() => plainFormat<Row>());
+  load(payloads: PayloadHandle[] = []): TablesLoader {
+    const plainFormats = this.#tables.map(() => plainFormat<Row>(payloads));
     let addRow: ((reader: ByteReader) => void) | null = null;
     let [count, isComplete] = [0, false];
     const beginPart = (number: number, name: string): void => {
       const table = this.#tables[number];
-      const format = table?.options.newFormat?.(name) ?? plainFormats[number];
+      const format = table?.options.newFormat?.(payloads) ?? plainFormats[number];
       if (table === undefined || format === undefined) throw new RangeError(`there is no table ${number}`);
       addRow = (reader) => {
         const row = format.read(reader);
-        this.#bytes += table.write(name, row.id, row).growth;
+        const { growth, payloadGrowth } = table.write(name, row.id, row);
+        this.#bytes += growth;
+        this.#payloadBytes += payloadGrowth;
         count++;
       };
     };

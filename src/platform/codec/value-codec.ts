@@ -13,13 +13,14 @@
  *     7    bigint: count, bytes               16   typed array or DataView: type, count, bytes
  *     8    negative bigint, negated           64-  text of 0 to 63 bytes: UTF-8
  *     9    text: count, UTF-8                 128- integers 0 to 127
- *     10   array: count, elements
+ *     10   array: count, elements             17   a payload, whose handle is kept beside the bytes
  *     11   object: count, keys (as text without a tag) with their values
  *
  * Integers and counts are encoded as LEB128, see `ByteWriter.count`.
  */
 
 import { ByteReader, ByteWriter, textBytes } from "./bytes.ts";
+import { type DamagedPayload, type Hole, PayloadHandle } from "./payload.ts";
 import {
   bytesOf,
   checkPrimitive,
@@ -65,6 +66,7 @@ const Tag = {
   date: 14,
   buffer: 15,
   view: 16,
+  payload: 17,
   shortText: 64,
   smallInteger: 128,
 } as const;
@@ -90,6 +92,11 @@ export interface WriteOptions {
   readonly isTrusted?: boolean;
   /** Writing stops with `TooManyBytes` as soon as the output exceeds this length. */
   readonly maxBytes?: number;
+  /**
+   * Receives each handle of a payload, with the offset of the tag that stands for it. Without this option, a handle is
+   * written as its bytes, which have to be in memory.
+   */
+  readonly onPayload?: (payload: PayloadHandle, offset: number) => void;
 }
 
 /** See `WriteOptions.maxBytes`. */
@@ -231,7 +238,36 @@ function writeObject(writer: ByteWriter, value: object, at: ValuePosition | null
     }
   } else if (isMap(value) || isSet(value)) writeCollection(writer, value, enter(value, at), options);
   else if (isLeaf(value)) writeLeaf(writer, value);
+  else if (value instanceof PayloadHandle) writePayload(writer, value, options);
   else throw notStorable(at, describeObject(value));
+}
+
+function writePayload(writer: ByteWriter, payload: PayloadHandle, { onPayload }: WriteOptions): void {
+  if (onPayload !== undefined) {
+    onPayload(payload, writer.length);
+    writer.u8(Tag.payload);
+  } else if (payload.home instanceof Uint8Array) writeLeaf(writer, payload.home);
+  else throw new TypeError("a payload on the disk can't be encoded here");
+}
+
+/** The most bytes that `fillHoles` adds for a hole, beside the payload. */
+export const MAX_HOLE_BYTES = 16;
+
+/** Returns an encoded answer with a value in each of its holes. */
+export function fillHoles(
+  answer: Uint8Array,
+  holes: readonly Hole[],
+  contentOf: (payload: PayloadHandle) => Uint8Array | DamagedPayload,
+): Uint8Array {
+  const bytes = holes.reduce((sum, { payload }) => sum + payload.byteLength + MAX_HOLE_BYTES, answer.byteLength);
+  const writer = new ByteWriter(bytes);
+  let start = 0;
+  for (const { payload, bytesAfter } of holes) {
+    const end = answer.byteLength - bytesAfter;
+    writeValue(writer.raw(answer.subarray(start, end - 1)), contentOf(payload));
+    start = end;
+  }
+  return writer.raw(answer.subarray(start)).finish();
 }
 
 function writePlainObject(writer: ByteWriter, object: PlainObject, here: ValuePosition, options: WriteOptions): void {
@@ -291,6 +327,8 @@ interface DecodingState {
   numericKeys: number;
   /** Objects of all types, and their properties, elements and entries. */
   parts: number;
+  /** The handles that the value can refer to, in their order. Only snapshots have some. */
+  readonly payloads?: PayloadHandle[] | undefined;
 }
 
 /** More than any value can contain. V8 decrements integers of this size without allocating. */
@@ -331,9 +369,17 @@ export function readValue(reader: ByteReader): unknown {
  * Like `readValue`, but without limits, because stored state must always remain readable.
  *
  * @param keys required if the value was written with `keyNumbers`. It starts empty, and collects the keys
+ * @param payloads the handles that `onPayload` has received. Those of this value are removed from the front
  */
-export function readState(reader: ByteReader, keys: string[] | null = null): unknown {
-  return read(reader, { keys, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
+export function readState(reader: ByteReader, keys: string[] | null = null, payloads?: PayloadHandle[]): unknown {
+  return read(reader, { keys, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT, payloads }, 0);
+}
+
+/** Removes the next handle of a snapshot. @throws RangeError if there is none */
+export function nextPayload(payloads: PayloadHandle[] | undefined): PayloadHandle {
+  const payload = payloads?.shift();
+  if (payload === undefined) throw new RangeError("a value refers to a payload that is not there");
+  return payload;
 }
 
 /** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
@@ -370,6 +416,8 @@ function read(reader: ByteReader, state: DecodingState, depth: number): unknown 
       return -readBigint(reader);
     case Tag.text:
       return reader.shortText();
+    case Tag.payload:
+      return nextPayload(state.payloads);
     default:
       if (--state.objects < 0) throw new RangeError("the value contains too many objects for its size");
       countParts(state, 1);

@@ -95,6 +95,12 @@ export const configSchema = object({
       "The most memory for the replicated state, in bytes. Null chooses a quota that fits the member with the least memory.",
     ),
   ),
+  diskQuotaBytes: v.pipe(
+    v.optional(v.nullable(quota), null),
+    v.description(
+      "The most disk space for jobs and the other state, in bytes. The disk quota is never more than a third of the space that is available. Null chooses that third, or 2 GiB with PostgreSQL.",
+    ),
+  ),
   allowedOrigins: v.pipe(
     v.optional(v.array(v.string()), []),
     v.description("Origins of web pages that may connect, for example https://example.org. None by default."),
@@ -125,6 +131,7 @@ export interface Config {
   readonly electionTimeoutMaxMs: number;
   readonly maxClockDrift: number | null;
   readonly quotaBytes: number | null;
+  readonly diskQuotaBytes: number | null;
   readonly allowedOrigins: readonly string[];
   readonly limits: LimitSettings;
 }

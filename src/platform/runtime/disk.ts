@@ -6,8 +6,9 @@ import * as fsp from "node:fs/promises";
 import { availableParallelism } from "node:os";
 import { lockFolder } from "./data-lock.ts";
 import { openDenoWriter, type Writer } from "./deno-writes.ts";
-import type { Disk, DiskFile, OpenMode } from "./environment.ts";
+import type { Disk, DiskFile, DiskSpace, OpenMode } from "./environment.ts";
 import { makeFolder, retryWhileInUse, syncFolder } from "./folders.ts";
+import { isPermitted } from "./permissions.ts";
 
 /** The system accepts at most this number of buffers per write (IOV_MAX). */
 const CHUNKS_PER_WRITE = 1024;
@@ -120,6 +121,14 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
   }
 }
 
+async function space(folder: string): Promise<DiskSpace> {
+  if (!isPermitted({ name: "sys", kind: "statfs" })) throw new Error("Deno does not permit statfs");
+  const { bsize, blocks, bavail } = await inPool(() => fsp.statfs(folder));
+  // Some file systems of networks and sandboxes report zeros.
+  if (!(blocks * bsize > 0)) throw new Error("the file system does not report its size");
+  return { totalBytes: blocks * bsize, freeBytes: bavail * bsize };
+}
+
 export const disk: Disk = {
   makeFolder: (folder) => inPool(() => makeFolder(folder)),
   list: async (folder) => (await inPool(() => fsp.readdir(folder))).sort(),
@@ -127,5 +136,6 @@ export const disk: Disk = {
   rename: (from, to) => retryWhileInUse(() => inPool(() => fsp.rename(from, to))),
   remove: (file) => retryWhileInUse(() => inPool(() => fsp.rm(file))),
   syncFolder: (folder) => inPool(() => syncFolder(folder)),
+  space,
   lock: lockFolder,
 };

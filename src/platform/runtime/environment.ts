@@ -281,6 +281,8 @@ export interface Disk {
   remove(path: string): Promise<void>;
   /** Makes the creation, renaming and removal of files in a folder durable. */
   syncFolder(path: string): Promise<void>;
+  /** Returns the size of the file system that has this folder. Without this method, the disk quota has a fixed default. */
+  space?(path: string): Promise<DiskSpace>;
   /**
    * Locks a folder for this process until it ends or releases the lock.
    *
@@ -298,6 +300,12 @@ export interface FolderLock {
   /** Returns false if another program has deleted, moved or replaced the lock or its folder. Never rejects. */
   isHeld(): boolean | Promise<boolean>;
   release(): Promise<void>;
+}
+
+/** The size of a file system, and how much of it this process can still use. */
+export interface DiskSpace {
+  readonly totalBytes: number;
+  readonly freeBytes: number;
 }
 
 export interface DiskFile {

@@ -22,7 +22,9 @@ import type { GenerationOptions } from "./generation.ts";
 import { removedError } from "./membership.ts";
 import { restoreBackup } from "./restore.ts";
 
-export type BootstrapNodeOptions = GenerationOptions & Pick<NodeOptions, "cluster" | "id" | "machine" | "restore">;
+export type BootstrapNodeOptions = GenerationOptions &
+  Pick<NodeOptions, "cluster" | "id" | "machine" | "restore"> &
+  Partial<Pick<NodeOptions, "onEvent">>;
 
 /**
  * Prepares the data directory of a node that is not running, and has never been a member. Its next start then leads a

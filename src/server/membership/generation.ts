@@ -18,7 +18,12 @@ import type { Replica } from "../../machine/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { formatTime } from "../../platform/runtime/clock.ts";
 import { createConfiguration, encodeConfiguration } from "../../raft/index.ts";
-import { type IdentityFile, type InitialMember, writeNewClusterSnapshot } from "../../storage/index.ts";
+import {
+  type IdentityFile,
+  type InitialMember,
+  type PayloadStore,
+  writeNewClusterSnapshot,
+} from "../../storage/index.ts";
 import { createSuccessorId, generationOf } from "../../transport/protocol/cluster-id.ts";
 import type { NodeOptions } from "../options.ts";
 
@@ -37,6 +42,8 @@ export interface GenerationOptions extends Pick<NodeOptions, "environment" | "da
 /** The state from which a new generation starts, and its origin. */
 export interface GenerationSource {
   readonly replica: Replica;
+  /** Has the files of the replica's payloads, in the data directory. */
+  readonly payloads: PayloadStore;
   /** The cluster that had this state. */
   readonly clusterId: string;
   /** When the backup was saved; null for the node's own data. */
@@ -81,7 +88,7 @@ export async function startGeneration(
   replica.skipTo(index, options.hasGracePeriod);
   const header = { index, term, configuration: encodeConfiguration({ members }) };
   const data = { disk, folder: options.dataDir, salt: identity.clusterSalt };
-  await writeNewClusterSnapshot(data, clusterId, header, replica.snapshot().pieces);
+  await writeNewClusterSnapshot(data, clusterId, header, replica.snapshot().pieces, source.payloads);
   await identity.forceNewCluster({ clusterId, incarnation, member, admitted });
   return { clusterId, term, index };
 }

@@ -69,6 +69,11 @@ export class Backlog {
     return this.#requests.size;
   }
 
+  /** The size of all requests. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
   /** Whether `maxCount` or `maxBytes` is reached. */
   get isFull(): boolean {
     const { maxCount, maxBytes } = this.#options;

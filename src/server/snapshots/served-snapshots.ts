@@ -1,7 +1,7 @@
 /** Snapshots that are kept for clients while they read them as a backup. */
 
 import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
-import { encodeBackupHeader, type SnapshotInfo, type SnapshotStore } from "../../storage/index.ts";
+import { encodeBackupHeader, type SnapshotInfo, type SnapshotStore, totalBytesOf } from "../../storage/index.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
@@ -32,7 +32,9 @@ type ServedSnapshotsContext = Pick<NodeContext, "clock" | "cluster"> & {
   readonly identity: Pick<NodeContext["identity"], "clusterId">;
   readonly actor: Pick<NodeContext["actor"], "watch">;
   readonly replica: Pick<NodeContext["replica"], "appliedIndex">;
-  readonly store: Pick<SnapshotStore, "latest">;
+  readonly store: Pick<SnapshotStore, "latest"> & {
+    readonly payloads: Pick<SnapshotStore["payloads"], "needsRewrite">;
+  };
 };
 
 export interface SnapshotReader {
@@ -80,13 +82,14 @@ export class ServedSnapshots {
     this.#backups.add(backup);
     if (peer !== null) actor.watch(peer);
     const { latest } = store;
-    const isCurrent = latest !== null && latest.index >= replica.appliedIndex;
+    const isCurrent = latest !== null && latest.index >= replica.appliedIndex && !store.payloads.needsRewrite;
     (isCurrent ? Promise.resolve(latest) : this.#snapshots.write()).then(
-      ({ index, bytes }) => {
+      (info) => {
+        const { index } = info;
         backup.index = index;
         backup.expiresAt = this.#after(MAX_SILENT_MS);
         const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", savedAt: clock.timeMs() });
-        answer.ok({ type: "snapshot", index, total: bytes, origin });
+        answer.ok({ type: "snapshot", index, total: totalBytesOf(info), origin });
       },
       (error: unknown) => {
         this.#backups.delete(backup);

@@ -3,6 +3,7 @@
 import type { StateMachine } from "../../features/custom/state-machine.ts";
 import { machineOf } from "../../features/machines.ts";
 import { Digest, Replica } from "../../machine/index.ts";
+import type { SnapshotPiece } from "../../platform/codec/payload.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
@@ -42,7 +43,7 @@ export async function compareReplicas(
   }
 }
 
-function readState(replica: Replica): { index: number; pieces: Uint8Array[]; digest: string } {
+function readState(replica: Replica): { index: number; pieces: SnapshotPiece[]; digest: string } {
   const snapshot = replica.snapshot();
   const pieces = [...snapshot.pieces];
   const digest = new Digest();
@@ -50,7 +51,7 @@ function readState(replica: Replica): { index: number; pieces: Uint8Array[]; dig
   return { index: snapshot.index, pieces, digest: digest.value };
 }
 
-async function* toAsync(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> {
+async function* toAsync(pieces: readonly SnapshotPiece[]): AsyncGenerator<SnapshotPiece> {
   yield* pieces;
 }
 

@@ -32,12 +32,12 @@ import {
 } from "../options.ts";
 import {
   byteLengthOf,
-  DEFAULT_MAX_BYTES,
-  DEFAULT_MAX_ITEMS,
   depthOf,
   type JobData,
+  MAX_BYTES,
   MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
+  MAX_ITEMS,
   type SentOptions,
   type SimilarJob,
   TOO_DEEP,
@@ -250,7 +250,7 @@ export class Pusher {
   #pusherOf(queue: ChildJob["queue"] = this.#target.queue): Pusher {
     if (queue === this.#target.queue) return this;
     if (typeof queue === "string") {
-      return new Pusher(this.#client, { queue, maxItems: DEFAULT_MAX_ITEMS, maxBytes: DEFAULT_MAX_BYTES }, {});
+      return new Pusher(this.#client, { queue, maxItems: MAX_ITEMS, maxBytes: MAX_BYTES }, {});
     }
     const pusher = pushers.get(queue);
     if (pusher !== undefined) return pusher;

@@ -1,12 +1,13 @@
 /** Reads the jobs of a queue, and follows them until they have finished. */
 
 import type { ReadOptions } from "../../../client/options.ts";
+import { decodeText } from "../../../platform/codec/bytes.ts";
 import { ConclaveError, invalidArgument, shorten } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { rejectOnAbort } from "../../shared/waiting.ts";
 import type { QueueClientOptions } from "../context.ts";
-import { decodeData, readData, resultNotStored } from "../data.ts";
+import { damagedError, decodeData, readData, resultNotStored } from "../data.ts";
 import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
@@ -255,7 +256,7 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
     failedReason: job.reason ?? dataProblem,
     failureCause: job.cause ?? (hasFailed ? "error" : null),
   };
-  const stacktrace = job.stack === undefined ? [] : [job.stack];
+  const stacktrace = job.stack === undefined ? [] : [toStack(id, job.stack)];
   const times = { createdAt, dueAt, processedAt, finishedAt };
   const parent = job.parent === undefined ? null : { queue: job.parent.queue, id: job.parent.id };
   const children = job.children === undefined ? null : { count: job.children.count, pending: job.children.pending };
@@ -274,6 +275,11 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
     maxAttempts,
     ...times,
   };
+}
+
+function toStack(id: string, stack: NonNullable<JobView["stack"]>): string {
+  if (typeof stack === "string") return stack;
+  return stack instanceof Uint8Array ? decodeText(stack) : damagedError(`stack of job "${id}"`).message;
 }
 
 const formatCursor = ({ rank, position, group }: Cursor): string => `${rank}_${position}_${group}`;

@@ -27,7 +27,9 @@ import {
   type JobData,
   jobIdOf,
   type KeepJobs,
+  MAX_BYTES,
   MAX_FLOW_SIZE,
+  MAX_ITEMS,
   MAX_PRIORITY,
   MAX_TEXT_LENGTH,
   SCHEDULED,
@@ -48,8 +50,6 @@ export const MAX_TAKE_COUNT = 100;
 export const MAX_RECEIPTS = 5_000;
 /** The period of a rate limit is at most a year. */
 const MAX_RATE_DURATION_MS = 366 * 24 * 3_600_000;
-const MAX_ITEMS = 10_000_000;
-const MAX_BYTES = 4 * 1024 * 1024 * 1024;
 /** The results of `jobIdOf` and `earlierIdOf` contain a name, so they can be longer than other names. */
 const MAX_JOB_ID_LENGTH = MAX_NAME_LENGTH + jobIdOf("", Number.MAX_SAFE_INTEGER).length;
 

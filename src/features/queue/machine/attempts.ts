@@ -4,6 +4,7 @@
  * taker stays silent for the visibility timeout.
  */
 
+import { encodeText } from "../../../platform/codec/bytes.ts";
 import { joinNames } from "../../shared/checks.ts";
 import {
   type Ack,
@@ -15,6 +16,7 @@ import {
   type JobState,
   jobIdOf,
   MAX_PROGRESS_BYTES,
+  MAX_TEXT_LENGTH,
   needsConfirmation,
   type OfJob,
   type OfTakenJob,
@@ -119,7 +121,8 @@ function ackAll(
     const bytes = (result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     const isSmall = bytes <= SMALL_RESULT_BYTES && (resultError?.length ?? 0) <= BRIEF_REASON_LENGTH;
     isBounded &&= isSmall || (job.parent === undefined && !isKeptAsData(job, "completed"));
-    if (!isSmall && yieldsToOtherFlows(state, job, context)) context.leaveRoom(state.childResultBytes);
+    if (!isSmall && yieldsToOtherFlows(state, job, context))
+      context.leaveRoom(state.childResultBytes, state.childPayloadBytes);
     finish(queue, job, { state: "completed", token, result, resultError }, context);
     return true;
   });
@@ -256,6 +259,9 @@ export function cancelStalledAttempt(queue: QueueState, taker: string): void {
   queue.state.jobs.put(queue.name, { ...withoutAttempt(job), stalledTaker: undefined, ...failure });
 }
 
+const toStoredStack = (stack: string | undefined, context: Context): OpenJob["stack"] =>
+  stack === undefined || stack.length <= MAX_TEXT_LENGTH ? stack : context.toPayload(encodeText(stack));
+
 /** Ends an attempt that has failed. Returns the new state of the job. */
 function failAttempt(
   queue: QueueState,
@@ -268,7 +274,7 @@ function failAttempt(
     return "failed";
   }
   const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, progress } = failure;
-  const job = { ...active, reason, stack, cause };
+  const job = { ...active, reason, stack: toStoredStack(stack, context), cause };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
   const isUncounted =

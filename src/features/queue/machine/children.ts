@@ -5,6 +5,7 @@
 
 import { sizeOf } from "../../../machine/size.ts";
 import type { Row, Table } from "../../../machine/typed/tables.ts";
+import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import type { ChildLink, ChildOutcome, Children } from "../records.ts";
 
 type Outcomes = Table<ChildOutcome & Row>;
@@ -17,7 +18,16 @@ const idOf = ({ key }: Children, index: number): string => `${key} ${index}`;
 const sizeOfOutcome = (row: ChildOutcome | undefined): number => (row === undefined ? 0 : ENTRY_BYTES + sizeOf(row));
 
 export function newChildren(key: number, jobs: readonly ChildLink[], delayMs: number): Children {
-  return { key, jobs, pending: jobs.length, failed: 0, delayMs, bytes: CHILDREN_BYTES + sizeOf(jobs), resultBytes: 0 };
+  return {
+    key,
+    jobs,
+    pending: jobs.length,
+    failed: 0,
+    delayMs,
+    bytes: CHILDREN_BYTES + sizeOf(jobs),
+    resultBytes: 0,
+    payloadBytes: 0,
+  };
 }
 
 /** Returns how the child at an index has ended, or undefined if it has not. @param queue the queue of the parent */
@@ -48,6 +58,7 @@ export function setOutcome(
     failed: children.failed + failuresOf(after) - failuresOf(before),
     bytes: children.bytes + sizeOfOutcome(after) - sizeOfOutcome(before),
     resultBytes: children.resultBytes + (after?.result?.byteLength ?? 0) - (before?.result?.byteLength ?? 0),
+    payloadBytes: children.payloadBytes + payloadBytesOf(after?.result) - payloadBytesOf(before?.result),
   };
 }
 

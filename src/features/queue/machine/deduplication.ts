@@ -95,7 +95,8 @@ const NOT_STARTED = {
  * because it could otherwise start while an earlier job still runs.
  */
 function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: Context): void {
-  const { data, delayMs, traceparent } = added;
+  const { delayMs, traceparent } = added;
+  const data = context.toPayload(added.data);
   const { group, ordered, mayOverlap } = old.options;
   const options = queue.optionsOf({ ...added.options, group, ordered, mayOverlap }, createdAtOf(old));
   const job = { ...old, ...(old.attempts !== undefined && NOT_STARTED), data, options, traceparent };

@@ -1,4 +1,4 @@
-/** Follows the links between the parents and children of a flow, and decides which flows get memory for results. */
+/** Follows the links between the parents and children of a flow, and decides which flows get room for results. */
 
 import {
   type Children,
@@ -8,6 +8,7 @@ import {
   type OfJob,
   type OpenJob,
   type ParentLink,
+  type Stored,
   type StoredJob,
 } from "../records.ts";
 import type { Context, State } from "./state.ts";
@@ -16,7 +17,7 @@ import type { Context, State } from "./state.ts";
 export const SMALL_RESULT_BYTES = 64;
 
 /** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
-export type Parent = (OpenJob | (FinishedJob & { readonly data: JobData })) & { readonly children: Children };
+export type Parent = (OpenJob | (FinishedJob & { readonly data: Stored<JobData> })) & { readonly children: Children };
 
 /** Returns the parent of a job. Returns undefined if the parent has completed, or no longer exists. */
 export function findParent(state: State, link: ParentLink): Parent | undefined {
@@ -41,13 +42,14 @@ export function* openDescendants(state: State, { children }: StoredJob): Generat
   }
 }
 
-/** Returns true while the stored results of children exceed `historyBytes`. Flows that have begun then go first. */
-export const hasManyResults = (state: State, { historyBytes }: Context): boolean =>
-  state.childResultBytes > historyBytes;
+/** Returns true while the stored results of children exceed the room of a history. Flows that have begun then go first. */
+export const hasManyResults = (state: State, context: Context): boolean =>
+  state.childResultBytes > context.historyBytes ||
+  (state.childPayloadBytes > 0 && state.childPayloadBytes > context.historyPayloadBytes);
 
 /**
  * Returns true if the result of a child has to leave room for other flows, because it would be the first result of its
- * flow. Otherwise a fast queue could fill the memory with the results of flows that a slow queue can't finish.
+ * flow. Otherwise a fast queue could fill a quota with the results of flows that a slow queue can't finish.
  */
 export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
   job.parent !== undefined && hasManyResults(state, context) && !storesResults(state, job);

@@ -8,19 +8,19 @@
  * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
  *   ask for such a result, or repeat its acknowledgement.
  *
- * The lists of the last two kinds are *optional*, and together take at most `historyBytes`. Beyond that, the largest of
- * them loses its oldest jobs, so that a busy queue does not empty the history of a quiet queue.
+ * The lists of the last two kinds are *optional*, and together take at most `historyBytes` of memory, and
+ * `historyPayloadBytes` on the disk. Beyond that, the largest of them loses its oldest jobs, so that a busy queue does not empty the history of a quiet queue.
  */
 
 import { sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
-import { emptyTree } from "../../../platform/runtime/tree.ts";
+import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { type ChildOutcome, earlierIdOf, type FinishedJob, type KeepJobs, keepOf, type OfSerial } from "../records.ts";
 import { dropOutcomes } from "./children.ts";
 import { compareTexts, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
-import { newJobFormat, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
+import { newJobFormat, payloadBytesOfJob, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
 
 type Context = CommandContext<never>;
 type EndState = FinishedJob["state"];
@@ -39,6 +39,7 @@ interface List {
   readonly jobs: JobList<FinishedJob>;
   /** Only counted for optional lists. */
   bytes: number;
+  payloadBytes: number;
 }
 
 /** The indexes of a queue that has finished jobs. */
@@ -57,6 +58,8 @@ const OPTIONAL_LISTS = {
   failed: { count: 10_000, ageMs: 14 * DAY_MS },
   removed: { count: 10_000, ageMs: 60_000 },
 } as const;
+/** The list `completed` has at most this size of payloads, so that a drained backlog gives its disk space back. */
+const MAX_COMPLETED_PAYLOAD_BYTES = 32 * 1024 * 1024;
 /** The maximum number of rows that one call deletes, so that it does not block the node. A timer continues the work. */
 const MAX_STEPS = 200;
 /** The expiry timer of a list fires at most this often, so that many jobs expire with one log entry. */
@@ -78,17 +81,15 @@ export class JobHistory {
   readonly #rows: Table<ListRow>;
   readonly #childOutcomes: Table<ChildOutcome & Row>;
   readonly #queues = new Map<string, QueueHistory>();
-  /** The optional lists. */
-  readonly #bySize = emptyTree<List, undefined>(
-    (a, b) => a.bytes - b.bytes || compareTexts(a.queue, b.queue) || compareTexts(a.id, b.id),
-  );
-  #bytes = 0;
+  /** The optional lists, by each of their two sizes. */
+  readonly #byMemory = new ListsBySize("bytes");
+  readonly #byPayloads = new ListsBySize("payloadBytes");
 
   constructor(tables: Tables & { readonly childOutcomes: Table<ChildOutcome & Row> }) {
     const onChange = (queue: string, before: FinishedJob | undefined, after: FinishedJob | undefined): number =>
       (before === undefined ? 0 : this.#index(queue, before, -1)) +
       (after === undefined ? 0 : this.#index(queue, after, 1));
-    const options = { newFormat: newJobFormat<FinishedJob>, onChange };
+    const options = { newFormat: newJobFormat<FinishedJob>, payloadBytesOf: payloadBytesOfJob, onChange };
     this.#optional = tables.addTable({ ...options, sizeOf: sizeOfOptional, isExempt: true });
     this.#kept = tables.addTable({ ...options, sizeOf: sizeOfFinished });
     this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
@@ -97,7 +98,12 @@ export class JobHistory {
 
   /** The memory of all optional lists. */
   get bytes(): number {
-    return this.#bytes;
+    return this.#byMemory.bytes;
+  }
+
+  /** The size of the payloads in all optional lists. */
+  get payloadBytes(): number {
+    return this.#byPayloads.bytes;
   }
 
   /** Returns the jobs of a queue in one state, the newest first; undefined if the queue has no finished jobs. */
@@ -173,20 +179,22 @@ export class JobHistory {
   }
 
   /**
-   * Removes the oldest jobs of the largest optional lists, until these lists fit into `historyBytes`.
+   * Removes the oldest jobs of the largest optional lists, until these lists fit into their room.
    *
    * @param growth the bytes that the running command has added. At least that much is freed, even if all old jobs are
    * small
    */
   makeRoom(growth: number, context: Context): void {
-    if (this.#bytes === 0) return;
-    const { historyBytes } = context;
-    for (let stepsLeft = MAX_STEPS + (2 * Math.max(0, growth)) / MIN_JOB_BYTES; this.#bytes > historyBytes; ) {
+    if (this.bytes === 0) return;
+    const { historyBytes, historyPayloadBytes } = context;
+    for (let stepsLeft = MAX_STEPS + (2 * Math.max(0, growth)) / MIN_JOB_BYTES; ; ) {
+      const largest = this.#byMemory.largestAbove(historyBytes) ?? this.#byPayloads.largestAbove(historyPayloadBytes);
+      if (largest === undefined) return;
       if (stepsLeft <= 0) {
         context.setTimer("history", 0, "historyFull");
         return;
       }
-      stepsLeft -= this.#removeOldest(this.#bySize.maxKey() as List, context);
+      stepsLeft -= this.#removeOldest(largest, context);
     }
   }
 
@@ -210,9 +218,10 @@ export class JobHistory {
     const list = this.#queues.get(queue)?.lists.get(id) as List;
     const { jobs, keep } = list;
     const { count = NO_LIMIT, ageMs = NO_LIMIT } = keep;
+    const maxPayloadBytes = id === "completed" ? MAX_COMPLETED_PAYLOAD_BYTES : NO_LIMIT;
     const nowMs = context.elapsedMs;
     for (let steps = 0, oldest = jobs.last; oldest !== undefined; oldest = jobs.last) {
-      const leftMs = jobs.size > count ? 0 : ageMs - (nowMs - oldest.sinceMs);
+      const leftMs = jobs.size > count || list.payloadBytes > maxPayloadBytes ? 0 : ageMs - (nowMs - oldest.sinceMs);
       if (leftMs <= 0 && steps < MAX_STEPS) {
         steps += this.#removeOldest(list, context);
         continue;
@@ -251,21 +260,43 @@ export class JobHistory {
       history[job.state].update(job, sign);
       if (job.state === "failed" && hasIdentity(job)) history.identified.update(job, sign);
     }
-    if (isOptional(job)) this.#resize(list, sign * sizeOfOptional(job));
+    if (isOptional(job)) {
+      this.#byMemory.resize(list, sign * sizeOfOptional(job));
+      this.#byPayloads.resize(list, sign * payloadBytesOfJob(job));
+    }
     if (list.jobs.size === 0) history.lists.delete(list.id);
     else history.lists.set(list.id, list);
     if (history.lists.size === 0) this.#queues.delete(queue);
     else this.#queues.set(queue, history);
     return isOptional(job) ? 0 : history.options.count(job.options, sign);
   }
+}
 
-  /** Updates the size of an optional list whose jobs have just changed. */
-  #resize(list: List, growth: number): void {
-    if (this.#bySize.delete(list)) this.#bytes -= list.bytes;
-    list.bytes += growth;
-    if (list.jobs.size === 0) return;
-    this.#bySize.set(list, undefined);
-    this.#bytes += list.bytes;
+/** The optional lists that have jobs, ordered by one of their sizes. */
+class ListsBySize {
+  /** The sum of that size. */
+  bytes = 0;
+  readonly #size: "bytes" | "payloadBytes";
+  readonly #lists: Tree<List, undefined>;
+
+  constructor(size: "bytes" | "payloadBytes") {
+    this.#size = size;
+    this.#lists = emptyTree((a, b) => a[size] - b[size] || compareTexts(a.queue, b.queue) || compareTexts(a.id, b.id));
+  }
+
+  /** Returns the largest list if all lists together are larger than `maxBytes`. */
+  largestAbove(maxBytes: number): List | undefined {
+    return this.bytes > maxBytes ? this.#lists.maxKey() : undefined;
+  }
+
+  /** Updates the size of a list whose jobs have just changed. */
+  resize(list: List, growth: number): void {
+    if (growth === 0) return;
+    if (this.#lists.delete(list)) this.bytes -= list[this.#size];
+    list[this.#size] += growth;
+    if (list.jobs.size === 0 || list[this.#size] === 0) return;
+    this.#lists.set(list, undefined);
+    this.bytes += list[this.#size];
   }
 }
 
@@ -280,7 +311,7 @@ const newQueueHistory = (): QueueHistory => ({
 function newList(queue: string, job: FinishedJob): List {
   const keep = job.data === undefined ? OPTIONAL_LISTS.removed : (keepOf(job, job.state) ?? OPTIONAL_LISTS[job.state]);
   const bytes = LIST_BYTES + LIST_EXTRA_BYTES + 4 * sizeOfText(queue);
-  return { queue, id: listIdOf(job), keep, jobs: new JobList(ORDERS.newestFirst), bytes };
+  return { queue, id: listIdOf(job), keep, jobs: new JobList(ORDERS.newestFirst), bytes, payloadBytes: 0 };
 }
 
 function listIdOf(job: FinishedJob): string {

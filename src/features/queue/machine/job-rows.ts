@@ -4,14 +4,16 @@
  */
 
 import { shallowSizeOf, sizeOf, sizeOfText } from "../../../machine/size.ts";
-import type { RowFormat } from "../../../machine/typed/tables.ts";
-import { readValue, writeValue } from "../../../platform/codec/value-codec.ts";
+import { type RowFormat, writingRows } from "../../../machine/typed/tables.ts";
+import { type PayloadHandle, payloadBytesOf } from "../../../platform/codec/payload.ts";
+import { readState, writeValue } from "../../../platform/codec/value-codec.ts";
 import {
   BRIEF_REASON_LENGTH,
   type FinishedJob,
   isKeptAsData,
   type JobData,
   type OpenJob,
+  type Stored,
   type StoredOptions,
 } from "../records.ts";
 import { hasIdentity } from "./job-list.ts";
@@ -47,7 +49,7 @@ export const parseOptions = (text: string): StoredOptions => ({ ...JSON.parse(te
  */
 export function newJob(
   id: string,
-  data: JobData,
+  data: Stored<JobData>,
   options: StoredOptions,
   serial: number,
   createdMs: number,
@@ -117,6 +119,13 @@ export const sizeOfFinished = (job: FinishedJob): number =>
   shallowSizeOf(job.resultError) +
   sizeOfDetails(job);
 
+/** Returns the size of a job's payloads. The results of its children count as its own, see `children.ts`. */
+export const payloadBytesOfJob = (job: OpenJob | FinishedJob): number =>
+  payloadBytesOf(job.data) +
+  payloadBytesOf(job.stack) +
+  payloadBytesOf((job as FinishedJob).result) +
+  (job.children?.payloadBytes ?? 0);
+
 function sizeOfDetails(job: OpenJob | FinishedJob): number {
   const { attempts, progress, reason, stack, deduplicationId, traceparent, parent, children } = job;
   if ((attempts ?? reason ?? deduplicationId ?? traceparent ?? parent ?? children) === undefined) return 0;
@@ -135,13 +144,13 @@ const OPTIONAL_FIELDS = Object.keys({
   parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledTaker: 0, hasSuccessor: 0,
   state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
-const TRUSTED = { isTrusted: true };
 
 /**
  * Returns the snapshot format of jobs. Each distinct text of options is written once, and later jobs refer to it by
  * number. A bit mask says which optional fields a job has.
  */
-export function newJobFormat<Job extends OpenJob | FinishedJob>(): RowFormat<Job> {
+export function newJobFormat<Job extends OpenJob | FinishedJob>(payloads: PayloadHandle[]): RowFormat<Job> {
+  const writing = writingRows(payloads);
   const numbers = new Map<string, number>();
   const known: StoredOptions[] = [];
   return {
@@ -155,12 +164,13 @@ export function newJobFormat<Job extends OpenJob | FinishedJob>(): RowFormat<Job
         writer.shortText(text);
       }
       writer.shortText(job.id);
-      for (const value of [job.data, job.serial, job.createdMs, job.dueMs, job.dueAfterMs]) writeValue(writer, value);
+      for (const value of [job.data, job.serial, job.createdMs, job.dueMs, job.dueAfterMs])
+        writeValue(writer, value, writing);
       let mask = 0;
       for (const [i, field] of OPTIONAL_FIELDS.entries()) if (job[field] !== undefined) mask |= 1 << i;
       writer.count(mask);
       if (mask === 0) return;
-      for (const field of OPTIONAL_FIELDS) if (job[field] !== undefined) writeValue(writer, job[field], TRUSTED);
+      for (const field of OPTIONAL_FIELDS) if (job[field] !== undefined) writeValue(writer, job[field], writing);
     },
 
     read(reader) {
@@ -168,7 +178,7 @@ export function newJobFormat<Job extends OpenJob | FinishedJob>(): RowFormat<Job
       if (number === known.length) known.push(parseOptions(reader.shortText()));
       const options = known[number];
       if (options === undefined) throw new RangeError(`no options of jobs have the number ${number}`);
-      const next = <T>(): T => readValue(reader) as T;
+      const next = <T>(): T => readState(reader, null, payloads) as T;
       const job: Record<string, unknown> = newJob(reader.shortText(), next(), options, next(), next(), next(), next());
       for (let mask = reader.count(), i = 0; mask !== 0; mask >>>= 1, i++) {
         if ((mask & 1) === 1) job[OPTIONAL_FIELDS[i] as OptionalField] = next();

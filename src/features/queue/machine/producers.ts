@@ -83,7 +83,7 @@ export const producerCommands = {
     checkBytes("data", data);
     const job = token === undefined ? state.findJob(request) : state.jobs.get(name, id);
     if (job?.data === undefined || (token !== undefined && token !== (job as OpenJob).taken?.token)) return false;
-    transition(openQueue(state, name, context), "updated", { ...job, data }, context);
+    transition(openQueue(state, name, context), "updated", { ...job, data: context.toPayload(data) }, context);
     return true;
   },
 };

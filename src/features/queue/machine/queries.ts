@@ -18,6 +18,7 @@ import {
   type OpenJob,
   type OpenState,
   type QueueLimits,
+  type Stored,
   stateOfAny,
 } from "../records.ts";
 import { outcomeOf } from "./children.ts";
@@ -247,7 +248,7 @@ function linksOf(state: State, queue: string, { children }: OpenJob | FinishedJo
   }));
 }
 
-const ifBrief = <T extends JobData>(part: T | undefined): T | undefined =>
+const ifBrief = <T extends Stored<JobData>>(part: T | undefined): T | undefined =>
   byteLengthOf(part ?? "") <= MAX_BRIEF_BYTES ? part : undefined;
 
 const withoutLargeData = (job: JobView): JobView => ({

@@ -10,6 +10,7 @@ import {
   groupOf,
   type JobData,
   type OfJob,
+  type Stored,
   type StoredJob,
 } from "../records.ts";
 import { outcomeOf, setOutcome } from "./children.ts";
@@ -152,7 +153,7 @@ function addAgain(state: State, of: OfJob, context: Context): number {
   const options = queue.optionsOf(failed.options, createdAtOf(failed));
   const added = {
     id,
-    data: data as JobData,
+    data: data as Stored<JobData>,
     options,
     delayMs: 0,
     deduplicationId,

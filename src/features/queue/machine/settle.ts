@@ -38,9 +38,9 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(com
     (run: Command): Command =>
     (state, args, context) => {
       try {
-        const historyBytes = state.history.bytes;
+        const { bytes, payloadBytes } = state.history;
         const result = run(state, args, context);
-        state.history.makeRoom(state.history.bytes - historyBytes, context);
+        state.history.makeRoom(state.history.bytes - bytes + state.history.payloadBytes - payloadBytes, context);
         for (const [queue, availableBefore] of state.opened) settle(queue, availableBefore, context);
         reportEvictions(state, context);
         return result;

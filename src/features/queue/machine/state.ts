@@ -27,7 +27,15 @@ import type { QueueChange, Transition } from "../transitions.ts";
 import { JobHistory } from "./history.ts";
 import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
 import { type Cursor, compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
-import { type JobSettings, newJobFormat, parseOptions, SharedOptions, sizeOfJob, toOptionsText } from "./job-rows.ts";
+import {
+  type JobSettings,
+  newJobFormat,
+  parseOptions,
+  payloadBytesOfJob,
+  SharedOptions,
+  sizeOfJob,
+  toOptionsText,
+} from "./job-rows.ts";
 import type { Starts } from "./limits.ts";
 import { Statistics } from "./statistics.ts";
 
@@ -154,8 +162,9 @@ export class State extends Tables {
    * later command continues the work.
    */
   readonly batchSize: number;
-  /** The size of the results that all unfinished parents store of their children. */
+  /** The size of the results that all unfinished parents store of their children: in memory, and as payloads. */
   childResultBytes = 0;
+  childPayloadBytes = 0;
   /** The queues that have a `QueueRow`. */
   readonly queues = new Map<string, QueueState>();
   /**
@@ -175,6 +184,7 @@ export class State extends Tables {
   /** The jobs that have not finished. */
   readonly jobs: Table<OpenJob> = this.addTable({
     sizeOf: sizeOfJob,
+    payloadBytesOf: payloadBytesOfJob,
     newFormat: newJobFormat,
     onChange: (name, before, after) => this.#queue(name).indexJob(before, after),
   });
@@ -356,7 +366,11 @@ export class QueueState {
     this.lists[state].update(job, sign);
     if (job.options.ordered === true) this.ordered.update(job, sign);
     if (hasIdentity(job)) this.identified.update(job, sign);
-    if (job.children !== undefined) this.state.childResultBytes += sign * job.children.resultBytes;
+    if (job.children !== undefined) {
+      const { resultBytes, payloadBytes } = job.children;
+      this.state.childResultBytes += sign * (resultBytes - payloadBytes);
+      this.state.childPayloadBytes += sign * payloadBytes;
+    }
     if (job.taken !== undefined) updateMap(this.takers, job.taken.taker, job.id, sign);
     if (job.stalledTaker !== undefined) updateMap(this.stalled, job.stalledTaker, job.id, sign);
     const counts = this.counts.get(group) ?? newCounts();

@@ -2,6 +2,7 @@
 
 import { Rejection } from "../../../machine/typed/definition.ts";
 import {
+  type Ack,
   byteLengthOf,
   type ChildOutcome,
   createdAtOf,
@@ -14,6 +15,7 @@ import {
   MAX_DATA_BYTES,
   type OfJob,
   type OpenJob,
+  type Stored,
   stateOf,
 } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
@@ -28,7 +30,7 @@ import { transition } from "./transition.ts";
 /** A job that is about to be added. */
 export interface AddedJob
   extends Pick<JobRecord, "id" | "options" | "deduplicationId" | "traceparent" | "parent" | "children"> {
-  readonly data: JobData;
+  readonly data: Stored<JobData>;
   readonly delayMs: number;
 }
 
@@ -52,7 +54,7 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context, fai
   // `Math.floor` makes V8 store a small integer. Without it, V8 allocates a heap number.
   const createdMs = Math.floor(createdAt - options.epochMs);
   const dueMs = wholeMs > 0 ? toDueMs(elapsedMs, wholeMs) : undefined;
-  const job = newJob(id, data, options, context.fencingToken(), createdMs, dueMs, dueAfterMs);
+  const job = newJob(id, context.toPayload(data), options, context.fencingToken(), createdMs, dueMs, dueAfterMs);
   if (deduplicationId !== undefined) job.deduplicationId = deduplicationId;
   if (traceparent !== undefined) job.traceparent = traceparent;
   if (parent !== undefined) job.parent = parent;
@@ -76,11 +78,17 @@ export function enqueued(job: OpenJob, delayMs: number, context: Context): OpenJ
 }
 
 /** Completes a job, or lets it fail for good. Moves it to the history, and tells its parent. */
-export function finish(queue: QueueState, job: OpenJob, outcome: JobResult, context: Context): void {
+export function finish(
+  queue: QueueState,
+  job: OpenJob,
+  outcome: JobResult & Pick<Ack, "result">,
+  context: Context,
+): void {
   const { state, name } = queue;
   const { id, data, options, serial, createdMs, attempts, processedAt, progress, reason, stack, cause } = job;
   const { parent, deduplicationId, hasSuccessor, traceparent } = job;
-  const { token, result, resultError } = outcome;
+  const { token, resultError } = outcome;
+  const result = context.toPayload(outcome.result);
   const isCompleted = outcome.state === "completed";
   const children = isCompleted ? job.children && dropOutcomes(state.childOutcomes, name, job.children) : job.children;
   // biome-ignore format: one line for each kind of field
@@ -90,7 +98,7 @@ export function finish(queue: QueueState, job: OpenJob, outcome: JobResult, cont
     state: outcome.state, token, result, resultError,
     position: context.fencingToken(), finishedAt: context.loggedAt, sinceMs: context.elapsedMs,
   };
-  transition(queue, outcome.state, finished, context);
+  transition(queue, outcome.state, finished, context, outcome.result);
   if (parent === undefined) return;
   const ofChild = isCompleted ? { result, resultError } : { reason };
   reportToParent(queue, job, { state: outcome.state, ...ofChild }, context);

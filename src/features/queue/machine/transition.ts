@@ -14,8 +14,15 @@ export const scheduleTimer = (queue: string, id: string): string => `schedule ${
  * updates the job's group, and the jobs that wait behind it. Does not update its parent: see `reportToParent`.
  *
  * @param job the next version. For a transition that deletes the job, its present version
+ * @param result the bytes of a completed job's result, which the job itself might have only as a payload
  */
-export function transition(queue: QueueState, type: TransitionType, job: StoredJob, context: Context): void {
+export function transition(
+  queue: QueueState,
+  type: TransitionType,
+  job: StoredJob,
+  context: Context,
+  result?: Uint8Array,
+): void {
   const { state, name } = queue;
   const before = (type === "added" ? queue.job(job.id) : state.findJob({ queue: name, id: job.id })) ?? null;
   const after = type === "removed" || type === "skipped" ? null : job;
@@ -23,7 +30,7 @@ export function transition(queue: QueueState, type: TransitionType, job: StoredJ
   if (!isAllowed(type, from, to)) throw new RangeError(`"${type}" can't move a job from ${from} to ${to}`);
   const attempt = (type === "returned" ? before : job)?.attempts ?? 0;
   const event = [type, job.id, job.serial, job.options.name ?? "", from, to, attempt] as const;
-  const details = detailsOf(type, job);
+  const details = detailsOf(type, job, result);
   queue.transitions.push(details === null ? event : [...event, details]);
 
   if (from === "active" && to !== "active") context.clearTimer(jobTimer(name, job.id));
@@ -32,11 +39,11 @@ export function transition(queue: QueueState, type: TransitionType, job: StoredJ
   updateGroup(queue, type === "started" ? countStart(queue, group, context) : group, context);
 }
 
-function detailsOf(type: TransitionType, job: StoredJob): TransitionDetails | null {
+function detailsOf(type: TransitionType, job: StoredJob, result: Uint8Array | undefined): TransitionDetails | null {
   if (type === "failed" || type === "attempt-failed") return { reason: job.reason, cause: job.cause };
   if (type === "progress") return toValue(job.progress);
   if (type !== "completed" || !isFinished(job)) return null;
-  return job.resultError === undefined ? toValue(job.result) : { resultError: job.resultError };
+  return job.resultError === undefined ? toValue(result) : { resultError: job.resultError };
 }
 
 function toValue(value: Uint8Array | undefined): TransitionDetails | null {

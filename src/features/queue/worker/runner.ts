@@ -14,7 +14,7 @@ import type { TakenJob } from "./taken-job.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
 import type { WorkOptions } from "./work-options.ts";
 
-const NO_ROOM = toBriefReason("The memory quota is used up. Remove finished jobs, or raise `quotaBytes`.");
+const NO_ROOM = toBriefReason("A quota of the cluster is used up. Remove finished jobs, or raise the quota.");
 
 type Outcome = EncodedResult | Thrown;
 

@@ -26,9 +26,14 @@ export async function takeNext<T>(
       continue; // `takeJob` rejects if the call was aborted.
     }
     if (problem === null) return job.startTrace();
+    if (job.damage?.isLost === false) {
+      // The node is fetching the copy of another member. This attempt does not count.
+      await job.moveToDelayed({ delayMs: RETURNED_MS }).catch(() => {});
+      continue;
+    }
     warnOfQueue(client.environment, "job-invalid", request.queue, `Job "${job.id}" can't start. ${problem}`);
-    // Gives the job back, because another client might be able to run it.
-    await job.nack({ delayMs: RETURNED_MS, reason: problem }).catch(() => {});
+    // Unless the data is lost, gives the job back, because another client might be able to run it.
+    await job.nack({ delayMs: RETURNED_MS, reason: problem, isUnrecoverable: job.damage !== null }).catch(() => {});
   }
 }
 

@@ -8,6 +8,7 @@
 
 import { abortedError } from "../../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
+import { type DamagedPayload, isDamagedPayload } from "../../../platform/codec/payload.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { isAborted } from "../../../platform/runtime/abort.ts";
@@ -53,6 +54,8 @@ export class TakenJob<T> implements Job<T> {
   data: T;
   /** The error message if the job's data can't be decoded. Otherwise null. */
   readonly dataProblem: string | null;
+  /** Set if the node has sent no data, because it is damaged on the disk. */
+  readonly damage: DamagedPayload | null;
   readonly createdAt: number;
   readonly attempt: number;
   readonly maxAttempts: number;
@@ -92,6 +95,7 @@ export class TakenJob<T> implements Job<T> {
     this.name = assigned.name ?? "";
     this.group = assigned.group ?? null;
     [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, data);
+    this.damage = isDamagedPayload(data) ? data : null;
     this.createdAt = assigned.createdAt;
     this.attempt = assigned.attempt;
     this.maxAttempts = assigned.maxAttempts ?? request.maxAttempts;

@@ -1,0 +1,81 @@
+/**
+ * Puts payloads into the holes of answers, see `Hole`. Commands and queries never read a payload, so this is where a
+ * payload comes back from the disk. A damaged payload is replaced by a `DamagedPayload`, and is never sent.
+ */
+
+import type { Hole, PayloadHandle } from "../../platform/codec/payload.ts";
+import { fillHoles } from "../../platform/codec/value-codec.ts";
+import { busy, ConclaveError } from "../../platform/errors.ts";
+import type { Outcome } from "../../transport/protocol/outcome.ts";
+import type { NodeContext } from "../context.ts";
+import { type PayloadRepair, REPAIR_RETRY_MS } from "./repair.ts";
+
+type ContentOf = Parameters<typeof fillHoles>[2];
+
+const isInMemory = ({ payload }: Hole): boolean => payload.home instanceof Uint8Array;
+const fromMemory: ContentOf = ({ home }) => home as Uint8Array;
+
+export class PayloadAnswers {
+  readonly #context: Pick<NodeContext, "store" | "fail">;
+  readonly #repair: Pick<PayloadRepair, "isLost" | "run">;
+
+  constructor(context: Pick<NodeContext, "store" | "fail">, repair: Pick<PayloadRepair, "isLost" | "run">) {
+    this.#context = context;
+    this.#repair = repair;
+  }
+
+  /**
+   * Fills the outcomes of commands. Returns a promise only if it needs the disk.
+   *
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if the disk has failed
+   */
+  fillOutcomes(outcomes: readonly Outcome[]): readonly Outcome[] | Promise<readonly Outcome[]> {
+    if (outcomes.every((outcome) => holesOf(outcome).length === 0)) return outcomes;
+    const fill = (contentOf: ContentOf): Outcome[] =>
+      outcomes.map((outcome) =>
+        outcome.type === "applied" && outcome.holes !== undefined
+          ? { type: "applied", result: fillHoles(outcome.result, outcome.holes, contentOf) }
+          : outcome,
+      );
+    const holes = outcomes.flatMap(holesOf);
+    return holes.every(isInMemory) ? fill(fromMemory) : this.#read(holes, "UNKNOWN_OUTCOME").then(fill);
+  }
+
+  /**
+   * Fills the result of a query. Returns a promise only if it needs the disk.
+   *
+   * @throws ConclaveError `BUSY` while a payload is being repaired, `UNREACHABLE` if the disk has failed
+   */
+  fillResult(result: Uint8Array, holes: readonly Hole[]): Uint8Array | Promise<Uint8Array> {
+    if (holes.length === 0) return result;
+    if (holes.every(isInMemory)) return fillHoles(result, holes, fromMemory);
+    return this.#read(holes, "UNREACHABLE").then((contentOf) =>
+      fillHoles(result, holes, (payload) => {
+        const content = contentOf(payload);
+        if (content instanceof Uint8Array || content.isLost) return content;
+        throw busy(
+          "The data of a job is damaged on this node, which waits for the copy of another member.",
+          REPAIR_RETRY_MS,
+        );
+      }),
+    );
+  }
+
+  /** @param code of the error that makes the client ask another node */
+  async #read(holes: readonly Hole[], code: "UNKNOWN_OUTCOME" | "UNREACHABLE"): Promise<ContentOf> {
+    const { store, fail } = this.#context;
+    const payloads = holes.map(({ payload }) => payload);
+    const contents = await store.payloads.read(payloads).catch((cause: unknown) => {
+      fail(cause);
+      throw new ConclaveError(code, "The node has stopped, because it can't read its disk.", { cause });
+    });
+    if (contents.includes(null)) this.#repair.run();
+    const byPayload = new Map<PayloadHandle, Uint8Array | null | undefined>(
+      payloads.map((one, i) => [one, contents[i]]),
+    );
+    return (payload) => byPayload.get(payload) ?? { isLost: this.#repair.isLost(payload) };
+  }
+}
+
+const NO_HOLES: readonly Hole[] = [];
+const holesOf = (outcome: Outcome): readonly Hole[] => (outcome.type === "applied" && outcome.holes) || NO_HOLES;

@@ -1,0 +1,134 @@
+/**
+ * Replaces damaged payloads by the copies of other members, and answers their requests for copies. A payload is *lost*
+ * once every other member has said that it has no intact copy. On a single node, that is at once.
+ */
+
+import type { PayloadHandle } from "../../platform/codec/payload.ts";
+import { isContentOf } from "../../platform/codec/payload-checksum.ts";
+import { busy } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import { getConfiguration } from "../../raft/index.ts";
+import { MAX_PAYLOAD_IDS, type NodeAnswer } from "../../transport/protocol/node.ts";
+import type { NodeContext } from "../context.ts";
+import { inSlices } from "../snapshots/slices.ts";
+
+/** The least time between two rounds of requests. */
+export const REPAIR_RETRY_MS = 500;
+/** The other node has to search its whole state. */
+const ASK_TIMEOUT_MS = 60_000;
+
+type Copies = Extract<NodeAnswer, { type: "payloads" }>;
+/** Why a member has sent no copy: it has none, or it might not have applied the payload's entry yet. */
+type Refusal = "none" | "behind";
+
+export class PayloadRepair {
+  readonly #context: NodeContext;
+  readonly #refusals = new WeakMap<PayloadHandle, Map<string, Refusal>>();
+  #isAsking = false;
+  #isSearching = false;
+
+  constructor(context: NodeContext) {
+    this.#context = context;
+  }
+
+  isLost(payload: PayloadHandle): boolean {
+    return this.#others.every((id) => this.#refusals.get(payload)?.get(id) === "none");
+  }
+
+  /** True if each connected member was asked for each damaged payload. */
+  get hasAskedAll(): boolean {
+    const { peers, store } = this.#context;
+    const linked = this.#others.filter((id) => peers.isLinked(id));
+    return [...store.payloads.damaged].every((one) => linked.every((id) => this.#refusals.get(one)?.has(id)));
+  }
+
+  /** Asks the other members for the damaged payloads, unless that is already happening. */
+  run(): void {
+    if (this.#isAsking || [...this.#context.store.payloads.damaged].every((one) => this.isLost(one))) return;
+    this.#isAsking = true;
+    void this.#askAll().finally(() => {
+      this.#isAsking = false;
+    });
+  }
+
+  /**
+   * Answers another node with intact copies of the payloads that it has named, as many as fit into a message.
+   *
+   * @param index all these payloads were added up to this entry
+   * @throws ConclaveError `BUSY`, `DISK_FAILED`
+   */
+  async find(ids: readonly number[], index: number): Promise<Copies> {
+    const { limits, replica, state, store } = this.#context;
+    state.check("write-snapshot");
+    if (this.#isSearching) throw busy("This node is searching payloads for another node.", REPAIR_RETRY_MS);
+    this.#isSearching = true;
+    try {
+      const snapshot = replica.snapshot();
+      const answer = {
+        type: "payloads",
+        copies: [] as [number, Uint8Array][],
+        isBehind: snapshot.index < index,
+      } as const;
+      const wanted = new Set(ids);
+      let bytes = 0;
+      for await (const piece of inSlices(this.#context, snapshot.pieces, { isUrgent: () => true })) {
+        if (piece instanceof Uint8Array) continue;
+        for (const payload of piece.filter(({ id }) => wanted.has(id))) {
+          bytes += payload.byteLength;
+          if (answer.copies.length > 0 && bytes > limits.maxMessageBytes / 2) return { ...answer, hasMore: true };
+          const [content] = await store.payloads.read([payload]);
+          if (content && wanted.delete(payload.id)) answer.copies.push([payload.id, content]);
+        }
+        if (wanted.size === 0) break;
+      }
+      return { ...answer, hasMore: false };
+    } finally {
+      this.#isSearching = false;
+    }
+  }
+
+  get #others(): string[] {
+    const { raft } = this.#context;
+    return getConfiguration(raft).members.flatMap(({ id }) => (id === raft.config.id ? [] : [id]));
+  }
+
+  async #askAll(): Promise<void> {
+    const { clock, state, store } = this.#context;
+    for (const id of this.#others) {
+      const wanted = [...store.payloads.damaged].filter((one) => this.#refusals.get(one)?.get(id) !== "none");
+      try {
+        while (wanted.length > 0 && !state.isStopped)
+          wanted.push(...(await this.#ask(id, wanted.splice(0, MAX_PAYLOAD_IDS))));
+      } catch {
+        // The member is down or busy. The next round asks it again.
+      }
+    }
+    await sleep(clock, REPAIR_RETRY_MS, state.stopSignal).catch(() => {});
+  }
+
+  /** Returns the payloads for which the answer had no room. @throws ConclaveError */
+  async #ask(from: string, payloads: readonly PayloadHandle[]): Promise<PayloadHandle[]> {
+    const { peers, raft, store, onEvent, requestAdvance } = this.#context;
+    const request = { type: "read-payloads", ids: payloads.map(({ id }) => id), index: raft.snapshot.index } as const;
+    const answer = await peers.ask(from, request, ASK_TIMEOUT_MS);
+    if (answer.type !== "payloads") return [];
+    const copies = new Map(answer.copies);
+    const left = payloads.filter((payload) => {
+      const content = copies.get(payload.id);
+      if (content === undefined || !isContentOf(payload, content)) return true;
+      store.payloads.repair(payload, content);
+      return false;
+    });
+    const count = payloads.length - left.length;
+    if (count > 0) {
+      onEvent({ type: "payloads-repaired", from, count });
+      requestAdvance(); // Writes them with the next snapshot.
+    }
+    if (answer.hasMore) return count > 0 ? left : [];
+    for (const payload of left) {
+      const refusals = this.#refusals.get(payload) ?? new Map<string, Refusal>();
+      this.#refusals.set(payload, refusals.set(from, answer.isBehind ? "behind" : "none"));
+    }
+    return [];
+  }
+}

@@ -1,0 +1,263 @@
+/**
+ * The payload files of a node. Each snapshot writes at most one file, and lists all files that it needs. A file never
+ * changes, and is complete and durable as soon as it has its final name.
+ *
+ * A file is deleted when no snapshot lists it, and neither the replica, a read nor a transfer needs it. To get there, a
+ * snapshot copies the live payloads out of files that are mostly dead, small or damaged.
+ */
+
+import type { PayloadHandle } from "../platform/codec/payload.ts";
+import { type ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
+import type { Disk } from "../platform/runtime/environment.ts";
+import { dataError, removeIfExists, withFile } from "./files.ts";
+import {
+  bytesOfFiles,
+  isPayloadFile,
+  NO_PAYLOADS,
+  type PayloadFileInfo,
+  type PayloadList,
+  readRecords,
+  scanRecords,
+} from "./payload-format.ts";
+import { PayloadReader } from "./payload-reader.ts";
+import { PARTIAL_PAYLOADS, PayloadReceiver, RECEIVED_DRAFT } from "./payload-receiver.ts";
+import { PAYLOAD_DRAFT, PayloadWriter } from "./payload-writer.ts";
+
+/** In a large backlog, a file counts as small if it has less than this share of all bytes. That bounds their number. */
+const SMALL_FILE_SHARE = 1 / 4_096;
+/** One snapshot copies this share of all live bytes, or the size of `MIN_COPIED_FILES` small files if that is more. */
+const COPIED_SHARE = 1 / 8;
+const MIN_COPIED_FILES = 32;
+
+export class PayloadStore {
+  /** Called when a file is first found to be damaged. The next snapshot replaces the file. */
+  onDamaged: (error: ConclaveError) => void = () => {};
+  readonly #disk: Disk;
+  readonly #folder: string;
+  readonly #smallFileBytes: number;
+  readonly #reader: PayloadReader;
+  /** The files in the folder, including those that are partly received. */
+  readonly #names = new Set<string>();
+  readonly #damagedFiles = new Set<string>();
+  #damaged = new Set<PayloadHandle>();
+  #current = NO_PAYLOADS;
+  #bytes = 0;
+  #reclaimableBytes = 0;
+  /** The files that are kept for a snapshot that is being received. */
+  #incoming: ReadonlySet<string> = new Set();
+  /** The file of a snapshot that is being written. */
+  #unlisted: string | null = null;
+  /** The files from which whole records are being read. A name occurs once for each such read. */
+  readonly #scanned: string[] = [];
+  #removing: Promise<unknown> = Promise.resolve();
+
+  /** @param smallFileBytes files with less live data are merged */
+  constructor(disk: Disk, folder: string, smallFileBytes: number) {
+    this.#disk = disk;
+    this.#folder = folder;
+    this.#smallFileBytes = smallFileBytes;
+    this.#reader = new PayloadReader(disk, folder, (payload, file, offset) => {
+      this.#damaged.add(payload);
+      this.#report(file, dataError(this.#pathOf(file), offset, "the checksum of a payload does not match"));
+    });
+  }
+
+  /** Takes over the files of the folder, and deletes what a crash has left unfinished. */
+  async load(names: readonly string[]): Promise<void> {
+    for (const name of names) {
+      if (name === PAYLOAD_DRAFT || name === RECEIVED_DRAFT) await this.#disk.remove(this.#pathOf(name));
+      else if (isPayloadFile(finalNameOf(name))) this.#names.add(name);
+    }
+  }
+
+  has(name: string): boolean {
+    return this.#names.has(name);
+  }
+
+  /** The files to which the replica's handles refer: those of the snapshot that it has last written or loaded. */
+  get current(): PayloadList {
+    return this.#current;
+  }
+
+  /** The size of the `current` files. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** The dead bytes in files that the next snapshots replace, as counted by the current snapshot. */
+  get reclaimableBytes(): number {
+    return this.#reclaimableBytes;
+  }
+
+  /** True if the current snapshot lists a damaged file, or lacks a payload that has been repaired. */
+  get needsRewrite(): boolean {
+    const { files, missingPayloads } = this.#current;
+    if (missingPayloads > this.#damaged.size) return true;
+    return this.#damagedFiles.size > 0 && files.some(({ name }) => this.#damagedFiles.has(name));
+  }
+
+  /** The payloads that have no intact copy on this node, as far as they were read. */
+  get damaged(): ReadonlySet<PayloadHandle> {
+    return this.#damaged;
+  }
+
+  /** Gives a damaged payload the bytes of another node's copy. The next snapshot writes them. */
+  repair(payload: PayloadHandle, content: Uint8Array): void {
+    payload.home = content;
+    this.#damaged.delete(payload);
+  }
+
+  /** Records that the replica's handles now refer to these files. @param missing its payloads that are in no file */
+  use({ files, missingPayloads }: PayloadList, missing: Iterable<PayloadHandle>): void {
+    this.#current = { files, missingPayloads };
+    this.#bytes = bytesOfFiles(files);
+    this.#reclaimableBytes = files.filter(isSparse).reduce((sum, file) => sum + file.bytes - file.liveBytes, 0);
+    this.#damaged = new Set([...missing].filter(({ home }) => home === null));
+  }
+
+  /** See `PayloadReader.read`. */
+  read(payloads: readonly PayloadHandle[]): Promise<(Uint8Array | null)[]> {
+    return this.#reader.read(payloads, (file) => this.#names.has(file));
+  }
+
+  /**
+   * Moves the payloads of a snapshot into files. There is one such call at a time. If it fails, no handle has changed.
+   *
+   * @param save passes all handles to the writer, calls its `finish`, and stores the snapshot
+   */
+  async write<T extends PayloadList>(index: number, save: (writer: PayloadWriter) => Promise<T>): Promise<T> {
+    await this.#removing; // An earlier file with the same content, and so the same name, might be on its way out.
+    const writer = new PayloadWriter({
+      disk: this.#disk,
+      folder: this.#folder,
+      index,
+      kept: this.#chooseKeptFiles(),
+      read: (payloads) => this.read(payloads),
+      onNamed: (name) => {
+        this.#unlisted = name;
+        this.#names.add(name);
+        this.#damagedFiles.delete(name);
+      },
+    });
+    try {
+      const list = await save(writer);
+      this.use(list, writer.moveHandles());
+      return list;
+    } catch (error) {
+      await writer.abandon();
+      throw error;
+    } finally {
+      this.#unlisted = null;
+    }
+  }
+
+  /**
+   * Reads whole records for another process: as many as fit in `maxBytes`, and at least one.
+   *
+   * @throws ConclaveError `DATA_CORRUPT` if the file is damaged, `INVALID_ARGUMENT` if it is intact and no record starts
+   * at `offset`, `DISK_FAILED`
+   */
+  async readRecords(info: PayloadFileInfo, offset: number, maxBytes: number): Promise<Uint8Array> {
+    const { name, bytes: end } = info;
+    const path = this.#pathOf(name);
+    this.#scanned.push(name);
+    try {
+      return await withFile(this.#disk, path, (file) =>
+        readRecords(file, { path, start: offset, end }, maxBytes).catch(async (error: unknown) => {
+          if (!hasCode(error, "DATA_CORRUPT")) throw error;
+          // Verifies the whole file, because the cause may be an invalid offset from the other process.
+          for await (const _ of scanRecords(file, { path, start: 0, end }));
+          throw invalidArgument(`No record starts at offset ${offset} of ${path}.`, error);
+        }),
+      );
+    } catch (error) {
+      if (hasCode(error, "DATA_CORRUPT")) this.#report(name, error);
+      throw error;
+    } finally {
+      this.#scanned.splice(this.#scanned.indexOf(name), 1);
+    }
+  }
+
+  /** Keeps files for a snapshot that is being received, in place of those that were kept before. */
+  keepIncoming(names: Iterable<string> = this.#names): void {
+    this.#incoming = new Set([...names].map(finalNameOf));
+  }
+
+  /** Starts or resumes receiving a file. Returns null if this node already has it. @throws what the disk throws */
+  async receive(info: PayloadFileInfo): Promise<PayloadReceiver | null> {
+    await this.#removing;
+    if (this.#names.has(info.name) && !this.#damagedFiles.has(info.name)) return null;
+    this.#names.add(`${info.name}.part`);
+    return PayloadReceiver.open(this.#disk, this.#folder, info);
+  }
+
+  /** Adds a file that is completely received. @throws what the disk throws */
+  async addReceived(receiver: PayloadReceiver): Promise<void> {
+    const { name } = receiver.info;
+    await receiver.finish();
+    this.#names.delete(`${name}.part`);
+    this.#names.add(name);
+    this.#damagedFiles.delete(name);
+  }
+
+  /**
+   * Deletes the files that nothing needs.
+   *
+   * @param getSnapshots returns the snapshots that a restart might find
+   * @throws what the disk throws; it can be called again
+   */
+  removeUnused(getSnapshots: () => readonly PayloadList[]): Promise<void> {
+    const done = this.#removing.then(async () => {
+      const needed = this.#getNeeded(getSnapshots());
+      const unused = [...this.#names].filter((name) => !needed.has(finalNameOf(name)) && !this.#reader.needs(name));
+      // Forgets all names at once, so that no read starts in a file that is about to be deleted.
+      for (const name of unused) this.#names.delete(name);
+      for (const name of unused) this.#damagedFiles.delete(name);
+      for (const name of unused) await removeIfExists(this.#disk, this.#pathOf(name));
+    });
+    this.#removing = done.catch(() => {});
+    return done;
+  }
+
+  /** Returns true if the folder has files that these snapshots do not need. */
+  hasUnused(snapshots: readonly PayloadList[]): boolean {
+    const needed = this.#getNeeded(snapshots);
+    return [...this.#names].some((name) => !needed.has(finalNameOf(name)));
+  }
+
+  #getNeeded(snapshots: readonly PayloadList[]): ReadonlySet<string | null> {
+    const listed = [this.#current, ...snapshots].flatMap(({ files }) => files.map(({ name }) => name));
+    return new Set([...listed, ...this.#incoming, ...this.#scanned, this.#unlisted]);
+  }
+
+  /** Returns the sizes of the current files that the next snapshot does not replace. */
+  #chooseKeptFiles(): Map<string, number> {
+    const files = this.#current.files.filter(({ name }) => !this.#damagedFiles.has(name));
+    const kept = new Map(files.map(({ name, bytes }) => [name, bytes]));
+    const liveBytes = files.reduce((sum, file) => sum + file.liveBytes, 0);
+    const smallBytes = Math.max(this.#smallFileBytes, liveBytes * SMALL_FILE_SHARE);
+    const wasteful = files.filter((file) => isSparse(file) || file.liveBytes < smallBytes);
+    // Copying a single small file would only lead to another small file.
+    if (wasteful.length === 1 && !wasteful.some(isSparse)) return kept;
+    let bytesLeft = Math.max(MIN_COPIED_FILES * smallBytes, liveBytes * COPIED_SHARE);
+    for (const file of wasteful.sort((a, b) => a.liveBytes / a.bytes - b.liveBytes / b.bytes)) {
+      if (bytesLeft <= 0) break;
+      kept.delete(file.name);
+      bytesLeft -= file.liveBytes;
+    }
+    return kept;
+  }
+
+  #report(name: string, error: ConclaveError): void {
+    if (this.#damagedFiles.has(name)) return;
+    this.#damagedFiles.add(name);
+    this.onDamaged(error);
+  }
+
+  #pathOf(name: string): string {
+    return `${this.#folder}/${name}`;
+  }
+}
+
+const isSparse = ({ bytes, liveBytes }: PayloadFileInfo): boolean => 2 * liveBytes < bytes;
+const finalNameOf = (name: string): string => PARTIAL_PAYLOADS.exec(name)?.[1] ?? name;
