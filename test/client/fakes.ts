@@ -289,6 +289,8 @@ const STATUS = {
   isDiskFull: false,
   stateBytes: 0,
   quotaBytes: null,
+  diskBytes: 0,
+  diskQuotaBytes: 0,
   lagMs: 0,
   failureTolerance: 0,
   health: {},

@@ -5,6 +5,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
 import { UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
+import type { PayloadHandle } from "../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import {
   type CallResult,
@@ -37,7 +38,8 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 
   /** Replaces the state of the machine by that of its own snapshot. */
   async restart(): Promise<void> {
-    await this.#machines.restore(Readable.from([...this.#machines.snapshot()]));
+    const payloads: PayloadHandle[] = [];
+    await this.#machines.restore(Readable.from([...this.#machines.snapshot(payloads)]), payloads);
   }
 
   /** Shortens the history of changes to the room of the quota, as a replica does after its commands. */

@@ -19,6 +19,7 @@ class Fixture {
   readonly sizes = new Map<string, number>();
   readonly quota = new ReplicaQuota({
     usedBytes: () => this.#sum(""),
+    diskBytes: () => this.#sum(""),
     timers: () => NONE,
     attachments: () => NONE,
   });

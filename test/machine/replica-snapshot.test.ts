@@ -23,7 +23,8 @@ const test = suite("replica: snapshots");
 const newReplica = (machine: ReplicaMachine = new KeyValueMachine()): Replica => new Replica(machine, () => {});
 const applyNext = (replica: Replica, bytes: Uint8Array | null): Applied | null =>
   replica.apply(replica.appliedIndex + 1, bytes);
-const stateOf = (replica: Replica): string => Buffer.concat([...replica.snapshot().pieces]).toString("hex");
+const stateOf = (replica: Replica): string =>
+  Buffer.concat([...replica.snapshot().pieces] as Uint8Array[]).toString("hex");
 
 function openSession(replica: Replica): number {
   const applied = applyNext(replica, encodePayload({ type: "open-session" }));
@@ -67,7 +68,7 @@ test("a snapshot contains the state at its index, and a replica that restores it
         };
         applySome();
         for (const piece of pieces) {
-          read.push(piece);
+          read.push(piece as Uint8Array);
           applySome();
         }
 
@@ -157,7 +158,7 @@ async function setUp() {
   for (let i = 0; i < 10; i++) applyNext(other, null);
   increment(replica, openSession(replica), 1, 1);
   const { index, pieces } = other.snapshot();
-  return { other, replica, index, pieces: [...pieces], before: stateOf(replica) };
+  return { other, replica, index, pieces: [...pieces] as Uint8Array[], before: stateOf(replica) };
 }
 
 test("restoring pieces that are damaged, missing, out of order or of another index fails, and changes nothing", async () => {

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type Entry, EntryKind, logIndex, term } from "../../src/raft/index.ts";
-import { Applier } from "../../src/server/applier.ts";
+import { createParts } from "../../src/server/parts.ts";
 import { encodeBatch, encodePayload } from "../../src/transport/protocol/entry.ts";
 import { ManualClock, turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
@@ -53,7 +53,7 @@ function setUp(count: number, bytes: number) {
   });
   const { log } = context.raft;
   for (const entry of all) log.append(entry);
-  const applier = new Applier(context);
+  const { applier } = createParts(context);
   /** One turn. */
   const run = (): void => {
     for (const { entry } of applier.run()) state.applied.push(entry.index);

@@ -4,6 +4,7 @@ import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
 import { createAbortableTimers } from "../../src/platform/runtime/abort.ts";
 import { standardRandom } from "../../src/platform/runtime/clock.ts";
+import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import {
   type Configuration,
@@ -22,6 +23,7 @@ import { Peers } from "../../src/server/membership/peers.ts";
 import { Recorder } from "../../src/server/monitoring/recorder.ts";
 import { NodeState } from "../../src/server/node-state.ts";
 import type { SnapshotStore, Wal } from "../../src/storage/index.ts";
+import { PayloadStore } from "../../src/storage/payload-store.ts";
 import type { ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
 import { ManualClock } from "../support/network.ts";
@@ -100,7 +102,10 @@ export function createContext(options: ContextOptions = {}): TestContext {
     replica: new Replica({ ...ECHO, ...options.machine }, () => {}),
     // Not copied, because tests pass objects with getters.
     wal: (options.wal ?? {}) as Wal,
-    store: (options.store ?? {}) as SnapshotStore,
+    store: Object.assign(options.store ?? {}, {
+      payloads: new PayloadStore(new MemoryDisk(), "/", 1),
+    }) as SnapshotStore,
+    getDiskSpace: async () => null,
     identity,
     system: {
       processId: "n1",
@@ -130,6 +135,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     readLog: options.readLog ?? (() => Promise.reject(new Error("no log is read in this test"))),
     submit: (input) => void context.inputs.push(input),
     requestAdvance: () => void context.wakes++,
+    requestMaintenance: () => {},
     fail: (error) => void context.failures.push(error),
     onEvent: (event) => void context.events.push(event),
     recorder: new Recorder(clock),

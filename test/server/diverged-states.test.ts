@@ -6,8 +6,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
 import { type Client, type NodeEvent, realEnvironment } from "../../src/index.ts";
 import { type AnyMachine, Machines } from "../../src/machine/index.ts";
-import { Applier } from "../../src/server/applier.ts";
-import { Snapshots } from "../../src/server/snapshots/snapshots.ts";
+import { createParts } from "../../src/server/parts.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "../support/network.ts";
@@ -217,7 +216,7 @@ test("a part of a snapshot is not sent if the node stops while it reads that par
     return { bytes: new Uint8Array(1), next: 1, done: true };
   };
   const context = createContext({ store: { all: [], readChunks } });
-  assert.is(await codeOf(new Snapshots(context, new Applier(context), () => {}).read(5, 0)), "BUSY");
+  assert.is(await codeOf(createParts(context).snapshots.read(5, 0)), "BUSY");
 });
 
 test("if no majority agrees, all nodes report that at every comparison, and keep running", () =>

@@ -59,6 +59,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     hasJoinOption: false,
     discovery: null,
     shared: null,
+    getDiskSpace: async () => null,
     ifLocked: (run: () => void) => run(),
     rejectSecrets: () => {},
     raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),

@@ -3,8 +3,7 @@
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { logIndex, term } from "../../src/raft/index.ts";
-import { Applier } from "../../src/server/applier.ts";
-import { Snapshots } from "../../src/server/snapshots/snapshots.ts";
+import { createParts } from "../../src/server/parts.ts";
 import { eventually, turns } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { createContext } from "./context.ts";
@@ -36,7 +35,7 @@ test("old snapshots are removed even if a slow follower still needs the log befo
     wal: { bytes: 0, bytesAfter: () => 0, compact: () => Promise.resolve() },
     store: { latest: null, keepOnly: async (indexes) => void kept.push(indexes) },
   });
-  const snapshots = new Snapshots(context, new Applier(context), () => {});
+  const { snapshots } = createParts(context);
   for (const index of [5, 9]) {
     context.raft.snapshot = { ...context.raft.snapshot, index: logIndex(index), term: term(1) };
     snapshots.run();

@@ -1,5 +1,6 @@
 /** Snapshots for tests. */
 
+import type { SnapshotPiece } from "../../src/platform/codec/payload.ts";
 import { ConclaveError, hasCode } from "../../src/platform/errors.ts";
 import type { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import { type SnapshotHeader, SnapshotStore } from "../../src/storage/index.ts";
@@ -31,7 +32,7 @@ export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 /** Opens the newest snapshot on a disk. */
-export async function newestOn(disk: MemoryDisk): Promise<{ index: number; pieces: Uint8Array[] } | null> {
+export async function newestOn(disk: MemoryDisk): Promise<{ index: number; pieces: SnapshotPiece[] } | null> {
   const store = await openStore(disk);
   if (store.latest === null) return null;
   const { index } = store.latest;

@@ -18,7 +18,7 @@ const put = (machine: KeyValueMachine, key: string): Uint8Array =>
 test("no entry makes a cache outgrow its room, and one that is too large shrinks alike after a snapshot", async () => {
   const create = () => new KeyValueMachine({ maxCount: 0, maxBytes: 0 }, { name: "space", isCache: true });
   const trim = (cache: KeyValueMachine, cacheBytes: number) =>
-    cache.trim({ historyBytes: 0, cacheBytes }, () => CONTEXT);
+    cache.trim({ historyBytes: 0, historyPayloadBytes: 0, cacheBytes }, () => CONTEXT);
   const [cache, restored] = [create(), create()];
   for (let i = 0; i < 22_000; i++) put(cache, `pages\0${i}`);
   const roomBytes = cache.cacheBytes / 2;

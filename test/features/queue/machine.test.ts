@@ -16,7 +16,7 @@ test("each job goes to one taker, in order, and leaves the queue when it is ackn
   for (const id of ["a", "b", "c"]) assert.ok(machine.push(id));
   const jobs = ["1", "2", "3"].map((taker) => machine.takeReady(taker));
   assert.equal(
-    jobs.map(({ id, attempt, data }) => [id, attempt, [...data]]),
+    jobs.map(({ id, attempt, data }) => [id, attempt, [...(data as Uint8Array)]]),
     ["a", "b", "c"].map((id) => [id, 1, [1, 2, 3]]),
   );
   assert.equal(

@@ -77,7 +77,7 @@ test("a parent, and a child that is tried again, start before the children of la
 
 test("groups with flows take turns until the results of children need much memory, and then the oldest flow goes first", () => {
   const machine = new TestQueues();
-  machine.quota = { ...UNLIMITED, room: { historyBytes: 25_000, cacheBytes: 0 } };
+  machine.quota = { ...UNLIMITED, room: { ...UNLIMITED.room, historyBytes: 25_000 } };
   for (const group of "abcd") machine.pushFlow(group, [`${group}1`, `${group}2`], { group });
   for (const id of ["x", "y"]) machine.push(id);
   const started: string[] = [];

@@ -27,7 +27,7 @@ test("a schedule adds one job for each time, which the client that takes the las
     "this would end the schedule",
   );
   const job = machine.takeReady("1");
-  assert.equal([job.id, [...job.data]], [`schedule:s:${START_MS + MINUTE_MS}`, [4]]);
+  assert.equal([job.id, [...(job.data as Uint8Array)]], [`schedule:s:${START_MS + MINUTE_MS}`, [4]]);
   const pending = { id: "s", cron: "* * * * *", timeZone: "UTC", lastMs: START_MS + MINUTE_MS };
   assert.equal(job.schedule, { ...pending, afterMs: START_MS + 6 * MINUTE_MS });
   machine.continueSchedule(pending.lastMs, START_MS + 7 * MINUTE_MS);

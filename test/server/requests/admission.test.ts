@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
 import { type Entry, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
-import { Admission } from "../../../src/server/requests/admission.ts";
+import { createParts } from "../../../src/server/parts.ts";
 import { encodeBatch, encodePayload } from "../../../src/transport/protocol/entry.ts";
 import { suite } from "../../support/suite.ts";
 import { type ContextOptions, createContext, createPeer, follow, lead } from "../context.ts";
@@ -24,7 +24,7 @@ function codeOf(check: () => unknown): string {
 function setUp(options: ContextOptions = {}) {
   const context = createContext(options);
   lead(context.raft);
-  const admission = new Admission(context);
+  const { admission } = createParts(context);
   return { ...context, admission, command: () => codeOf(() => admission.checkCommand(null)) };
 }
 

@@ -3,8 +3,8 @@
 import * as assert from "uvu/assert";
 import type { ChangeListener, ReplicaMachine } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
-import { Admission } from "../../../src/server/requests/admission.ts";
-import { MAX_POLL_WAIT_MS, Polls } from "../../../src/server/requests/polls.ts";
+import { createParts } from "../../../src/server/parts.ts";
+import { MAX_POLL_WAIT_MS } from "../../../src/server/requests/polls.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
 import { ManualClock } from "../../support/network.ts";
@@ -30,7 +30,7 @@ function setUp(limits: object = {}, changes: object = {}) {
   const context = createContext({ clock, limits, machine });
   const { raft, replica } = context;
   follow(raft, "n2");
-  const polls = new Polls(context, new Admission(context));
+  const { polls } = createParts(context);
   const answerTo = (name: string): Answer<NodeAnswer> => ({
     ok: (one) => {
       const result = one.type === "polled" && one.result === null ? "nothing yet" : one.type;

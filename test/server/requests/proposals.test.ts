@@ -3,8 +3,7 @@
 import * as assert from "uvu/assert";
 import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
 import { EntryKind, logIndex, type ProposalOutcome, term } from "../../../src/raft/index.ts";
-import { Admission } from "../../../src/server/requests/admission.ts";
-import { Proposals } from "../../../src/server/requests/proposals.ts";
+import { createParts } from "../../../src/server/parts.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import { encodePayload } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
@@ -39,8 +38,8 @@ function isBusy(check: () => void): boolean {
 
 function setUp(limits: object = {}) {
   const context = createContext({ limits });
-  const { commands } = new Admission(context);
-  const proposals = new Proposals(context, { commands });
+  const { admission, proposals } = createParts(context);
+  const { commands } = admission;
   const link = createPeer("client");
   return {
     context,

@@ -3,9 +3,9 @@
 import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
 import { logIndex } from "../../../src/raft/index.ts";
-import { Admission } from "../../../src/server/requests/admission.ts";
+import { createParts } from "../../../src/server/parts.ts";
 import type { Origin } from "../../../src/server/requests/backlog.ts";
-import { MAX_BEHIND_MS, Reads } from "../../../src/server/requests/reads.ts";
+import { MAX_BEHIND_MS } from "../../../src/server/requests/reads.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
@@ -29,7 +29,7 @@ function setUp(limits: object = {}) {
     },
   };
   const context = createContext({ clock, limits, machine });
-  const reads = new Reads(context, new Admission(context), { appliedAgeMs: 0 });
+  const { reads } = createParts(context);
   const { replica } = context;
   return Object.assign(state, {
     context,

@@ -17,6 +17,8 @@ const MINUTE_MS = 60_000;
 const linkTo = (process: string): Peer => createPeer("client", { process, url: null });
 
 const infoOf = (index: number): SnapshotInfo => ({
+  files: [],
+  missingPayloads: 0,
   index,
   term: 1,
   configuration: new Uint8Array(0),
@@ -35,6 +37,7 @@ function setUp() {
     reading: [] as PromiseWithResolvers<NodeAnswer>[],
   };
   const store = {
+    payloads: { needsRewrite: false },
     get latest() {
       return state.latest;
     },

@@ -3,8 +3,10 @@
 import * as assert from "uvu/assert";
 import { type Configuration, createConfiguration, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
 import type { NodeContext } from "../../../src/server/context.ts";
+import { SnapshotRule } from "../../../src/server/snapshots/snapshot-rule.ts";
 import { SnapshotWriter } from "../../../src/server/snapshots/snapshot-writer.ts";
 import type { SnapshotInfo } from "../../../src/storage/index.ts";
+import { NO_PAYLOADS } from "../../../src/storage/payload-format.ts";
 import { codeOf, turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext } from "../context.ts";
@@ -28,8 +30,7 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
     isDiskBlocked: false,
     /** How long it takes to read each of the 10 pieces of the state. */
     pieceMs: 0,
-    /** How long all entries have taken, and each further one. */
-    workMs: 0,
+    /** How long each entry takes to apply. */
     entryMs: 0,
   };
   let firstIndex = 1;
@@ -64,11 +65,19 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
         if (state.isDiskFailing) throw new Error("the disk fails");
         let bytes = 0;
         for await (const piece of pieces) {
-          bytes += piece.byteLength;
+          bytes += (piece as Uint8Array).byteLength;
           while (state.isDiskBlocked) await turns(1);
         }
-        state.latest = { index, term: lastTerm, configuration, bytes: state.snapshotBytes ?? bytes, checksum: 0 };
-        return state.latest;
+        const info = {
+          ...NO_PAYLOADS,
+          index,
+          term: lastTerm,
+          configuration,
+          bytes: state.snapshotBytes ?? bytes,
+          checksum: 0,
+        };
+        state.latest = info;
+        return info;
       },
       keepOnly: () => Promise.resolve(),
     },
@@ -83,18 +92,31 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
         writer.requestCompaction();
       } else if (input.type === "compact") {
         raft.log.compact(input.index);
-        void writer.compact(input.index);
+        writer.compact(input.index);
       }
     },
   };
-  const writer: SnapshotWriter = new SnapshotWriter(context, () => [], state);
-  /** Appends and applies entries, one in each turn. */
+  const rule = new SnapshotRule(context);
+  const writer: SnapshotWriter = new SnapshotWriter(context, { rule, getHeld: () => [], onDiskChanged: () => {} });
+  /** Appends entries without applying them. */
+  const receive = (count: number): void => {
+    for (let i = 0; i < count; i++) {
+      raft.log.append({
+        index: logIndex(++lastIndex),
+        term: term(1),
+        kind: EntryKind.noop,
+        payload: new Uint8Array(0),
+      });
+    }
+  };
+  /** Applies entries, one in each turn. Appends each first, unless it was received. */
   const append = async (count: number): Promise<void> => {
     for (let i = 0; i < count; i++) {
-      const index = logIndex(++lastIndex);
-      raft.log.append({ index, term: term(1), kind: EntryKind.noop, payload: new Uint8Array(0) });
+      if (replica.appliedIndex === lastIndex) receive(1);
+      const index = logIndex(replica.appliedIndex + 1);
       replica.apply(index, null);
-      state.workMs += state.entryMs;
+      rule.workMs += state.entryMs;
+      created.clock.advance(state.entryMs);
       raft.commitIndex = index;
       raft.appliedIndex = index;
       state.logBytesMost = Math.max(state.logBytesMost, bytesAfter(0));
@@ -105,7 +127,16 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
   const setFounders = (configuration: Configuration): void => {
     raft.configurations = [{ index: logIndex(0), configuration }];
   };
-  return Object.assign(state, { clock: created.clock, raft, node: created.state, events, writer, append, setFounders });
+  return Object.assign(state, {
+    clock: created.clock,
+    raft,
+    node: created.state,
+    events,
+    writer,
+    receive,
+    append,
+    setFounders,
+  });
 }
 
 test("a snapshot is written when the log has reached three quarters of its limit, which it never exceeds", async () => {
@@ -117,23 +148,45 @@ test("a snapshot is written when the log has reached three quarters of its limit
   assert.ok(one.logBytesMost <= MAX_LOG_BYTES, `the log had ${one.logBytesMost} bytes`);
 });
 
-test("a snapshot is also written after 10,000 small entries, which a start would apply again, if it is much smaller than they are", async () => {
-  const one = setUp(1_000_000);
-  one.snapshotBytes = 50_000;
-  await one.append(40_000);
-  // The size is checked every 6,250 entries.
-  assert.equal(
-    one.written.map((index) => Math.round(index / 100) * 100),
-    [12_500, 37_500],
-  );
+test("a node that catches up counts only the entries that it has applied, and so writes no outdated snapshots", async () => {
+  const one = setUp();
+  one.receive(200);
+  await one.append(200);
+  assert.equal(one.written, [75, 150]);
 });
 
-test("a snapshot is also written after entries that have taken 5 seconds, and later if it is large", async () => {
+test("a snapshot is written when the replay would take longer, and takes at most a twentieth of the time", async () => {
   const one = setUp(1_000_000);
-  one.entryMs = 100;
-  one.snapshotBytes = 50_000_000;
-  await one.append(400);
-  assert.equal(one.written, [51, 202, 353]);
+  one.entryMs = 10;
+  await one.append(100);
+  assert.equal(one.written, [10, 50, 90], "a small state costs 20 ms");
+  const large = setUp(1_000_000);
+  large.entryMs = 100;
+  large.snapshotBytes = 50_000_000;
+  await large.append(250);
+  assert.equal(large.written, [1, 101, 201], "this state costs 500 ms");
+});
+
+test("a node that has become idle writes the snapshot that it had to put off", async () => {
+  const one = setUp(1_000_000);
+  one.entryMs = 10;
+  await one.append(30);
+  assert.equal([one.written, one.clock.nextMs], [[10], 200]);
+  one.clock.advance(200);
+  one.writer.run();
+  await turns();
+  assert.equal(one.written, [10, 30]);
+});
+
+test("a slow replay causes a snapshot only once the node has caught up", async () => {
+  const one = setUp(1_000_000);
+  one.entryMs = 10;
+  one.node.stepReplica("restore-started");
+  one.node.stepReplica("restored");
+  await one.append(100);
+  one.node.stepReplica("caught-up");
+  await one.append(1);
+  assert.equal(one.written, [101]);
 });
 
 test("a log that is too large keeps the entries that are in a fetched snapshot, but not applied yet", async () => {
@@ -176,14 +229,21 @@ test("a node that stops does not finish its snapshot", async () => {
   assert.equal([one.written, one.events], [[], []]);
 });
 
-test("a failed snapshot is reported, and tried again when the log has grown further", async () => {
+test("a failed snapshot is reported, and tried again after longer and longer pauses", async () => {
   const one = setUp();
   one.isDiskFailing = true;
   await one.append(100);
-  const failures = one.events.filter(({ type }) => type === "snapshot-failed").length;
-  assert.ok(failures >= 2 && failures <= 5, `${failures} attempts`);
+  const pauses: (number | null)[] = [];
+  for (let i = 0; i < 6; i++) {
+    pauses.push(one.clock.nextMs);
+    one.clock.advance(one.clock.nextMs ?? 0);
+    await one.append(5);
+  }
+  assert.equal(pauses, [500, 1_000, 2_000, 4_000, 8_000, 8_000]);
+  assert.is(one.events.filter(({ type }) => type === "snapshot-failed").length, 7);
   one.isDiskFailing = false;
-  await one.append(10);
+  one.clock.advance(8_000);
+  await one.append(5);
   assert.is(one.written.length, 1);
 });
 

@@ -90,6 +90,8 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
     type: literal("clocks"),
     readings: fc.array(fc.record({ term: count, clockMs: fc.nat(), ageMs: fc.nat() }), { maxLength: 8 }),
   }),
+  "disk-offer": fc.record({ type: literal("disk-offer"), maxBytes: count, bytes: count }),
+  "read-payloads": fc.record({ type: literal("read-payloads"), ids: fc.array(count), index: count }),
   "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),
   machines: fc.record({
     type: literal("machines"),
@@ -143,6 +145,12 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     ),
   }),
   snapshot: fc.record({ type: literal("snapshot"), index: count, total: count, origin: bytes }),
+  payloads: fc.record({
+    type: literal("payloads"),
+    copies: fc.array(fc.tuple(count, bytes)),
+    hasMore: fc.boolean(),
+    isBehind: fc.boolean(),
+  }),
   chunks: fc.record({
     type: literal("chunks"),
     bytes,
@@ -170,6 +178,8 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
       isDiskFull: fc.boolean(),
       stateBytes: fc.nat(),
       quotaBytes: fc.option(fc.nat()),
+      diskBytes: count,
+      diskQuotaBytes: count,
       lagMs: count,
       failureTolerance: count,
       health: fc.record({ n1: fc.constantFrom("proven", "healthy", "unhealthy") }),
