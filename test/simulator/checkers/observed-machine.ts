@@ -4,6 +4,8 @@ import { crc32 } from "node:zlib";
 import type { ApplyContext, ReplicaMachine } from "../../../src/machine/index.ts";
 import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
+import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
+import { checksumOf } from "../../../src/storage/payload-checksum.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
 export function overrideMachine(machine: ReplicaMachine, overrides: Partial<ReplicaMachine>): ReplicaMachine {
@@ -83,7 +85,7 @@ export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserve
       const result = applyOrReject(command, context);
       if (observer.shouldApplyTwice()) {
         const correct = digestOf(machine);
-        machine.apply(command, { ...context, quota: UNLIMITED });
+        machine.apply(command, { ...context, quota: UNLIMITED, holes: [] });
         if (digestOf(machine) !== correct) observer.diverged();
       }
       observer.applied(context.index, command, result);
@@ -101,23 +103,28 @@ export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserve
       observer.applied(context.index, command, Uint8Array.of(Number(hasEffect)));
       return hasEffect;
     },
-    snapshot: () => {
+    snapshot: (payloads) => {
       observer.checkState(digestOf(machine));
-      return split(machine.snapshot());
+      return split(machine.snapshot(payloads));
     },
-    restore: async (parts) => {
-      await machine.restore(joinParts(parts));
+    restore: async (parts, payloads) => {
+      await machine.restore(joinParts(parts), payloads);
       observer.restored(digestOf(machine));
     },
   });
 }
 
-/** Returns a CRC of the state's sizes and snapshot. Replicas with equal states must agree on both. */
-function digestOf(machine: ReplicaMachine): number {
-  let digest = crc32(`${machine.bytes} ${machine.cacheBytes}`);
-  for (const piece of machine.snapshot()) digest = crc32(piece, digest);
-  return digest;
+/** Returns a CRC of the state's sizes, snapshot and payloads. Replicas with equal states must agree on all three. */
+export function digestOf(machine: ReplicaMachine): number {
+  const payloads: PayloadHandle[] = [];
+  let digest = crc32(`${machine.bytes} ${machine.cacheBytes} ${machine.payloadBytes}`);
+  for (const piece of machine.snapshot(payloads)) digest = crc32(piece, digest);
+  return addPayloads(digest, payloads);
 }
+
+/** Adds those properties of payloads to a CRC that are the same on all replicas. */
+export const addPayloads = (digest: number, payloads: readonly PayloadHandle[]): number =>
+  payloads.reduce((sum, one) => crc32(`${one.id} ${one.byteLength} ${checksumOf(one)},`, sum), digest);
 
 const NO_RESULT = new Uint8Array(0);
 const QUOTA_WITH_RESERVES = 1.125;

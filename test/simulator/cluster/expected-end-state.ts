@@ -4,6 +4,7 @@
  */
 
 import { type Configuration, findMember, getConfiguration, type Member } from "../../../src/raft/index.ts";
+import { digestOf } from "../checkers/observed-machine.ts";
 import { isQuorum } from "../checkers/quorums.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import { type Host, measureFiles, readIdentity } from "./host.ts";
@@ -40,7 +41,7 @@ export class ExpectedEndState {
   findDifferingStates(): string | null {
     const states = this.nodes.flatMap((id) => {
       const { machine } = this.#getHost(id);
-      return machine === null ? [] : [{ id, state: [...machine.snapshot()].join() }];
+      return machine === null ? [] : [{ id, state: digestOf(machine) }];
     });
     const [first, ...others] = states;
     const other = others.find(({ state }) => state !== first?.state);

@@ -81,7 +81,7 @@ const SEGMENTS = 8;
 
 /**
  * Returns small limits, so that a short run rotates segments, takes snapshots, transfers them in several chunks, evicts
- * entries from memory, expires sessions and rejects clients with `BUSY`.
+ * entries from memory, merges and verifies payload files, expires sessions and rejects clients with `BUSY`.
  */
 const getSmallLimits = (maxLogBytes: number): Limits => ({
   ...DEFAULT_LIMITS,
@@ -93,6 +93,8 @@ const getSmallLimits = (maxLogBytes: number): Limits => ({
   sessionTimeoutMs: 1_000,
   maxLinkProposals: 1,
   maxProposalWaitMs: 100,
+  smallPayloadFileBytes: 1_024,
+  verifyPayloadsAfterMs: 1_500,
 });
 
 /** Whether a run is meant to last for hours. */
@@ -113,7 +115,10 @@ export function pickSettings(prng: Prng): ClusterSettings {
     directories: prng.chance(DIRECTORY_CHANCE) ? [getUrl(DIRECTORY)] : [],
     hasWorkersOnNodes: prng.chance(WORKERS_ON_NODES_CHANCE),
   };
-  if (prng.chance(LONG_RUN_CHANCE)) return { ...settings, ...LONG_RUN };
+  if (prng.chance(LONG_RUN_CHANCE)) {
+    const { verifyPayloadsAfterMs } = DEFAULT_LIMITS;
+    return { ...settings, ...LONG_RUN, limits: { ...settings.limits, verifyPayloadsAfterMs } };
+  }
   if (!prng.chance(DEFAULTS_CHANCE)) return settings;
   const config = parseConfig({ cluster: CLUSTER, nodes: [{ id: "n1", url: getUrl("n1") }] }, "the defaults");
   const { maxClockDrift } = config;

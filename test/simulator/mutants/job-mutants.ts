@@ -68,8 +68,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "jobs.size > count ? 0",
-        replace: "jobs.size > count + 1 ? 0",
+        find: "jobs.size > count ||",
+        replace: "jobs.size > count + 1 ||",
       },
     ],
   },

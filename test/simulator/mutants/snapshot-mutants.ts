@@ -107,8 +107,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "storage/snapshot-store.ts",
-        find: "await this.#disk.rename(draft, path);\n      await this.#disk.syncFolder(this.#folder);",
-        replace: "await this.#disk.rename(draft, path);",
+        find: "this.#unflushed.push(info);\n        await this.#disk.syncFolder(this.#folder);",
+        replace: "this.#unflushed.push(info);",
       },
     ],
   },
@@ -119,8 +119,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "storage/snapshot-receiver.ts",
-        find: "await disk.rename(paths.draft, paths.final);\n        await disk.syncFolder(paths.folder);",
-        replace: "await disk.rename(paths.draft, paths.final);",
+        find: "onRenamed(info);\n        await disk.syncFolder(paths.folder);",
+        replace: "onRenamed(info);",
       },
     ],
   },

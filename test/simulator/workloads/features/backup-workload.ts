@@ -71,7 +71,9 @@ const only = (register: number, value: number): Values => REGISTERS.map((i) => (
 async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
   const store = new KeyValueMachine();
   const program = createProgram(store, CELLS);
-  const machine = overrideMachine(program, { restore: (parts) => program.restore(joinParts(parts)) });
+  const machine = overrideMachine(program, {
+    restore: (parts, payloads) => program.restore(joinParts(parts), payloads),
+  });
   await new Replica(machine).restore(index, readBackup(disk, PATH));
   const values = CELLS.map((definition) => {
     const result = decodeCallResult(program.query(encodeCall(definition, { type: "query", name: "get", args: null })));

@@ -9,6 +9,7 @@ import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import type { ApplyContext, MachineWarning, ReplicaMachine } from "../../../../src/machine/index.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
+import type { Hole } from "../../../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import {
   type CallResult,
@@ -20,6 +21,7 @@ import {
 import { describeCall } from "../../../../src/transport/protocol/target.ts";
 import { overrideMachine } from "../../checkers/observed-machine.ts";
 import type { WorkloadContext } from "../../workload.ts";
+import { PayloadContents } from "./payload-contents.ts";
 import { TimerChecker } from "./timer-checker.ts";
 
 export type ObservedMachineEvent =
@@ -35,7 +37,7 @@ export interface MachineReader {
    * if changes from `fromRevision` on were discarded.
    */
   hasChanged(topic: string, fromRevision: number): boolean;
-  /** Returns the state of all machines. */
+  /** Returns the state of all machines, with its payloads. */
   snapshot(): Iterable<Uint8Array>;
 }
 
@@ -60,6 +62,7 @@ export class LogObserver {
   #latestTimeMs = 0;
   /** The ids that are attached to leases. They are kept apart from the timers, because a timer can have the same id. */
   readonly #attached = new Set<string>();
+  readonly #payloads = new PayloadContents();
 
   constructor(context: WorkloadContext) {
     this.#context = context;
@@ -113,8 +116,8 @@ export class LogObserver {
       },
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
-        const result = machines.apply(command, this.#observeEffects(context));
-        this.#reportCommand(machines, command, result);
+        const result = machines.apply(command, this.#observeEffects(machines, context));
+        this.#reportCommand(machines, command, this.#payloads.fill(result, context.holes));
         this.#reportKeys(machines);
         return result;
       },
@@ -122,7 +125,7 @@ export class LogObserver {
       trim: (room, getContext) =>
         machines.trim?.(room, (machine) => {
           const context = getContext(machine);
-          return this.#isNew(context) ? this.#observeEffects(context) : context;
+          return this.#isNew(context) ? this.#observeEffects(machines, context) : context;
         }),
       fire: (id, data, context, kind) => {
         if (!this.#isNew(context)) {
@@ -132,7 +135,7 @@ export class LogObserver {
         if (kind !== "attachment") this.timers.fire(id);
         else if (!this.#attached.delete(id))
           this.#context.report("timer-safety", `${id} fires, although it is not attached`);
-        machines.fire?.(id, data, this.#observeEffects(context), kind);
+        machines.fire?.(id, data, this.#observeEffects(machines, context), kind);
         this.#reportKeys(machines);
         const end = id.indexOf(":");
         const machine = id.slice(0, end);
@@ -152,9 +155,13 @@ export class LogObserver {
     return true;
   }
 
-  #observeEffects(context: ApplyContext): ApplyContext {
+  #observeEffects(machines: ReplicaMachine, context: ApplyContext): ApplyContext {
     return {
       ...context,
+      countPayloads: (bytes) => {
+        this.#payloads.addFrom(machines);
+        context.countPayloads?.(bytes);
+      },
       warn: (warning) => {
         this.warnings.push(warning);
         context.warn?.(warning);
@@ -212,9 +219,10 @@ export class LogObserver {
     };
     const reader: MachineReader = {
       query: (name, args) => {
-        const result = decodeCallResult(
-          machines.query(encodeCall(findDefinition(machine), { type: "query", name, args })),
-        );
+        const holes: Hole[] = [];
+        const call = encodeCall(findDefinition(machine), { type: "query", name, args });
+        const answer = machines.query(call, { elapsedMs: 0, nowMs: 0, holes });
+        const result = decodeCallResult(this.#payloads.fill(answer, holes));
         if (result.type !== "done") throw new RangeError(`${machine}.${name} returns ${JSON.stringify(result)}`);
         return result.value;
       },
@@ -227,7 +235,7 @@ export class LogObserver {
         const page = readChanges(topic, fromRevision);
         return page.type !== "changes" || page.changes.length > 0;
       },
-      snapshot: () => machines.snapshot(),
+      snapshot: () => this.#payloads.snapshotOf(machines),
     };
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
   }

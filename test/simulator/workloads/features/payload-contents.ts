@@ -1,0 +1,34 @@
+/** The bytes of every payload that a command has added, so that checkers need not read the disk of a node. */
+
+import type { ReplicaMachine } from "../../../../src/machine/index.ts";
+import type { Hole, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
+import { fillHoles } from "../../../../src/platform/codec/value-codec.ts";
+
+export class PayloadContents {
+  readonly #byId = new Map<number, Uint8Array>();
+
+  /** Copies the new payloads of a state. Call it right after their command, while they are still in memory. */
+  addFrom(machine: ReplicaMachine): void {
+    const payloads: PayloadHandle[] = [];
+    for (const _ of machine.snapshot(payloads));
+    for (const payload of payloads) this.#get(payload);
+  }
+
+  /** Returns an answer as a client has to get it. */
+  fill(answer: Uint8Array, holes: readonly Hole[] = []): Uint8Array {
+    return holes.length === 0 ? answer : fillHoles(answer, holes, (payload) => this.#get(payload));
+  }
+
+  /** Returns the pieces of a machine's snapshot, followed by its payloads. */
+  snapshotOf(machine: ReplicaMachine): Uint8Array[] {
+    const payloads: PayloadHandle[] = [];
+    return [...machine.snapshot(payloads), ...payloads.map((payload) => this.#get(payload))];
+  }
+
+  #get({ id, home }: PayloadHandle): Uint8Array {
+    const content = this.#byId.get(id) ?? (home instanceof Uint8Array ? home.slice() : null);
+    if (content === null) throw new RangeError(`no command has added the payload ${id}`);
+    this.#byId.set(id, content);
+    return content;
+  }
+}
