@@ -45,6 +45,7 @@ export {
   readIdentity,
 } from "./identity.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";
+export type { PayloadFileReport } from "./inspect-payloads.ts";
 export { watchForMissingFiles } from "./missing-files.ts";
 export type { ObservedMember } from "./observed-members.ts";
 export type { PayloadFileInfo } from "./payload-format.ts";

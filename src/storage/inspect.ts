@@ -1,9 +1,19 @@
 /** Describes the data directory of a node without changing it and without starting the node. */
 
-import { hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
+import { invalidArgument, messageOf } from "../platform/errors.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
-import { isNotFoundError, readFile, toDiskError } from "./files.ts";
+import type { OnProgress } from "../platform/runtime/progress.ts";
+import { readFile, toDiskError } from "./files.ts";
 import { clusterSaltOf, type NodeIdentity, nodeSaltOf, readIdentity } from "./identity.ts";
+import {
+  damageIn,
+  type FileDamage,
+  inspectPayloadFiles,
+  isDeleted,
+  MISSING,
+  type PayloadFileReport,
+} from "./inspect-payloads.ts";
+import type { PayloadFileInfo } from "./payload-format.ts";
 import { verifySnapshot } from "./snapshot-file.ts";
 import { divergedIndex, snapshotIndexes, snapshotName } from "./snapshot-store.ts";
 import { decodeRecords, type RecordHandler, type StoredState, segmentName, segmentNumbers } from "./wal-format.ts";
@@ -13,11 +23,9 @@ import { missingSegment, scanSegment } from "./wal-recovery.ts";
 /** The first and the last number of a range; null if it is empty. */
 export type Range = readonly [first: number, last: number] | null;
 
-export interface Damage {
+export interface Damage extends FileDamage {
   /** The name of the file in the folder. */
   readonly file: string;
-  readonly offset: number;
-  readonly why: string;
 }
 
 /** One file of the log. */
@@ -44,8 +52,11 @@ export interface SnapshotReport {
   readonly term: number | null;
   readonly bytes: number | null;
   readonly pieces: number | null;
+  readonly payloadFiles: readonly PayloadFileInfo[];
+  /** The number of payloads that are in no file, because they were damaged before the snapshot was written. */
+  readonly missingPayloads: number;
   /** The first damaged chunk; null if the snapshot is intact. */
-  readonly damage: Omit<Damage, "file"> | null;
+  readonly damage: FileDamage | null;
 }
 
 interface LogReport {
@@ -65,11 +76,14 @@ export interface Inspection extends LogReport {
   readonly identity: NodeIdentity;
   /** Oldest first. */
   readonly snapshots: readonly SnapshotReport[];
+  /** The files that the snapshots list, oldest first. A damaged file does not keep the node from starting. */
+  readonly payloadFiles: readonly PayloadFileReport[];
   /** The index at which the state of this node has diverged from the majority's; null if it has not. */
   readonly divergedAt: number | null;
   /**
-   * The first damage that keeps the node from starting: in the log, in the newest snapshot, or a gap between the two.
-   * The report does not cover the log after it. Null if there is no such damage.
+   * The first damage that keeps the node from starting: in the log, in the newest snapshot, a gap between the two,
+   * or a missing payload file of that snapshot. The report does not cover the log after damage in the log. Null if there
+   * is no such damage.
    */
   readonly damage: Damage | null;
 }
@@ -80,6 +94,7 @@ const MAX_ATTEMPTS = 5;
  * Inspects the data directory of a node. The node may be running.
  *
  * @param onEntry receives the entries in the order in which they were written, also those that were overwritten later
+ * @param onProgress receives the number of checked bytes while payload files are checked
  * @throws ConclaveError `INVALID_ARGUMENT` if the folder belongs to no node, `DATA_CORRUPT` if the identity is damaged,
  * `DATA_TOO_NEW`, `DISK_FAILED`
  */
@@ -87,19 +102,24 @@ export async function inspect(
   disk: Disk,
   folder: string,
   onEntry: RecordHandler["entry"] = () => {},
+  onProgress: OnProgress = () => {},
 ): Promise<Inspection> {
   for (let attempt = 1; ; attempt++) {
     try {
-      return await inspectOnce(disk, folder, onEntry);
+      return await inspectOnce(disk, folder, onEntry, onProgress);
     } catch (error) {
       // Tries again if a running node has deleted a file after the folder was listed.
-      const isDeleted = isNotFoundError(error) || (error instanceof Error && isNotFoundError(error.cause));
-      if (!isDeleted || attempt === MAX_ATTEMPTS) throw toDiskError(error, `${folder} can't be read`);
+      if (!isDeleted(error) || attempt === MAX_ATTEMPTS) throw toDiskError(error, `${folder} can't be read`);
     }
   }
 }
 
-async function inspectOnce(disk: Disk, folder: string, onEntry: RecordHandler["entry"]): Promise<Inspection> {
+async function inspectOnce(
+  disk: Disk,
+  folder: string,
+  onEntry: RecordHandler["entry"],
+  onProgress: OnProgress,
+): Promise<Inspection> {
   const identity = await readIdentity(disk, folder);
   if (identity === null) throw invalidArgument(`${folder} is not the data directory of a node.`);
   // Reads the log before the snapshots. If a running node compacts its log in between, the new snapshot covers the gap.
@@ -110,30 +130,27 @@ async function inspectOnce(disk: Disk, folder: string, onEntry: RecordHandler["e
     snapshots.push(await inspectSnapshot(disk, folder, index, clusterSaltOf(identity)));
   }
   const newest = snapshots.at(-1) ?? null;
-  const damage = log.damage ?? damageOf(newest) ?? gapBetween(newest, log);
-  return { identity, ...log.report, snapshots, divergedAt: divergedIndex(names), damage };
+  const payloadFiles = await inspectPayloadFiles(disk, folder, snapshots, onProgress);
+  const missing = payloadFiles.find(({ isMissing, liveBytes }) => isMissing && liveBytes > 0) ?? null;
+  const damage = log.damage ?? damageOf(newest) ?? gapBetween(newest, log) ?? damageOf(missing);
+  return { identity, ...log.report, snapshots, payloadFiles, divergedAt: divergedIndex(names), damage };
 }
 
 async function inspectSnapshot(disk: Disk, folder: string, index: number, salt: number): Promise<SnapshotReport> {
   const file = snapshotName(index);
   try {
     const found = await verifySnapshot(disk, `${folder}/${file}`, salt);
-    const { term, bytes, pieces } = found;
+    const { term, bytes, pieces, files: payloadFiles, missingPayloads } = found;
     const damage = found.index === index ? null : { offset: 0, why: `this is the snapshot of entry ${found.index}` };
-    return { file, index, term, bytes, pieces, damage };
+    return { file, index, term, bytes, pieces, payloadFiles, missingPayloads, damage };
   } catch (error) {
-    return { file, index, term: null, bytes: null, pieces: null, damage: damageIn(error) };
+    const unknown = { term: null, bytes: null, pieces: null, payloadFiles: [], missingPayloads: 0 };
+    return { file, index, ...unknown, damage: damageIn(error) };
   }
 }
 
-/** Returns the details of `DATA_CORRUPT`, and throws any other error. */
-function damageIn(error: unknown): Omit<Damage, "file"> {
-  if (!hasCode(error, "DATA_CORRUPT")) throw error;
-  return { offset: Number(error.details["offset"]), why: String(error.details["why"]) };
-}
-
-const damageOf = (snapshot: SnapshotReport | null): Damage | null =>
-  snapshot === null || snapshot.damage === null ? null : { file: snapshot.file, ...snapshot.damage };
+const damageOf = (report: SnapshotReport | PayloadFileReport | null): Damage | null =>
+  report === null || report.damage === null ? null : { file: report.file, ...report.damage };
 
 /** Returns damage if the log starts after the end of the newest snapshot, because the entries in between are lost. */
 function gapBetween(newest: SnapshotReport | null, { report: { base }, baseAt }: LogInspection): Damage | null {
@@ -225,7 +242,7 @@ async function inspectLog(
     if (scan.damage !== null) return result({ file, offset: scan.end, why: scan.damage });
     tornBytes = scan.tornBytes;
   }
-  return result(missing === null ? null : { file: segmentName(missing), offset: 0, why: "the file is missing" });
+  return result(missing === null ? null : { file: segmentName(missing), ...MISSING });
 }
 
 class MinMax {

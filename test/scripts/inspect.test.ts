@@ -7,11 +7,13 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync,
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { saveBackup } from "../../src/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { clusterSaltOf } from "../../src/storage/identity.ts";
 import { encodeBackupHeader, IdentityFile, SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { scriptCommand } from "../end-to-end/cluster.ts";
 import { batchOf, PlainLog, walOptions } from "../storage/plain-log.ts";
+import { flipBit, withBacklog } from "../support/backlog.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("scripts: inspect");
@@ -155,6 +157,35 @@ test.slow("inspect prints the other nodes if the identity of one is damaged", as
   assert.is(JSON.parse(first ?? "").error.code, "DATA_CORRUPT");
   assert.is(JSON.parse(second ?? "").identity.node, "n2");
 });
+
+test.slow("inspect says that a node starts with a damaged payload file, but not with a missing one", () =>
+  withBacklog(async ({ node, dataDir, payloadFile }) => {
+    await node.close();
+    assert.match(run(dataDir).output, /^payloads-\S+ +10,\d+ +10,\d+ +none$[\s\S]*^No damage found\.$/m);
+    flipBit(payloadFile, 20);
+    const damaged = run(dataDir);
+    assert.is(damaged.code, 1);
+    assert.match(damaged.output, /^payloads-.* DAMAGED at byte 0: [\s\S]*^DAMAGED PAYLOADS\. The node can start\./m);
+    rmSync(payloadFile);
+    const missing = run(dataDir);
+    assert.is(missing.code, 1);
+    assert.match(missing.output, /^payloads-.* MISSING$[\s\S]*^The node does not start without it\./m);
+  }),
+);
+
+test.slow("inspect says that a backup and a snapshot lack a payload that was damaged before", () =>
+  withBacklog(async ({ folder, node, dataDir, payloadFile }) => {
+    assert.match(run(path.join(folder, "first.backup")).output, /of which [\d.]+ KiB are payloads of jobs/);
+    flipBit(payloadFile, 20);
+    const file = path.join(folder, "second.backup");
+    await saveBackup(node.client, file);
+    await node.close();
+    for (const { code, output } of [run(file), run(dataDir)]) {
+      assert.is(code, 1);
+      assert.match(output, "It lacks 1 damaged payload of jobs.");
+    }
+  }),
+);
 
 test("inspect prints one line for an invalid argument, and exits with 1", async () => {
   for (const [args, message] of [

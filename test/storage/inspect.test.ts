@@ -4,6 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { PayloadHandle } from "../../src/platform/codec/payload.ts";
 import { hasCode } from "../../src/platform/errors.ts";
 import type { Disk } from "../../src/platform/runtime/environment.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
@@ -180,6 +181,8 @@ test("inspect reports no damage if the log starts after a snapshot", async () =>
     term: 3,
     bytes,
     pieces: 1,
+    payloadFiles: [],
+    missingPayloads: 0,
     damage: null,
   });
   assert.equal([base, terms, damage], [3, [{ term: 4, first: 4, last: 4 }], null]);
@@ -345,6 +348,66 @@ test("inspect reports that the state of the node has diverged", async () => {
   await store.markDiverged(4);
   const { divergedAt, damage } = await look(disk);
   assert.equal([divergedAt, damage], [4, null]);
+});
+
+/** Writes two snapshots. The first has payload 1 in a file, and the second has payload 2 in another file. */
+async function payloadsOn(disk: MemoryDisk): Promise<{ store: SnapshotStore; older: string; newer: string }> {
+  const store = await SnapshotStore.open(disk, FOLDER, { salt: (await identityOn(disk)).clusterSalt });
+  const write = async (index: number): Promise<string> => {
+    const payload = new PayloadHandle(index, 300, new Uint8Array(300).fill(index));
+    const { files } = await store.write({ index, term: 1, configuration: new Uint8Array(0) }, [[payload]]);
+    return files[0]?.name ?? "";
+  };
+  return { store, older: await write(1), newer: await write(2) };
+}
+
+test("inspect checks the payload files of all snapshots, and reports its progress", async () => {
+  const disk = new MemoryDisk([FOLDER]);
+  const { older, newer } = await payloadsOn(disk);
+  const progress: string[] = [];
+  const found = await inspect(readOnly(disk), FOLDER, undefined, (bytes, total) => progress.push(`${bytes}/${total}`));
+  assert.equal(found.payloadFiles, [
+    { file: older, bytes: 308, liveBytes: 0, isMissing: false, damage: null },
+    { file: newer, bytes: 308, liveBytes: 308, isMissing: false, damage: null },
+  ]);
+  assert.equal(progress, ["308/616", "616/616"]);
+});
+
+test("only a missing payload file of the newest snapshot is damage that keeps the node from starting", async () => {
+  const disk = new MemoryDisk([FOLDER]);
+  const { older, newer } = await payloadsOn(disk);
+  const { clusterSalt: salt } = await identityOn(disk);
+  const file = await disk.open(`${FOLDER}/${newer}`, "existing");
+  await file.write(100, [Uint8Array.of(0)]);
+  await file.close();
+  await disk.remove(`${FOLDER}/${older}`);
+  const { payloadFiles, damage } = await look(disk);
+  assert.equal(
+    [...payloadFiles.map((one) => one.damage?.why), damage],
+    ["the file is missing", "the checksum of a payload does not match", null],
+  );
+  await SnapshotStore.open(disk, FOLDER, { salt });
+
+  await disk.remove(`${FOLDER}/${newer}`);
+  assert.equal((await look(disk)).damage, { file: newer, offset: 0, why: "the file is missing" });
+  assert.is(await codeOf(SnapshotStore.open(disk, FOLDER, { salt })), "DATA_CORRUPT");
+});
+
+test("a payload file that a running node deletes together with its snapshot is not missing", async () => {
+  const disk = new MemoryDisk([FOLDER]);
+  const { store, newer } = await payloadsOn(disk);
+  const running: Disk = {
+    ...readOnly(disk),
+    open: async (path, mode) => {
+      if (path.includes("payloads-")) await store.keepOnly(new Set([2]));
+      return disk.open(path, mode);
+    },
+  };
+  const { payloadFiles } = await inspect(running, FOLDER);
+  assert.equal(
+    payloadFiles.map(({ file, damage }) => [file, damage]),
+    [[newer, null]],
+  );
 });
 
 test.run();

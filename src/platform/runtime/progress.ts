@@ -8,11 +8,14 @@ const INTERVAL_MS = 5_000;
 export type OnProgress = (bytes: number, totalBytes: number) => void;
 
 /** Returns a function that calls `report` at most every five seconds, and not in the first five seconds. */
-export function limitProgress(clock: Pick<Clock, "nowMs">, report: OnProgress): OnProgress {
+export function limitProgress<Progress extends readonly unknown[] = Parameters<OnProgress>>(
+  clock: Pick<Clock, "nowMs">,
+  report: (...progress: Progress) => void,
+): (...progress: Progress) => void {
   let lastMs = clock.nowMs();
-  return (bytes, totalBytes) => {
+  return (...progress) => {
     if (clock.nowMs() < lastMs + INTERVAL_MS) return;
     lastMs = clock.nowMs();
-    report(bytes, totalBytes);
+    report(...progress);
   };
 }

@@ -4,16 +4,18 @@ import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { limitProgress, type OnProgress } from "../../platform/runtime/progress.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import {
   type Inspection,
   inspect,
   isNodeFolder,
+  type PayloadFileReport,
   type Range,
   type SnapshotReport,
   verifyBackup,
 } from "../../storage/index.ts";
-import { byteSize, colours, errorText, table } from "./console/index.ts";
+import { byteSize, colours, describeMissingPayloads, errorText, table } from "./console/index.ts";
 
 export const define = (command: Command) =>
   command
@@ -24,7 +26,15 @@ export const define = (command: Command) =>
     .argument("<path>", "the data directory of a node, a folder with several of them, or a backup")
     .option("--json", "print one JSON object per node");
 
-const { disk } = realEnvironment;
+const { clock, disk } = realEnvironment;
+/** Of more payload files than this, the text lists only the damaged ones. */
+const MAX_LISTED_FILES = 20;
+
+/** Prints to standard error, so that standard output has only the report. */
+const printProgress = (target: string): OnProgress =>
+  limitProgress(clock, (bytes, total) =>
+    console.error(`checked ${byteSize(bytes)} of ${byteSize(total)} in ${target}`),
+  );
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
@@ -37,17 +47,24 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   process.exitCode = isSound ? 0 : 1;
 }
 
-/** @throws ConclaveError `DATA_CORRUPT` */
-async function showBackup(file: string, isJson = false): Promise<true> {
-  const { cluster, index, term, bytes, pieces, ...origin } = await verifyBackup(disk, file);
-  const savedAt = new Date(origin.savedAt).toISOString();
-  if (isJson) console.log(JSON.stringify({ file, cluster, savedAt, index, term, bytes, pieces }));
-  else
-    console.log(
-      `Backup of cluster "${cluster}" up to index ${index} of term ${term}, ${byteSize(bytes)}\n` +
-        `Saved at ${savedAt}\n\n${NO_DAMAGE}`,
-    );
-  return true;
+/** @returns whether the backup has all of its payloads @throws ConclaveError `DATA_CORRUPT` */
+async function showBackup(file: string, isJson = false): Promise<boolean> {
+  const backup = await verifyBackup(disk, file, printProgress(file));
+  const { cluster, index, term, bytes, pieces, missingPayloads } = backup;
+  const savedAt = new Date(backup.savedAt).toISOString();
+  const payloadBytes = backup.files.reduce((sum, one) => sum + one.bytes, 0);
+  const payloads = payloadBytes === 0 ? "" : `, of which ${byteSize(payloadBytes)} are payloads of jobs`;
+  const verdict =
+    missingPayloads === 0
+      ? NO_DAMAGE
+      : colours.red(`The backup can be restored. ${describeMissingPayloads(missingPayloads)}`);
+  console.log(
+    isJson
+      ? JSON.stringify({ file, cluster, savedAt, index, term, bytes, pieces, payloadBytes, missingPayloads })
+      : `Backup of cluster "${cluster}" up to index ${index} of term ${term}, ${byteSize(bytes)}${payloads}\n` +
+          `Saved at ${savedAt}\n\n${verdict}`,
+  );
+  return missingPayloads === 0;
 }
 
 /** @returns whether no node has damaged data */
@@ -56,8 +73,8 @@ async function showNodes(folder: string, isJson = false): Promise<boolean> {
   for (const [i, dataDir] of (await dataDirsIn(folder)).entries()) {
     if (i > 0 && !isJson) console.log("\n");
     try {
-      const inspection = await inspect(disk, dataDir);
-      if (inspection.damage !== null || inspection.snapshots.some(({ damage }) => damage !== null)) isSound = false;
+      const inspection = await inspect(disk, dataDir, undefined, printProgress(dataDir));
+      if (hasDamage(inspection)) isSound = false;
       console.log(isJson ? JSON.stringify({ folder: dataDir, ...inspection }) : inspectionText(dataDir, inspection));
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
@@ -89,9 +106,15 @@ async function dataDirsIn(folder: string): Promise<string[]> {
 }
 
 const NO_DAMAGE = colours.green("No damage found.");
+const REPAIR = "It then copies the data of jobs from other members, and a job fails only if no member has its data.";
+
+const hasDamage = ({ damage, snapshots, payloadFiles }: Inspection): boolean =>
+  damage !== null ||
+  [...snapshots, ...payloadFiles].some((report) => report.damage !== null) ||
+  (snapshots.at(-1)?.missingPayloads ?? 0) > 0;
 
 function inspectionText(folder: string, inspection: Inspection): string {
-  const { identity, snapshots, segments, base, state, terms, tornBytes, divergedAt, damage } = inspection;
+  const { identity, snapshots, payloadFiles, segments, base, state, terms, tornBytes, divergedAt } = inspection;
   const isNew = !identity.admitted && terms.length === 0 && snapshots.length === 0;
   const parts = [
     `${colours.bold(identity.node)} of cluster "${identity.cluster}", in ${folder}`,
@@ -99,6 +122,7 @@ function inspectionText(folder: string, inspection: Inspection): string {
     state !== null &&
       `term ${state.term}, voted for ${state.votedFor ?? "none"}, committed up to index ${state.commitIndex}`,
     snapshots.length > 0 && table([["snapshot", "index", "term", "bytes", "damage"], ...snapshots.map(snapshotRow)]),
+    payloadFiles.length > 0 && payloadFilesText(payloadFiles),
     segments.length === 0
       ? "The log is empty."
       : table([
@@ -114,19 +138,50 @@ function inspectionText(folder: string, inspection: Inspection): string {
     terms.length > 0 &&
       table([["term", "entries"], ...terms.map(({ term, first, last }) => [`${term}`, rangeText([first, last])])]),
     tornBytes > 0 && `The last write is incomplete. The next start removes its ${grouped(tornBytes)} bytes.`,
-    damage === null ? NO_DAMAGE : colours.red(`DAMAGED: ${damage.file} at byte ${damage.offset}: ${damage.why}`),
+    hasDamage(inspection) ? colours.red(damageText(inspection)) : NO_DAMAGE,
     divergedAt !== null &&
       colours.red(`STATE DIVERGED at index ${divergedAt}. The node starts only with an empty data directory.`),
   ];
   return parts.filter((part) => part !== false).join("\n\n");
 }
 
+function damageText({ damage, snapshots, payloadFiles }: Inspection): string {
+  if (damage !== null) {
+    const text = `DAMAGED: ${damage.file} at byte ${damage.offset}: ${damage.why}`;
+    if (!payloadFiles.some(({ file }) => file === damage.file)) return text;
+    return `${text}\nThe node does not start without it. Put it back, or create an empty file with its name. ${REPAIR}`;
+  }
+  if (payloadFiles.some((one) => one.damage !== null && one.liveBytes > 0)) {
+    return `DAMAGED PAYLOADS. The node can start. ${REPAIR}`;
+  }
+  const count = snapshots.at(-1)?.missingPayloads ?? 0;
+  if (count > 0) return `The newest snapshot is intact, and the node can start. ${describeMissingPayloads(count)}`;
+  return "Only files of older snapshots are damaged. The node starts without them.";
+}
+
+function payloadFilesText(files: readonly PayloadFileReport[]): string {
+  const listed = files.length <= MAX_LISTED_FILES ? files : files.filter(({ damage }) => damage !== null);
+  const rowOf = (name: string, some: readonly PayloadFileReport[], damage: string): string[] => [
+    name,
+    grouped(some.reduce((sum, { bytes }) => sum + bytes, 0)),
+    grouped(some.reduce((sum, { liveBytes }) => sum + liveBytes, 0)),
+    damage,
+  ];
+  const rows = listed.map((one) => rowOf(one.file, [one], one.isMissing ? colours.red("MISSING") : damageCell(one)));
+  const intact = files.filter(({ damage }) => damage === null);
+  if (listed.length < files.length) rows.push(rowOf(`${grouped(intact.length)} intact files`, intact, "none"));
+  return table([["payload file", "bytes", "in use", "damage"], ...rows]);
+}
+
+const damageCell = ({ damage }: Pick<SnapshotReport, "damage">): string =>
+  damage === null ? "none" : colours.red(`DAMAGED at byte ${damage.offset}: ${damage.why}`);
+
 const snapshotRow = ({ file, index, term, bytes, damage }: SnapshotReport): string[] => [
   file,
   String(index),
   term === null ? "-" : String(term),
   bytes === null ? "-" : grouped(bytes),
-  damage === null ? "none" : colours.red(`DAMAGED at byte ${damage.offset}: ${damage.why}`),
+  damageCell({ damage }),
 ];
 
 const grouped = (number: number): string => number.toLocaleString("en");

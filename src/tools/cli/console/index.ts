@@ -19,6 +19,7 @@ export {
   byteSize,
   colourOf,
   colours,
+  describeMissingPayloads,
   errorColours,
   jsonText,
   leaderText,

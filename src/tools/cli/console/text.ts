@@ -50,8 +50,11 @@ export function table(rows: readonly (readonly string[])[]): string {
 
 const widthOf = (text: string): number => stripVTControlCharacters(text).length;
 
-export const byteSize = (bytes: number): string =>
-  bytes < 2 ** 20 ? `${(bytes / 2 ** 10).toFixed(1)} KiB` : `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+export { byteSize } from "../../../platform/byte-size.ts";
+
+/** Describes the damaged payloads that a backup or a snapshot lacks. */
+export const describeMissingPayloads = (count: number): string =>
+  `It lacks ${count} damaged ${count === 1 ? "payload" : "payloads"} of jobs. A job fails if no node has its data.`;
 
 const utf8 = new TextDecoder("utf-8", { fatal: true });
 
