@@ -9,6 +9,7 @@ import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import { startClusterOfReplicas } from "../server/discovery/bootstrap.ts";
 import { parseDiscover } from "../server/discovery/search.ts";
 import { bootstrapNode } from "../server/index.ts";
+import { harmless } from "../transport/mailbox/index.ts";
 import { resolveDataDir } from "./data-dir.ts";
 import { securityOf } from "./environment.ts";
 import { configOf, JOIN_OPTIONS, type JoinOptions } from "./options.ts";
@@ -36,7 +37,7 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
 
 /**
  * Lets a new cluster start as soon as a majority of its nodes runs. Otherwise the first start needs all of them. With
- * `restore`, the new cluster starts with the state of that backup.
+ * `restore`, the new cluster starts with the state of that backup, and `onEvent` gets the progress.
  *
  * Call it once in the life of a cluster, for one node that is not running. Do not call it at every start of your
  * program, because it could start a second cluster after a disk was lost.
@@ -79,6 +80,7 @@ export async function bootstrap(
     machine: machineOf(options),
     restore: resolveBackup(options.restore),
     clockOffsetMs: options.clockOffsetMs,
+    onEvent: harmless(options.onEvent ?? (() => {})),
   });
 }
 

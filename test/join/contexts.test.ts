@@ -204,7 +204,7 @@ const OTHER_CALLBACKS = [
   // The tests above cover these functions, each of which treats all of its callbacks alike.
   /^(join|connect|Client|TestCluster\.(connect|restart)|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
   // These share `ScheduledJob` with `runInOneProcess`, call their callback from a promise of the caller, or never call it.
-  /^(oneProcessModule|InOneProcess|Store\.\w+|KeyvStore\.on|bootstrap)\(/,
+  /^(oneProcessModule|InOneProcess|Store\.\w+|KeyvStore\.on|bootstrap|saveBackup)\(/,
   // The program implements these interfaces.
   /^(Clock|Network|TraceContexts|StateMachine|PostgresPool|CronerJob|OpenTelemetryApi)\./,
 ];

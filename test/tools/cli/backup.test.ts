@@ -8,7 +8,14 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { testRestore } from "../../../src/backup.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { type ClusterNode, type JoinOptions, join, realEnvironment, saveBackup } from "../../../src/index.ts";
+import {
+  bootstrap,
+  type ClusterNode,
+  type JoinOptions,
+  join,
+  realEnvironment,
+  saveBackup,
+} from "../../../src/index.ts";
 import { verifyBackup } from "../../../src/storage/index.ts";
 import { addBackup, checkContinues, listBackups } from "../../../src/tools/cli/backup-folder.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
@@ -16,6 +23,7 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { testClusterWithHooks } from "../../../src/tools/testing/test-cluster.ts";
 import { Running, scriptCommand } from "../../end-to-end/cluster.ts";
 import { overrideMachine } from "../../simulator/checkers/observed-machine.ts";
+import { flipBit, withBacklog } from "../../support/backlog.ts";
 import { codeOf } from "../../support/network.ts";
 import { STEADY_CHILD } from "../../support/steady-clock.ts";
 import { suite } from "../../support/suite.ts";
@@ -127,6 +135,8 @@ test.slow("without a temporary folder, a command receives the backup and its ori
       const [name = ""] = readdirSync(folder).filter((other) => other !== "a");
       assert.is(name, `${(await verifyBackup(realEnvironment.disk, path.join(folder, name))).clusterId}.backup`);
       assert.match((await run("--exec", "exit 3")).output, "has ended with exit code 3");
+      for (let i = 0; i < 34; i++) await node.client.queue("videos").push(new Uint8Array(1_000_000));
+      assert.match((await run(...upload)).output, /TOO_LARGE Nothing is saved: .* Set TMPDIR/);
     },
     { isEmpty: true, env: { TMPDIR: "/dev/null" } },
   ),
@@ -203,13 +213,56 @@ test.slow("a backup with a state machine that the command does not have is saved
   );
 });
 
+test("saveBackup reports the progress of the download, and then of the check", () =>
+  withBacklog(async ({ folder, node }) => {
+    const steps = new Map<string, readonly number[]>();
+    const { bytes } = await saveBackup(node.client, path.join(folder, "a.backup"), {
+      onProgress: (progress) => steps.set(progress.step, [progress.bytes, progress.totalBytes]),
+    });
+    assert.equal(
+      [...steps],
+      ["downloaded", "checked"].map((step) => [step, [bytes, bytes]]),
+    );
+  }));
+
+test.slow("a backup that lacks a damaged payload is saved with a warning", () =>
+  withBacklog(async ({ folder, url, payloadFile }) => {
+    flipBit(payloadFile, 20);
+    const [runtime, script] = scriptCommand("conclave.ts");
+    for (const args of [
+      ["backup", "--url", url, "--to", path.join(folder, "backups")],
+      ["client", "--url", url, "backup", path.join(folder, "a.backup")],
+    ]) {
+      const running = new Running(runtime, [...script, ...args], { NO_COLOR: "1", ...STEADY_CHILD });
+      assert.is((await running.exited).code, 0);
+      assert.match(running.output + running.errors, "It lacks 1 damaged payload of jobs.");
+    }
+  }),
+);
+
+test("bootstrap passes the progress of a long restore to onEvent", () =>
+  withBacklog(async ({ folder, url }) => {
+    let nowMs = 0;
+    const clock = { ...realEnvironment.clock, nowMs: () => (nowMs += 5_000) };
+    const steps = new Set<string>();
+    await bootstrap({
+      id: "b",
+      peers: { b: url },
+      dataDir: folder,
+      restore: path.join(folder, "first.backup"),
+      environment: { ...realEnvironment, clock },
+      onEvent: (event) => event.type === "restore-progress" && steps.add(event.step),
+    });
+    assert.equal([...steps], ["checked", "copied"]);
+  }));
+
 test("a backup with intact checksums whose content can't be loaded is reported", async () => {
   const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-backup-test-"));
   const file = path.join(folder, "bytes.backup");
   const machine = overrideMachine(new KeyValueMachine(), { snapshot: () => [Uint8Array.of(1, 2, 3)] });
   const cluster = await testClusterWithHooks({ nodes: 1 }, () => ({ machine }));
-  const { index } = await saveBackup(cluster.client, file);
-  assert.is(await codeOf(testRestore(realEnvironment.disk, file, index)), "DATA_CORRUPT");
+  const backup = await saveBackup(cluster.client, file);
+  assert.is(await codeOf(testRestore(realEnvironment.disk, file, backup)), "DATA_CORRUPT");
   await cluster.close();
   rmSync(folder, { recursive: true });
 });

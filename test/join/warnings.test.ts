@@ -1,0 +1,24 @@
+/** The process warnings of a node without `onEvent`. */
+
+// @own-process: it replaces the output of warnings.
+
+import * as assert from "uvu/assert";
+import { warnOfFailures } from "../../src/join/warnings.ts";
+import { warningOutput } from "../../src/platform/runtime/warning.ts";
+import { suite } from "../support/suite.ts";
+
+const test = suite("join: warnings");
+
+test("failing snapshots cause one warning with their reason, and a disk quota of 0 names them as its cause", () => {
+  const warnings: string[] = [];
+  warningOutput.emit = (text, detail) => void warnings.push(text + detail);
+  for (const index of [7, 8]) warnOfFailures({ type: "snapshot-failed", reason: `no space for snapshot ${index}` });
+  for (const diskQuotaBytes of [0, 100])
+    warnOfFailures({ type: "disk-quota-nearly-used", diskBytes: 70, diskQuotaBytes });
+  assert.is(warnings.length, 3);
+  assert.match(warnings[0] ?? "", /can't save a snapshot.*no space for snapshot 7/);
+  assert.match(warnings[1] ?? "", /^The disk quota is 0.* can't save snapshots/);
+  assert.match(warnings[2] ?? "", /^The cluster nears its disk quota/);
+});
+
+test.run();
