@@ -33,8 +33,8 @@ export function getDefaultQuota(memoryBytes = Number.POSITIVE_INFINITY): number 
 }
 
 export class QuotaKeeper {
-  /** How many commands were rejected while this node was the leader. */
-  rejectedCount = 0;
+  /** The number of commands that each quota has rejected while this node was the leader. */
+  readonly rejectedCounts = { memory: 0, disk: 0 };
   readonly #context: NodeContext;
   /**
    * The quota that each member has most recently named. A member that is down keeps its value, because it might come
@@ -91,7 +91,7 @@ export class QuotaKeeper {
     for (const outcome of applied.outcomes) {
       if (outcome.type !== "over-quota") continue;
       (outcome.isDisk ? this.#diskWarning : this.#memoryWarning).rejected ??= outcome;
-      if (raft.role.name === "leader") this.rejectedCount++;
+      if (raft.role.name === "leader") this.rejectedCounts[outcome.isDisk ? "disk" : "memory"]++;
     }
   }
 

@@ -32,6 +32,8 @@ const MIN_COPIED_FILES = 32;
 export class PayloadStore {
   /** Called when a file is first found to be damaged. The next snapshot replaces the file. */
   onDamaged: (error: ConclaveError) => void = () => {};
+  /** The number of files that were found to be damaged, including those that are replaced by now. */
+  damagedFileCount = 0;
   readonly #disk: Disk;
   readonly #folder: string;
   readonly #smallFileBytes: number;
@@ -251,6 +253,7 @@ export class PayloadStore {
   #report(name: string, error: ConclaveError): void {
     if (this.#damagedFiles.has(name)) return;
     this.#damagedFiles.add(name);
+    this.damagedFileCount++;
     this.onDamaged(error);
   }
 

@@ -4,14 +4,16 @@ import type { MemberView } from "../../transport/protocol/node.ts";
 import type { Recording } from "../../transport/protocol/recording.ts";
 import type { NodeContext } from "../context.ts";
 import type { Peers } from "../membership/peers.ts";
+import { describeQuotas, type QuotaSizes } from "./quota-use.ts";
 
 type RecordingContext = Pick<NodeContext, "cluster" | "raft" | "recorder" | "getHosting"> & {
   readonly peers: Pick<Peers, "isLinked">;
+  readonly replica?: QuotaSizes;
 };
 
 /** Returns a `Recording` with the records after the number `after`, as JSON. */
 export function getRecording(
-  { cluster, raft, peers, recorder, getHosting }: RecordingContext,
+  { cluster, raft, peers, recorder, replica, getHosting }: RecordingContext,
   members: readonly MemberView[],
   after: number,
 ): string {
@@ -31,6 +33,7 @@ export function getRecording(
       isLinked: id === ownId || peers.isLinked(id),
     })),
     hosting: getHosting?.(),
+    quotas: replica && describeQuotas(replica),
     next,
     hasMore,
     endMs: null,

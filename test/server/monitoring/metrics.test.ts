@@ -3,8 +3,11 @@
 import { readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { saveBackup } from "../../../src/index.ts";
 import { VERSION } from "../../../src/server/version.ts";
 import { PROJECT } from "../../end-to-end/cluster.ts";
+import { flipBit, withBacklog } from "../../support/backlog.ts";
+import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "../in-process.ts";
@@ -14,7 +17,7 @@ const test = virtualSuite("node: metrics");
 type Metrics = ReadonlyMap<string, number>;
 
 /** Returns the value of each sample, by its name and labels. */
-async function read(cluster: InProcessCluster, id: string): Promise<Metrics> {
+async function read(cluster: Pick<InProcessCluster, "urlOf">, id: string): Promise<Metrics> {
   const response = await fetch(`${cluster.urlOf(id).replace(/^ws/, "http")}/metrics`);
   assert.is(response.headers.get("content-type"), "text/plain; version=0.0.4; charset=utf-8");
   const lines = (await response.text()).split("\n").filter((line) => line !== "" && !line.startsWith("#"));
@@ -44,6 +47,26 @@ test.real("the metrics of a leader change with a command and a message", () =>
     assert.is(after.get("conclave_server_reads_pending"), 0);
     assert.is(after.get("conclave_disk_snapshot_bytes"), 0);
     assert.is(after.get(`conclave_info{cluster="test",node="${leader}",version="${VERSION}"}`), 1);
+  }),
+);
+
+test.real("the metrics and the page show the disk quota, and the metrics its rejections and damaged payloads", () =>
+  withBacklog(async ({ folder, node, url, payloadFile }) => {
+    const before = await read({ urlOf: () => url }, "a");
+    assert.is(before.get("conclave_disk_quota_bytes"), 8 * 2 ** 20);
+    assert.is(before.get("conclave_disk_payload_bytes"), readFileSync(payloadFile).byteLength);
+    flipBit(payloadFile, 20);
+    await saveBackup(node.client, path.join(folder, "a.backup"));
+    const push = () => node.client.queue("videos").push(new Uint8Array(1_000_000));
+    for (let i = 0; i < 7; i++) await push();
+    assert.is(await codeOf(push()), "QUOTA_EXCEEDED");
+    const after = await read({ urlOf: () => url }, "a");
+    assert.ok(growth(before, after, "disk_quota_used_bytes") > 7_000_000);
+    const names = ["disk_quota_rejections_total", "disk_damaged_payload_files_total", "disk_damaged_payloads"];
+    for (const name of names) assert.is(growth(before, after, name), 1, name);
+    assert.is(growth(before, after, "state_quota_rejections_total"), 0);
+    const { quotas } = JSON.parse(await (await fetch(`${url.replace(/^ws/, "http")}/ui/recording?after=0`)).text());
+    assert.equal(quotas.disk, { text: "83 % of 8.0 MiB", state: "nearly-used" });
   }),
 );
 

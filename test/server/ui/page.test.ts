@@ -163,10 +163,12 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
   const queue = { name, status: cell, figures: [{ label: MARKUP, cell }], chart: [[1, 1, 1]], buttons: [] };
   const queues = [{ ...queue, lastFailure: { reason: name, ago: MARKUP } }];
   const trouble = { title: MARKUP, details: MARKUP, link: { text: MARKUP, command: ["javascript:alert(1)"] } };
+  const use = { text: MARKUP, state: "has-room" } as const;
+  const quotas = { memory: use, disk: use };
   return {
     "/ui/overview": { trouble, queues, queueCount: 1, failedCount: 1, others: null, period: MARKUP },
     "/ui/listing": { tables: [table], search: { label: MARKUP, text: MARKUP, command: [null] } },
-    "/ui/recording": recording(MARKUP, records, { cluster: MARKUP, members, endMs: START_MS + 2_300 }),
+    "/ui/recording": recording(MARKUP, records, { cluster: MARKUP, members, quotas, endMs: START_MS + 2_300 }),
     "/ui/access": { isAdmin: true, processes: null },
     "/ui/data": {
       keys: part({ key: MARKUP, value, revision: 1 }),
@@ -203,7 +205,7 @@ inBrowser("names and values from a cluster or a recording never become elements,
     await page.getByRole("link", { name: "Members" }).click();
     await seeText("member-rows");
     await page.getByRole("link", { name: "Overview" }).click();
-    await seeText("title", "summary", "advice", "overview-queues", "overview-locks");
+    await seeText("title", "summary", "advice", "quotas", "overview-queues", "overview-locks");
     await page.getByRole("link", { name: "Queues" }).click();
     await page.getByRole("button", { name: "Retry" }).click();
     await seeText("tables", "question", "consequence");

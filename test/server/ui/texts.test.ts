@@ -3,6 +3,7 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
+import { describeQuotas } from "../../../src/server/monitoring/quota-use.ts";
 import { electionAt, findElections } from "../../../src/server/ui/browser/elections.ts";
 import { explain, timeOfStep } from "../../../src/server/ui/browser/explanation.ts";
 import { History } from "../../../src/server/ui/browser/history.ts";
@@ -15,6 +16,7 @@ import {
   verdictOf,
   withApplication,
   withoutApplication,
+  withQuotas,
 } from "../../../src/server/ui/browser/verdict.ts";
 import { suite } from "../../support/suite.ts";
 import {
@@ -51,6 +53,38 @@ test("the verdict of a shared node names its process and its storage, also in a 
   assert.equal([title, details], ["Healthy.", "The data is in /srv/shop. The node runs in web-1, pid 7\\n."]);
   assert.match(verdictOf({ ...moment, atMs: 0 }).details, "The node runs in an earlier process.");
   assert.is(verdictOf({ ...moment, leader: null }).title, "No process runs the node. Calls wait.");
+});
+
+test("the verdict names a quota that is nearly used, after any problem of the cluster", () => {
+  const healthy = verdictOf(momentAt(healthyCluster(), START_MS + 500));
+  const sizes = { stateBytes: 10, quotaBytes: 100, diskBytes: 69, diskQuotaBytes: 100 };
+  const verdictIf = (changes: object, cluster = healthy) =>
+    withQuotas(cluster, describeQuotas({ ...sizes, ...changes }));
+  assert.is(verdictIf({}), healthy);
+  assert.is(verdictIf({ stateBytes: 70 }).title, "The memory quota is nearly used.");
+  assert.is(verdictIf({ diskBytes: 70 }).title, "The disk quota is nearly used.");
+  assert.is(verdictIf({ diskQuotaBytes: 0 }).title, "New jobs are rejected, because snapshots fail.");
+  const { title, details } = verdictIf({ diskBytes: 70 }, verdictOf(momentAt(clusterWithElection(), START_MS + 3_000)));
+  assert.is(title, "It works, but n1 is down.");
+  assert.match(details, /The disk quota is nearly used\.$/);
+});
+
+test("What happened names damaged payloads, their repair, and the queue that a quota rejects", () => {
+  const history = new History();
+  const records = [
+    event(1, "payloads-damaged", { reason: "" }),
+    event(2, "payloads-repaired", { from: "n2", count: 1 }),
+    event(3, "disk-quota-exceeded", { machine: "queues", name: "mails" }),
+  ];
+  history.add(recording("n1", records), 0, START_MS + 10);
+  assert.equal(
+    describe(history, []).map(({ text, details }) => `${text} ${details}`.trim()),
+    [
+      "The disk of n1 has damaged the data of jobs.",
+      "n1 replaced damaged data by the copy of n2.",
+      "The disk quota has no room on n1. It rejects more data of mails.",
+    ],
+  );
 });
 
 test("the verdict gives the command to type", () => {

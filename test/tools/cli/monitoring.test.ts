@@ -66,6 +66,9 @@ const SERIES = [
   ["conclave_state_bytes{", "60x30", "80x30"],
   ["conclave_state_quota_bytes{", "100x30", "100x30"],
   ["conclave_state_quota_rejections_total{", "3x30", "0+1x30"],
+  ["conclave_disk_quota_used_bytes{", "60x30", "80x30"],
+  ["conclave_disk_quota_bytes{", "100x30", "100x30"],
+  ["conclave_disk_quota_rejections_total{", "3x30", "0+1x30"],
   ["conclave_disk_full{", "0x30", "1x30"],
   ["conclave_server_state_diverged{", "0x30", "1x30"],
   ["conclave_event_loop_delay_seconds{", "1x30", "1.5x30"],
@@ -84,6 +87,7 @@ const LAST = "conclave_server_last_index";
 const COMMITTED = "conclave_server_proposals_committed_total";
 const APPLIED = "conclave_server_proposals_applied_total";
 const BACKUP = "conclave_backup_last_success_timestamp_seconds";
+const DAMAGED = "conclave_disk_damaged_payloads";
 const DONE = 'conclave_queue_completed_jobs_total{queue="mails",';
 const FAILED = 'conclave_queue_failed_jobs_total{queue="mails",cause="error",';
 const EVICTED = 'conclave_queue_evicted_jobs_total{queue="mails",';
@@ -139,6 +143,24 @@ const SITUATIONS: readonly Situation[] = [
     series: { conclave_server_failure_tolerance: ["1x20", "1x5 0x15"], conclave_server_has_leader: both("1x20") },
     at: "15m",
     firing: '{alertname="ConclaveNoFailureTolerance",instance="n2"}',
+  },
+  {
+    name: "a disk quota of 0",
+    series: { conclave_disk_quota_bytes: both("100x5 0x15"), conclave_disk_quota_used_bytes: both("10x20") },
+    at: "15m",
+    firing: '{alertname="ConclaveSnapshotsFail",instance="n1"}',
+  },
+  {
+    name: "a payload file that was repaired between two scrapes",
+    series: { conclave_disk_damaged_payload_files_total: ["0x20", "0x5 1x15"], [DAMAGED]: both("0x20") },
+    at: "15m",
+    firing: '{alertname="ConclavePayloadsDamaged",instance="n2"}',
+  },
+  {
+    name: "a payload that a node has lost before its restart",
+    series: { [DAMAGED]: ["1x20", "0x20"] },
+    at: "15m",
+    firing: '{alertname="ConclavePayloadsDamaged",instance="n1"}',
   },
   {
     name: "a replica of another cluster",

@@ -1,7 +1,13 @@
 /** Collects what the nodes have recorded, on one time axis. For a running cluster, it keeps the last ten minutes. */
 
 import type { Hosting } from "../../../transport/protocol/hosting.ts";
-import type { RecordedMessage, RecordedState, Recording, TimedRecord } from "../../../transport/protocol/recording.ts";
+import type {
+  Quotas,
+  RecordedMessage,
+  RecordedState,
+  Recording,
+  TimedRecord,
+} from "../../../transport/protocol/recording.ts";
 
 export const HISTORY_MS = 600_000;
 const MAX_RECORDS = 40_000;
@@ -65,6 +71,8 @@ export interface MembersAt extends Timed {
 }
 
 export class NodeHistory {
+  /** The use of the quotas, according to the newest answer. */
+  quotas: Quotas | null = null;
   readonly id: string;
   /** The start of the node's process, by the node's own clock. */
   startedMs = 0;
@@ -151,6 +159,7 @@ export class History {
     for (const record of recording.records) this.#addRecord(node, record, record.atMs - aheadMs);
     this.#endOutage(node, recording, aheadMs, answeredMs);
     node.answeredMs = answeredMs;
+    node.quotas = recording.quotas ?? null;
     node.linked = new Set(recording.members.flatMap(({ id, isLinked }) => (isLinked ? [id] : [])));
     const lastRecord = recording.records.at(-1);
     this.#noteMembers(recording, lastRecord === undefined ? answeredMs : lastRecord.atMs - aheadMs);

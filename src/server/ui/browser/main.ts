@@ -20,12 +20,12 @@ import { Recordings } from "./recordings.ts";
 import { drawRing } from "./ring.ts";
 import { describe } from "./sentences.ts";
 import { Server } from "./server.ts";
-import { connectionVerdict, DATA_ONLY, drawVerdict } from "./status.ts";
+import { connectionVerdict, DATA_ONLY, drawQuotas, drawVerdict } from "./status.ts";
 import { html, nothing, render } from "./template.ts";
 import { clock, duration, milliseconds } from "./text.ts";
 import { connectTheme } from "./theme.ts";
 import { drawTimeline, type Range } from "./timeline.ts";
-import { type Verdict, verdictOf, withApplication, withoutApplication } from "./verdict.ts";
+import { type Verdict, verdictOf, withApplication, withoutApplication, withQuotas } from "./verdict.ts";
 
 /** The live view is this far behind the present, so that the records of all nodes have arrived. */
 const DELAY_MS = 700;
@@ -172,10 +172,14 @@ function drawCurrentVerdict(moment: Moment, newestMs: number): void {
   const isPast = !playback.isPresent(newestMs);
   const past = isPast ? { newest: presentVerdict(momentAt(history, newestMs)), agoMs: newestMs - moment.atMs } : null;
   drawVerdict(isPast ? verdictOf(moment, server.access?.processes) : presentVerdict(moment), past, isReplay());
+  drawQuotas(isPast ? null : quotasOf(moment));
 }
 
+/** Returns the numbers of the leader, because a follower can be behind. */
+const quotasOf = ({ leader }: Moment) => (leader === null ? null : history.node(leader.id).quotas);
+
 function presentVerdict(moment: Moment): Verdict {
-  const cluster = verdictOf(moment, server.access?.processes);
+  const cluster = withQuotas(verdictOf(moment, server.access?.processes), quotasOf(moment));
   if (server.access !== null) return withApplication(cluster, application.state);
   return moment.nodes.length === 1 && !isReplay() ? withoutApplication(cluster) : cluster;
 }

@@ -70,6 +70,16 @@ function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
       return [sentence(atMs, "warn", `The disk of ${node} is full.`, "It writes nothing until there is space.")];
     case "disk-has-space":
       return [sentence(atMs, "plain", `The disk of ${node} has space again.`)];
+    case "payloads-damaged":
+      return [sentence(atMs, "bad", `The disk of ${node} has damaged the data of jobs.`, text("reason"))];
+    case "payloads-repaired":
+      return [sentence(atMs, "plain", `${node} replaced damaged data by the copy of ${text("from")}.`)];
+    case "quota-exceeded":
+    case "disk-quota-exceeded": {
+      const quota = event.type === "quota-exceeded" ? "memory" : "disk";
+      const owner = text("name") || text("machine") || "the store";
+      return [sentence(atMs, "bad", `The ${quota} quota has no room on ${node}.`, `It rejects more data of ${owner}.`)];
+    }
     case "stalled":
       if (Number(event["lagMs"]) < MIN_STALL_MS) return [];
       return [sentence(atMs, "warn", `${node} was blocked for ${duration(Number(event["lagMs"]))}.`)];

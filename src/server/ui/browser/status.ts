@@ -1,5 +1,6 @@
 /** Draws the sentence at the top, and what is wrong if the page cannot see the cluster. */
 
+import type { Quotas } from "../../../transport/protocol/recording.ts";
 import { element, setText } from "./dom.ts";
 import { drawLink } from "./listing.ts";
 import { HEADLINE } from "./marks.ts";
@@ -23,6 +24,14 @@ export function drawVerdict(verdict: Verdict, past: Past | null = null, isRecord
   setText("title", title);
   setText("summary", details);
   render(past === null ? drawAdvice(verdict) : drawPast(past, isRecording), element("advice"));
+}
+
+export function drawQuotas(quotas: Quotas | null): void {
+  const drawn =
+    quotas &&
+    html`<span class="${quotas.memory.state}">Memory quota: ${quotas.memory.text}</span>
+      <span class="${quotas.disk.state}">Disk quota: ${quotas.disk.text}</span>`;
+  render(drawn ?? nothing, element("quotas"));
 }
 
 function drawAdvice({ advice, link }: Verdict) {

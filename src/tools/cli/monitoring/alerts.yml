@@ -133,7 +133,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "The state on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
+          summary: "The state on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory quota"
           runbook: >-
             Find what grows in `conclave_machine_bytes` and delete data, or give every node more memory: from 81 % on, the largest
             queue, machine or store is not allowed to grow.
@@ -142,9 +142,46 @@ groups:
         expr: increase(conclave_state_quota_rejections_total[5m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} rejects writes, because the quota has no room for them"
+          summary: "{{ $labels.instance }} rejects writes, because the memory quota has no room for them"
           runbook: >-
             The event `quota-exceeded` in the log names the data: delete some of it, or restart the nodes one by one with more memory.
+
+      - alert: ConclaveDiskQuotaNearlyUsed
+        expr: conclave_disk_quota_used_bytes / (conclave_disk_quota_bytes > 0) >= 0.7
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The jobs on {{ $labels.instance }} use {{ $value | humanizePercentage }} of the disk quota"
+          runbook: >-
+            Find the queue that grows in `conclave_queue_jobs`, and run or remove its jobs. Or give the nodes more disk space, and raise
+            `diskQuotaBytes` if it is set or you use PostgreSQL: from 90 % on, the queue gets no new jobs.
+
+      - alert: ConclaveDiskQuotaExceeded
+        expr: increase(conclave_disk_quota_rejections_total[5m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects jobs, because the disk quota has no room for them"
+          runbook: >-
+            The event `disk-quota-exceeded` in the log names the queue: run or remove its jobs. Or give the nodes more disk space,
+            and raise `diskQuotaBytes` if it is set or you use PostgreSQL.
+
+      - alert: ConclaveSnapshotsFail
+        expr: conclave_disk_quota_bytes == 0 and conclave_server_is_leader == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects all new jobs, because snapshots can't be saved"
+          runbook: >-
+            The event `snapshot-failed` in the log of the leader, or of its followers, has the reason. Usually a disk is full.
+
+      - alert: ConclavePayloadsDamaged
+        expr: increase(conclave_disk_damaged_payload_files_total[1h]) > 0 or conclave_disk_damaged_payloads > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has damaged the data of jobs"
+          runbook: >-
+            Check or replace that disk. The node copies the data from other members by itself. If `conclave_disk_damaged_payloads`
+            stays above 0, start the members that are down. Jobs whose data no member has fail: remove them, and add them again.
 
       # All nodes export the same counters of jobs. These two use `delta` of the highest value, because `increase` would
       # take a node that replays its log for a reset of the counter.

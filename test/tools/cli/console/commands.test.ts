@@ -43,6 +43,8 @@ const REPORTS: readonly NodeReport[] = [
     isDiskFull: false,
     stateBytes: 2 ** 28,
     quotaBytes: 2 ** 30,
+    diskBytes: 2 ** 33,
+    diskQuotaBytes: 2 ** 34,
     lagMs: 12,
     failureTolerance: 0,
     health: {},
@@ -347,10 +349,16 @@ test("status shows every node, also an unreachable one with the reason", async (
   const [head = "", first = "", second = ""] = run.printed[0]?.split("\n") ?? [];
   assert.match(
     head,
-    /^node +version +role +term +last index +committed +applied +quota used +loop delay +connections$/,
+    /^node +version +role +term +last index +committed +applied +memory quota +disk quota +loop delay +connections$/,
   );
-  assert.match(first, /^n1 +1\.0\.0 +leader +3 +10 +9 +8 +25 % of 1024\.0 MiB +12 ms +n2 down, n3$/);
+  assert.match(first, /^n1 +1\.0\.0 +leader +3 +10 +9 +8 +25 % of 1024\.0 MiB +50 % of 16\.0 GiB +12 ms +n2 down, n3$/);
   assert.match(second, /^n2 +unreachable/);
+});
+
+test("status names the cause of a disk quota of 0", async () => {
+  const run = start("status", [{ ...REPORTS[0], diskQuotaBytes: 0 }]);
+  await run.result;
+  assert.match(run.printed[0] ?? "", / MiB +0, as snapshots fail +12 ms/);
 });
 
 test("status reports no failure tolerance if a follower can't reach another one", async () => {
@@ -630,7 +638,7 @@ test("backup writes a file", async () => {
     });
   const saved = await run("backup data/a.backup");
   const { bytes } = await verifyBackup(disk, FILE);
-  assert.equal(saved, { file: FILE, cluster: "demo", index: 1, bytes });
+  assert.equal(saved, { file: FILE, cluster: "demo", index: 1, bytes, missingPayloads: 0 });
   assert.equal(disk.paths(), [FILE]);
   await run("backup data/a.backup --node n2");
   assert.equal(given, [{}, { node: "n2" }]);
