@@ -43,6 +43,7 @@ export class DiskQuotaKeeper {
 
   /** Updates the offer of this node, in the background. */
   measure(): void {
+    if (this.#context.diskQuotaBytes === Number.POSITIVE_INFINITY) return;
     this.#measuring = this.#measuring.then(async () => {
       const { raft, peers, state, requestMaintenance } = this.#context;
       const [offer, before] = [await this.#getOffer(), this.#offers.get(raft.config.id)];

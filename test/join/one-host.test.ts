@@ -380,16 +380,18 @@ test("a backup moves the data from one host to three nodes, and back", async () 
   assert.is((await restored.client.get("greeting", LONG_TIMEOUT))?.value, "hello again");
 });
 
-test("the client of the command line runs the node only while no program does, and keeps its quota", async () => {
+test("the client of the command line runs the node only while no program does, and keeps its quotas", async () => {
   const dataDir = createFolder();
   assert.match(await errorOf(connectByOptions({ dataDir })), /^INVALID_ARGUMENT No program has stored data/);
   const quotaBytes = 8 * 1024 * 1024;
-  const first = await joinSeparately(dataDir, { quotaBytes });
+  const first = await joinSeparately(dataDir, { quotaBytes, diskQuotaBytes: 2 * quotaBytes });
   await first.client.put("greeting", "hi", LONG_TIMEOUT);
   await first.close();
   await using client = (await connectByOptions({ dataDir })).client;
   await client.put("greeting", "hello", LONG_TIMEOUT);
-  assert.match(JSON.stringify(await client.cluster.status()), `"quotaBytes":${quotaBytes},`);
+  const status = JSON.stringify(await client.cluster.status());
+  assert.match(status, `"quotaBytes":${quotaBytes},`);
+  assert.match(status, `"diskQuotaBytes":${2 * quotaBytes},`);
   await using second = await joinSeparately(dataDir);
   await until(() => second.isLeader);
   assert.equal([(await client.get("greeting", LONG_TIMEOUT))?.value, second.isLeader], ["hello", true]);
