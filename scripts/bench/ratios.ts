@@ -33,7 +33,7 @@ export function report(
   if (save !== undefined) writeFileSync(save, `${json}\n`);
 }
 
-const markdown = ([header = [], ...rows]: readonly (readonly string[])[]): string => {
+export const markdown = ([header = [], ...rows]: readonly (readonly string[])[]): string => {
   const widths = header.map((_, i) => Math.max(3, ...[header, ...rows].map((row) => row[i]?.length ?? 0)));
   return [header, widths.map((width) => "-".repeat(width)), ...rows]
     .map((row) => `| ${row.map((cell, i) => cell.padEnd(widths[i] ?? 0)).join(" | ")} |`)
@@ -41,7 +41,7 @@ const markdown = ([header = [], ...rows]: readonly (readonly string[])[]): strin
 };
 
 /** Formats a number with two significant digits, because further digits would be noise. */
-const short = (value: number): string => grouped(Number(value.toPrecision(2)), 6);
+export const short = (value: number): string => grouped(Number(value.toPrecision(2)), 6);
 
 /** Returns Conclave's rate as a multiple of each other system's rate, compared round by round. Conclave comes first. */
 export const ratiosOf = ({ measurements }: Comparison) =>

@@ -36,7 +36,7 @@ export const LOG_EVERY_SECOND: Settings = ["appendonly yes", "appendfsync everys
 /** An acknowledged write is on the disk. */
 export const LOG_ALWAYS: Settings = ["appendonly yes", "appendfsync always", "maxmemory-policy noeviction"];
 
-class RedisProcess {
+export class RedisProcess {
   readonly port: number;
   readonly #folder: string;
   readonly #args: readonly string[];

@@ -7,6 +7,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "n
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog/results.ts";
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
@@ -18,14 +19,14 @@ import { suite } from "../../support/suite.ts";
 const test = suite("scripts: bench/compare.ts");
 
 const GUIDES = ["README.md", "src/guides/reference/benchmarks.md"];
-const TABLES = { ratios: ratiosText, details: detailsText, moves: movesText };
+const TABLES = { ratios: ratiosText, details: detailsText, moves: movesText, backlog: backlogText };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED = /^(<!-- (ratios|details|moves) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED = /^(<!-- (ratios|details|moves|backlog) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
 const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
 
-const readResults = (name: string): Comparison =>
+const readResults = (name: string): Comparison & BacklogResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
 
 function quote(_: string, comment: string, work: string, callers: string, system: string): string {
