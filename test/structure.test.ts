@@ -31,6 +31,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "platform/security/": ["valibot", "node:*"],
   "storage/": ["valibot", "node:zlib"],
   "transport/": ["valibot"],
+  "platform/codec/payload-checksum.ts": ["node:zlib"],
   "machine/digest.ts": ["node:crypto"],
   "server/ui/build-page.ts": ["node:*"],
   "server/ui/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],

@@ -2,7 +2,7 @@
 
 import { createHash } from "node:crypto";
 import type { SnapshotPiece } from "../platform/codec/payload.ts";
-import { checksumOf } from "../storage/payload-checksum.ts";
+import { checksumOf } from "../platform/codec/payload-checksum.ts";
 
 export class Digest {
   readonly #hash = createHash("sha256");

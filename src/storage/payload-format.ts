@@ -13,9 +13,9 @@
 
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { PayloadHandle } from "../platform/codec/payload.ts";
+import { checksumOf, checksumOfBytes } from "../platform/codec/payload-checksum.ts";
 import type { DiskFile } from "../platform/runtime/environment.ts";
 import { dataError } from "./files.ts";
-import { checksumOf, checksumOfBytes } from "./payload-checksum.ts";
 
 export const RECORD_HEADER_BYTES = 8;
 /** No payload is larger, so a record that claims more is damaged. */

@@ -1,9 +1,9 @@
 /** Reads payloads by their handles, and checks each against the checksum in its handle. */
 
 import type { PayloadHandle } from "../platform/codec/payload.ts";
+import { isContentOf } from "../platform/codec/payload-checksum.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
 import { withFile } from "./files.ts";
-import { isContentOf } from "./payload-checksum.ts";
 import { RECORD_HEADER_BYTES } from "./payload-format.ts";
 
 /** Requests that wait are read together up to this size, so that a database needs only one statement for them. */

@@ -2,7 +2,15 @@
 
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
-import { type Client, type ConclaveError, defineActor, hasCode, type JoinOptions } from "../../src/index.ts";
+import {
+  type Client,
+  type ConclaveError,
+  defineActor,
+  hasCode,
+  type JobOptions,
+  type JoinOptions,
+  type Queue,
+} from "../../src/index.ts";
 import { defineMachine } from "../../src/machine/index.ts";
 import { NO_NAME, Tables } from "../../src/machine/typed/tables.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
@@ -15,6 +23,7 @@ const test = suite("quota of a cluster");
 
 const MiB = 1024 * 1024;
 const QUOTA_BYTES = 4 * MiB;
+const ON_DISK = { diskQuotaBytes: QUOTA_BYTES };
 const LARGE = "x".repeat(50_000);
 
 class Notes extends Tables {
@@ -103,6 +112,14 @@ test.virtual(
   }),
 );
 
+/** Adds jobs that together take about as much memory as `LARGE`. Each is too small to be kept on the disk. */
+const pushSmall = (
+  queue: Queue<unknown>,
+  options: JobOptions & { readonly delayMs?: number } = {},
+  length = SMALL_JOBS,
+): Promise<unknown> => queue.pushBulk(Array.from({ length }, () => ({ data: LARGE.slice(0, 250), ...options })));
+const SMALL_JOBS = 100;
+
 type Add = (client: Client, id: string) => Promise<unknown>;
 const many = (count: number, call: (i: number) => Promise<unknown>): Promise<unknown> =>
   Promise.all(Array.from({ length: count }, (_, i) => call(i)));
@@ -115,8 +132,8 @@ const limit = (name: string): Add => {
 const NAMES: Readonly<Record<string, Add>> = {
   "/": (client, id) => client.put(id, LARGE),
   "notes/": (client, id) => client.machine(notes).add(id),
-  "queues/mail": (client, id) => client.queue("mail").push(LARGE, { id, delayMs: Number(id) % 2 === 0 ? 0 : 1e9 }),
-  "queues/orders": (client, id) => client.queue("orders").push(LARGE, { id }),
+  "queues/mail": (client, id) => pushSmall(client.queue("mail"), { delayMs: Number(id) % 2 === 0 ? 0 : 1e9 }),
+  "queues/orders": (client) => pushSmall(client.queue("orders")),
   "actors/page": (client, id) => client.actor(page, id).write(LARGE),
   "actors/draft": (client, id) => client.actor(draft, id).write(LARGE),
   "rate-limits/login": limit("login"),
@@ -140,7 +157,14 @@ test.virtual(
     let client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
     await client.actor(page, "a").write("one");
     await client.put("expiring", "", { ttlMs: 20_000 });
-    const { count } = await flood((id) => client.queue("mail").push(LARGE, { id }));
+    const { count } = await flood(async (id) => {
+      await client.put("room", LARGE + id); // Fails before the job does, because a job can use the reserve.
+      await client.delete("room");
+      await client.queue("mail").push(0, { id });
+      const job = await client.queue("mail").take();
+      await job.progress(LARGE); // Unlike data, the progress of a job stays in memory.
+      await job.moveToDelayed({ delayMs: 15_000 });
+    });
     await hosts.stop("n1");
     client = await startOne(hosts);
     await eventually("the lower quota", () => hosts.node("n1").status().quotaBytes === QUOTA_BYTES);
@@ -162,7 +186,7 @@ test.virtual(
 test.virtual(
   "finished jobs take a small part of the quota, and a busy queue loses its own, and not those of a quiet one",
   withHosts(async (hosts) => {
-    const client = await startOne(hosts);
+    const client = await startOne(hosts, ON_DISK);
     const [quiet, busy] = [client.queue("quiet"), client.queue("busy", { maxItems: 1 })];
     await quiet.push("kept", { id: "a" });
     await (await quiet.take()).ack({ result: 7 });
@@ -181,7 +205,7 @@ test.virtual(
 test.virtual(
   "jobs that the program asks to keep count as data: they stay at a full quota, and keep new jobs out",
   withHosts(async (hosts) => {
-    const client = await startOne(hosts);
+    const client = await startOne(hosts, ON_DISK);
     const queue = client.queue("kept", { defaultJobOptions: { attempts: 1, removeOnFail: false } });
     const fail = async (): Promise<void> => {
       await queue.push(new Uint8Array(QUOTA_BYTES / 20));
@@ -201,21 +225,21 @@ test.virtual.slow(
   withHosts(async (hosts) => {
     const queue = (await startOne(hosts)).queue("mail", { visibilityTimeoutMs: 600_000 });
     await many(300, (i) => queue.push(i));
-    const { count } = await flood(() => queue.push(LARGE, { priority: 1 }));
+    const { count } = await flood(() => pushSmall(queue, { priority: 1 }));
     let [started, done] = [0, 0];
     const gate = Promise.withResolvers<void>();
     await using _worker = queue.work(() => ++started && gate.promise.then(() => done++), { concurrency: 300 });
     await new Promise((resolve) => setTimeout(resolve, 1_000));
     assert.ok(started > 0 && started < 300, `${started}`);
     gate.resolve();
-    await eventually("all jobs", () => done === 300 + count);
+    await eventually("all jobs", () => done === 300 + count * SMALL_JOBS);
   }),
 );
 
 test.virtual(
   "the results of children count for the queue of their parent, and a flow fails if they have no room",
   withHosts(async (hosts) => {
-    const client = await startOne(hosts);
+    const client = await startOne(hosts, ON_DISK);
     const children = Array.from({ length: 100 }, (_, data) => ({ data, queue: "parts", attempts: 1 }));
     const id = await client.queue("whole").push(0, { children });
     await using _worker = client.queue("parts").work(() => LARGE, { onError() {} });
@@ -229,7 +253,7 @@ test.virtual(
   withHosts(async (hosts) => {
     const queue = (await startOne(hosts)).queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
     const ids = await queue.pushBulk(Array.from({ length: 100 }, (_, data) => ({ data })));
-    for (const data of [LARGE, LARGE.slice(0, 2_000)]) await flood(() => queue.push(data, { priority: 1 }));
+    for (const length of [SMALL_JOBS, 4]) await flood(() => pushSmall(queue, { priority: 1 }, length));
     for (const id of ids) {
       const job = await queue.take({ signal: AbortSignal.timeout(10_000) });
       await job.nack({ reason: `${id} ${"é€".repeat(500)}` });

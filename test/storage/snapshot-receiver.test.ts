@@ -95,8 +95,8 @@ test("readChunks rejects an offset where no chunk starts", async () => {
 test("readChunks reports missing or extra bytes at the end of the file as damage", async () => {
   const sender = await senderOf();
   const whole = sender.disk.bytesOf(snapshotPath(INDEX));
-  sender.disk.putFile(snapshotPath(INDEX), whole.subarray(0, whole.byteLength - 33));
-  assert.is((await damageOf(sender.store.readChunks(INDEX, 0, 1e6))).offset, whole.byteLength - 33);
+  sender.disk.putFile(snapshotPath(INDEX), whole.subarray(0, whole.byteLength - 37));
+  assert.is((await damageOf(sender.store.readChunks(INDEX, 0, 1e6))).offset, whole.byteLength - 37);
   sender.disk.putFile(snapshotPath(INDEX), Buffer.concat([whole, new Uint8Array(9)]));
   assert.is((await damageOf(sender.store.readChunks(INDEX, 0, 1e6))).offset, whole.byteLength);
 });
@@ -221,7 +221,7 @@ test("a partial file with the content of another snapshot is not used", async ()
   const longer = await senderOf(piecesOf(INDEX, 9));
   for (const [content, kept] of [
     [sender.disk.bytesOf(snapshotPath(other.index)), 0],
-    [longer.disk.bytesOf(snapshotPath(INDEX)), sender.info.bytes - 6],
+    [longer.disk.bytesOf(snapshotPath(INDEX)), sender.info.bytes - 10],
   ] as const) {
     const disk = new MemoryDisk([FOLDER]);
     await (await (await openStore(disk)).receive(offeredBy(sender))).close();

@@ -200,7 +200,7 @@ test("the store does not open if the newest snapshot is damaged at its start or 
     const damaged = disk.crash();
     damaged.flipBit(snapshotPath(4), bit);
     const { file, offset } = await damageOf(openStore(damaged));
-    assert.equal([file, offset], [snapshotPath(4), bit < 400 ? 0 : bytes - 33]);
+    assert.equal([file, offset], [snapshotPath(4), bit < 400 ? 0 : bytes - 37]);
   }
 });
 

@@ -4,10 +4,10 @@
  */
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
+import { isContentOf } from "../../platform/codec/payload-checksum.ts";
 import { busy } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { getConfiguration } from "../../raft/index.ts";
-import { isContentOf } from "../../storage/payload-checksum.ts";
 import { MAX_PAYLOAD_IDS, type NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import { inSlices } from "../snapshots/slices.ts";

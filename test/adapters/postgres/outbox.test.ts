@@ -386,7 +386,7 @@ slow("the jobs of a full queue wait in the table, in order, while other queues g
 });
 
 slow("jobs beyond the quota wait in the table until workers have made room", async () => {
-  const { client, sql, whenLeft } = await start({ quotaBytes: 4 << 20 });
+  const { client, sql, whenLeft } = await start({ diskQuotaBytes: 4 << 20 });
   await sql(`INSERT INTO conclave.outbox (queue, data, options)
     SELECT 'large', to_json(repeat('x', 100000)), '{"removeOnComplete": true}' FROM generate_series(1, 60)`);
   await eventually(

@@ -11,7 +11,7 @@ import { collectWarnings } from "../../support/warnings.ts";
 
 const test = virtualSuite("queue: failures");
 
-const SMALL = { nodes: 1, config: { quotaBytes: 4 * 1024 * 1024 }, onEvent: () => {} };
+const SMALL = { nodes: 1, config: { diskQuotaBytes: 4 * 1024 * 1024 }, onEvent: () => {} };
 const LARGE_RESULT = "x".repeat(900_000);
 
 const fail = (): never => {
@@ -23,7 +23,7 @@ async function whenFinished<T>(queue: Queue<T>, id: string) {
   return queue.getJob(id);
 }
 
-/** Uses up the memory quota, in a queue from which no worker takes jobs. */
+/** Uses up the disk quota, in a queue from which no worker takes jobs. */
 async function fill(queue: Queue<unknown>): Promise<void> {
   for (const length of [500_000, 50_000, 5_000]) {
     while ((await queue.push("x".repeat(length)).catch(() => null)) !== null);
@@ -131,7 +131,7 @@ test("a fast queue does not begin so many flows that a slow queue has no room to
   const [parents, fast, slow] = [open("parents"), open("fast"), open("slow")];
   const children = [fast, fast, slow].map((queue) => ({ queue, data: null, attempts: 1 }));
   const ids = await parents.pushBulk(Array.from({ length: 30 }, () => ({ data: null, children })));
-  const result = "x".repeat(SMALL.config.quotaBytes / 40);
+  const result = "x".repeat(SMALL.config.diskQuotaBytes / 40);
   const returned = Promise.withResolvers<void>();
   await using _fast = fast.work(() => result, { concurrency: 4, onError: () => returned.resolve() });
   await returned.promise;
@@ -183,7 +183,7 @@ test("a kept job whose result has no room completes without its result", async (
   assert.is(await codeOf(queue.result(id)), "RESULT_NOT_STORED");
   await worker.close();
   assert.is((await queue.getJob(id))?.attemptsMade, 1);
-  assert.match(warnings.join(), "The memory quota is used up");
+  assert.match(warnings.join(), "A quota of the cluster is used up");
 });
 
 test.virtual.slow(

@@ -140,19 +140,21 @@ test("jobs that end together get their events if these exceed the limit for one 
 test("a worker whose request for many jobs got no answer goes on with one if the quota is used up", async () => {
   await using cluster = await testCluster({ nodes: 1, config: { quotaBytes: 4 * 1024 * 1024 }, onEvent: () => {} });
   const queue = cluster.client.queue("q");
-  const ids = await queue.pushBulk(numbers(103));
-  for (const length of [500_000, 50_000, 5_000]) {
-    while ((await queue.push("x".repeat(length), { delayMs: 3_600_000 }).catch(() => null)) !== null);
+  await queue.pushBulk(numbers(103));
+  for (const length of [500, 10]) {
+    const jobs = Array.from({ length }, () => ({ data: "x".repeat(250), delayMs: 3_600_000 }));
+    while ((await queue.pushBulk(jobs).catch(() => null)) !== null);
   }
   for (const job of await Promise.all([queue.take(), queue.take(), queue.take()])) {
     await job.progress("x".repeat(52_000)); // Uses up the reserve.
     await job.moveToDelayed({ delayMs: 3_600_000 });
   }
   cluster.kill("n1");
-  await using _worker = queue.work(() => {}, { concurrency: 100 });
+  const started = Promise.withResolvers<unknown>();
+  await using _worker = queue.work(({ data }) => started.resolve(data), { concurrency: 100 });
   await sleep(15_000); // Longer than the timeout of the command.
   await cluster.restart("n1");
-  await queue.result(ids[3] ?? "", { signal: AbortSignal.timeout(60_000) });
+  assert.is(await started.promise, 3);
 });
 
 test.run();

@@ -15,7 +15,7 @@ type Warning = Extract<NodeEvent, { readonly queue: string }>;
 async function startCluster(nodes: number) {
   const warnings: Warning[] = [];
   const onEvent = (_id: string, event: NodeEvent): void => void ("queue" in event && warnings.push(event));
-  return { cluster: await testCluster({ nodes, config: { quotaBytes: 4 * 2 ** 20 }, onEvent }), warnings };
+  return { cluster: await testCluster({ nodes, config: { diskQuotaBytes: 4 * 2 ** 20 }, onEvent }), warnings };
 }
 
 /** Lets a parent fail, by removing its child. */

@@ -5,7 +5,7 @@ import type { ApplyContext, ReplicaMachine } from "../../../src/machine/index.ts
 import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
-import { checksumOf } from "../../../src/storage/payload-checksum.ts";
+import { checksumOf } from "../../../src/platform/codec/payload-checksum.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
 export function overrideMachine(machine: ReplicaMachine, overrides: Partial<ReplicaMachine>): ReplicaMachine {

@@ -1,7 +1,7 @@
-/** The checksum of a payload, which its handle, its record and the digest of the state contain. */
+/** The checksum of a payload. It has its own file, because the client for browsers can't import `node:zlib`. */
 
 import { crc32 } from "node:zlib";
-import type { PayloadHandle } from "../platform/codec/payload.ts";
+import type { PayloadHandle } from "./payload.ts";
 
 /** Returns a CRC-32 as a signed number, which V8 stores without an allocation. */
 export const checksumOfBytes = (bytes: Uint8Array): number => crc32(bytes) | 0;
