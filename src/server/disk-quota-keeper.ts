@@ -29,14 +29,14 @@ function quotaFor(spaceBytes: number, maxLogBytes: number): number {
 
 export class DiskQuotaKeeper {
   readonly #context: NodeContext;
-  readonly #rule: Pick<SnapshotRule, "hasFailed">;
+  readonly #rule: Pick<SnapshotRule, "isStuck">;
   /** The most recent offer of each member. A member that is down keeps its offer. */
   readonly #offers = new Map<string, DiskOffer>();
   /** The quota that this leader has most recently proposed. It might not be applied yet. */
   #proposed: number | null = null;
   #measuring: Promise<void> = Promise.resolve();
 
-  constructor(context: NodeContext, rule: Pick<SnapshotRule, "hasFailed">) {
+  constructor(context: NodeContext, rule: Pick<SnapshotRule, "isStuck">) {
     this.#context = context;
     this.#rule = rule;
   }
@@ -105,7 +105,6 @@ export class DiskQuotaKeeper {
       maxBytes = Math.min(diskQuotaBytes ?? Number.POSITIVE_INFINITY, quotaFor(space.totalBytes, limits.maxLogBytes));
       bytes = Math.min(maxBytes, quotaFor(spaceBytes, limits.maxLogBytes));
     }
-    // While snapshots fail, new payloads would stay in memory.
-    return { maxBytes, bytes: this.#rule.hasFailed ? 0 : bytes };
+    return { maxBytes, bytes: this.#rule.isStuck ? 0 : bytes };
   }
 }

@@ -78,21 +78,20 @@ export class SnapshotRule {
     this.#writtenBytes = mark.addedPayloadBytes - unwrittenBytes;
   }
 
-  get hasFailed(): boolean {
-    return this.#retryMs !== null;
+  /** True if the payloads in memory can't be written, so that no further ones may be added. */
+  get isStuck(): boolean {
+    return this.#retryMs !== null && this.hasManyUnwritten;
   }
 
   /** When the next snapshot is due, by `clock.nowMs`; infinite if the present state needs none. */
   get dueMs(): number {
     const { raft, replica, state, store } = this.#context;
-    const hasEntries = replica.appliedIndex > raft.snapshot.index;
-    if (store.payloads.needsRewrite || (hasEntries && (this.hasManyUnwritten || this.#isLogFull))) {
-      return this.#endedMs + (this.#retryMs ?? 0);
-    }
+    if (this.#retryMs !== null) return this.#endedMs + this.#retryMs;
+    if (store.payloads.needsRewrite || this.hasManyUnwritten || this.#isLogFull) return 0;
     // A snapshot of a node that is catching up would be outdated at once.
     if (state.replica === "replaying" || replica.appliedIndex < raft.snapshot.index) return Number.POSITIVE_INFINITY;
     if (!this.isReplaySlow && !this.#freesSpace) return Number.POSITIVE_INFINITY;
-    return this.#endedMs + Math.max(PAUSE_PER_COST * this.#costMs, this.#retryMs ?? 0);
+    return this.#endedMs + PAUSE_PER_COST * this.#costMs;
   }
 
   /** True if a restart would spend more time on the entries after the newest snapshot than a new snapshot takes. */
@@ -111,7 +110,7 @@ export class SnapshotRule {
    * lets workers continue. @param pendingBytes the size of the commands that are not applied yet
    */
   hasTooManyUnwritten(pendingBytes: number): boolean {
-    if (this.hasFailed || !this.hasManyUnwritten) return false;
+    if (this.isStuck || !this.hasManyUnwritten) return false;
     return this.#unwrittenBytes + pendingBytes >= Steps.reject * this.#payloadStepBytes;
   }
 
@@ -122,7 +121,7 @@ export class SnapshotRule {
 
   /** False if the next entry has to wait for a snapshot. After a failure, the commands that were under way still fit. */
   get canApply(): boolean {
-    const extraBytes = this.hasFailed ? this.#context.limits.maxProposalBytes : 0;
+    const extraBytes = this.isStuck ? this.#context.limits.maxProposalBytes : 0;
     const unwrittenBytes = this.#unwrittenBytes;
     return unwrittenBytes === 0 || unwrittenBytes < Steps.pause * this.#payloadStepBytes + extraBytes;
   }
@@ -142,7 +141,7 @@ export class SnapshotRule {
   get #isLogFull(): boolean {
     const { limits, raft, replica, wal } = this.#context;
     const maxBytes = LOG_SHARE * limits.maxLogBytes;
-    if (wal.bytes < maxBytes) return false;
+    if (wal.bytes < maxBytes || replica.appliedIndex <= raft.snapshot.index) return false;
     const unappliedBytes = replica.appliedIndex < raft.log.lastIndex ? wal.bytesAfter(replica.appliedIndex) : 0;
     return wal.bytesAfter(raft.snapshot.index) - unappliedBytes >= maxBytes;
   }

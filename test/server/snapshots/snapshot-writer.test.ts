@@ -1,6 +1,7 @@
 /** Snapshots are written often enough that the log stays within its limit, and never of a wrong state. */
 
 import * as assert from "uvu/assert";
+import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { type Configuration, createConfiguration, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
 import type { NodeContext } from "../../../src/server/context.ts";
 import { SnapshotRule } from "../../../src/server/snapshots/snapshot-rule.ts";
@@ -133,6 +134,7 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
     node: created.state,
     events,
     writer,
+    rule,
     receive,
     append,
     setFounders,
@@ -187,6 +189,17 @@ test("a slow replay causes a snapshot only once the node has caught up", async (
   one.node.stepReplica("caught-up");
   await one.append(1);
   assert.equal(one.written, [101]);
+});
+
+test("payloads in memory are written even if a fetched snapshot is ahead, because entries wait for that", async () => {
+  const one = setUp();
+  await one.append(1);
+  one.raft.snapshot = { index: logIndex(150), term: term(1), configuration: FOUNDERS };
+  one.rule.handleCounted(one.rule.mark(), 10 * DEFAULT_LIMITS.smallPayloadFileBytes);
+  assert.not(one.rule.canApply);
+  one.writer.run();
+  await turns();
+  assert.ok(one.rule.canApply);
 });
 
 test("a log that is too large keeps the entries that are in a fetched snapshot, but not applied yet", async () => {
