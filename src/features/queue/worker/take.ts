@@ -10,6 +10,9 @@ import type { TakenJob } from "./taken-job.ts";
 import { takeJob } from "./taker.ts";
 
 const RETURNED_MS = 1_000;
+const WAITS_FOR_COPY =
+  "waits, because its data is damaged on the disk of the leader. The leader asks the other members for their copies, " +
+  "so start those that are down.";
 
 /** @throws ConclaveError `ABORTED`, `CLOSED` */
 export async function takeNext<T>(
@@ -27,7 +30,7 @@ export async function takeNext<T>(
     }
     if (problem === null) return job.startTrace();
     if (job.damage?.isLost === false) {
-      // The node is fetching the copy of another member. This attempt does not count.
+      warnOfQueue(client.environment, "job-damaged", request.queue, `Job "${job.id}" ${WAITS_FOR_COPY}`);
       await job.moveToDelayed({ delayMs: RETURNED_MS }).catch(() => {});
       continue;
     }
