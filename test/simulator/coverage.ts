@@ -18,6 +18,8 @@ export const NO_COVERAGE = {
   jobsBehindSimilar: 0,
   /** Finished jobs with the default retention that were deleted because memory was short. */
   jobsEvicted: 0,
+  /** Jobs that have failed because faults had damaged every copy of their data. */
+  jobsDamaged: 0,
   /** Starts of jobs in flows while memory was short. */
   turnsForFlows: 0,
   /** Commands that left work to a later command: of `drain`, `retryAll`, `pushBulk`, and a queue's timer. */
@@ -42,6 +44,11 @@ export const NO_COVERAGE = {
   /** Snapshot transfers that continued after an interruption. */
   snapshotsResumed: 0,
   snapshotsCorrupted: 0,
+  /** Large data, results and stacks that the workload `queue-backlogs` has got and checked. */
+  payloadsRead: 0,
+  /** Times that a node has found a damaged payload file, and times that it has got intact copies from another node. */
+  payloadFilesDamaged: 0,
+  payloadRepairs: 0,
   /** Writes that a crash left incomplete on a disk. */
   tornWrites: 0,
   fullDisks: 0,
@@ -57,8 +64,9 @@ export const NO_COVERAGE = {
   /** Grants that ended before their clients released them. */
   grantsLost: 0,
   timersFired: 0,
-  /** Commands that were rejected because the memory quota had no room for them. */
+  /** Commands that were rejected because the memory quota or the disk quota had no room for them. */
   quotaRejections: 0,
+  diskQuotaRejections: 0,
   /** Times that an actor loaded its rows, and times that it had to start again because a fault had cut off a load. */
   rowLoads: 0,
   rowLoadsCutOff: 0,
@@ -94,6 +102,8 @@ const COUNTED_EVENTS: Partial<Record<(NodeEvent | DirectoryEvent)["type"], keyof
   "snapshot-taken": "snapshotsTaken",
   "snapshot-installed": "snapshotsInstalled",
   "snapshot-damaged": "snapshotsCorrupted",
+  "payloads-damaged": "payloadFilesDamaged",
+  "payloads-repaired": "payloadRepairs",
   compacted: "logCompactions",
   removed: "nodesRemoved",
   unrecognized: "rejoins",

@@ -47,6 +47,14 @@ export const INVARIANTS = {
     "A snapshot holds the state and the configuration that every replica has at the same index (section 7).",
   "compaction-safety": "Entries leave the log only once a durable snapshot covers them (section 7).",
 
+  // Payloads
+  "payloads-durable":
+    "After any crash, every payload of the newest durable snapshot is intact in a durable file, unless a fault has damaged it.",
+  "payloads-exact":
+    "No client gets wrong bytes. A payload counts as lost only if faults have damaged every copy. Damage does not replace the copy of another node.",
+  "payloads-bounded":
+    "Payloads stay within the disk quota, at which workers still drain a queue. Unwritten payloads are bounded, and unused files are deleted.",
+
   // Membership
   "configuration-in-log":
     "A server uses the newest configuration in its log, committed or not, and drops it with its entry (thesis, 4.1).",

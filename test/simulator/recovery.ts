@@ -74,6 +74,14 @@ export class ClusterRecovery {
       "disk-bounded",
       () => findExcess() ?? "",
     );
+    const findFiles = (): string[] =>
+      cluster.endState.nodes.flatMap((id) => cluster.payloadChecker.findExcess(id) ?? []);
+    await this.#waitUntil(
+      () => findFiles().length === 0,
+      "payloads-bounded",
+      () => findFiles().join("; "),
+    );
+    await this.#converged();
     this.#checkStates();
   }
 

@@ -106,6 +106,7 @@ class Simulation {
       nowMs: () => scheduler.nowMs,
       report,
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
+      checkLost: (name, contents) => this.#cluster.payloadChecker.checkLost(name, contents),
       fastestClock,
       timeline,
       isUpgrade,
@@ -128,6 +129,7 @@ class Simulation {
       createOldMachine: isUpgrade ? createOldMachine : null,
       count,
       getQuota: (id) => workload.quotaOf?.(id),
+      getDiskBytes: (id) => workload.diskBytesOf?.(id),
       onClientStart: (client) => this.#workers.nodeStarted(client),
       onClientStop: (client) => this.#workers.nodeStopped(client),
       onEvent: (process, event) => this.#handleEvent(process, event),
@@ -156,6 +158,7 @@ class Simulation {
       isPostponed: () => this.#liveness.isWaiting,
       onStep: () => this.#liveness.disturb(),
       kinds: options.faultKinds ?? null,
+      addedKinds: workload.faultKinds ?? [],
       only: options.faults === undefined ? null : new Set(options.faults),
       onFault: (number, kind, detail) => this.#faultOccurred(number, kind, detail),
     });

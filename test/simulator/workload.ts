@@ -9,7 +9,7 @@ import type { Timeline } from "./checkers/timeline.ts";
 import type { Count } from "./coverage.ts";
 import type { Prng } from "./engine/prng.ts";
 import type { Process } from "./engine/process.ts";
-import type { FixedProfile } from "./faults/profiles.ts";
+import type { FaultKind, FixedProfile } from "./faults/profiles.ts";
 import type { ReportViolation } from "./invariants.ts";
 
 /** A loop that calls `Workload.work` with a client. Each call starts a moment after the previous call has ended. */
@@ -63,6 +63,10 @@ export interface Workload {
   readonly groups?: readonly WorkerGroup[];
   /** Returns the quota that a node can hold. By default, its memory has no limit. */
   quotaOf?(node: string): number | undefined;
+  /** Returns the size that the disk of a node reports. By default, the node does not know it. */
+  diskBytesOf?(node: string): number | undefined;
+  /** The kinds of faults that occur in addition to those that the seed picks. */
+  readonly faultKinds?: readonly FaultKind[] | undefined;
   /** Replaces some limits of the nodes. */
   readonly limits?: Partial<Limits> | undefined;
   /** True if the processes need secrets, whatever the seed picks. */
@@ -102,6 +106,8 @@ export interface WorkloadContext {
   readonly report: ReportViolation;
   /** Calls `act` after a delay, even if processes crash. Use it to simulate systems outside of the cluster. */
   schedule(delayMs: number, act: () => void): void;
+  /** See `PayloadChecker.checkLost`. */
+  checkLost(name: string, contents: readonly Uint8Array[]): void;
   /** Increments a counter of the coverage. */
   readonly count: Count;
   /** The rate of the fastest clock that a node can have; 1 is accurate. */

@@ -1,9 +1,11 @@
 /** The snapshots that are durable on a disk. Reads their files as a crash would leave them. */
 
 import { crc32 } from "node:zlib";
+import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
 import type { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { type Configuration, decodeConfiguration } from "../../../src/raft/index.ts";
 import { clusterSaltOf } from "../../../src/storage/identity.ts";
+import { decodePlaces } from "../../../src/storage/payload-format.ts";
 import {
   addChunk,
   ChunkKind,
@@ -12,6 +14,7 @@ import {
   readChunk,
   type SnapshotProgress,
 } from "../../../src/storage/snapshot-format.ts";
+import { addPayloads } from "./observed-machine.ts";
 
 export interface DurableSnapshot {
   readonly index: number;
@@ -19,19 +22,22 @@ export interface DurableSnapshot {
   readonly configuration: Configuration;
   /** The CRC of the state. */
   readonly digest: number;
+  readonly payloads: readonly PayloadHandle[];
+  /** The names of its payload files. */
+  readonly files: readonly string[];
 }
 
-const SNAPSHOT_PATH = /\/snapshot-\d{16}\.snap$/;
+export const isSnapshotPath = (path: string): boolean => /\/snapshot-\d{16}\.snap$/.test(path);
 
 export class DurableSnapshots {
-  readonly #salt: number;
+  readonly #cluster: string;
   readonly #onSnapshot: (snapshot: DurableSnapshot) => void;
   /** By path. */
   readonly #snapshots = new Map<string, DurableSnapshot>();
 
   /** @param onSnapshot called when a new snapshot has become durable */
   constructor(cluster: string, onSnapshot: (snapshot: DurableSnapshot) => void) {
-    this.#salt = clusterSaltOf({ cluster });
+    this.#cluster = cluster;
     this.#onSnapshot = onSnapshot;
   }
 
@@ -43,11 +49,11 @@ export class DurableSnapshots {
 
   /** Reads the snapshots that a crash would leave in the worst case. */
   update(disk: MemoryDisk): void {
-    const paths = disk.paths().filter((path) => SNAPSHOT_PATH.test(path));
+    const paths = disk.paths().filter(isSnapshotPath);
     for (const path of this.#snapshots.keys()) if (!paths.includes(path)) this.#snapshots.delete(path);
     for (const path of paths) {
       if (this.#snapshots.has(path)) continue;
-      const snapshot = this.#read(disk.durableBytesOf(path));
+      const snapshot = parseSnapshot(this.#cluster, disk.durableBytesOf(path));
       if (snapshot === null) continue;
       this.#snapshots.set(path, snapshot);
       this.#onSnapshot(snapshot);
@@ -57,29 +63,37 @@ export class DurableSnapshots {
   /** Returns the snapshots that are newer than `newest`, but not durable yet. A restart might find them. */
   findUnsynced(disk: MemoryDisk): readonly DurableSnapshot[] {
     const newest = this.newest?.index ?? 0;
-    const paths = disk.paths().filter((path) => SNAPSHOT_PATH.test(path));
-    return paths.flatMap((path) => this.#read(disk.bytesOf(path)) ?? []).filter(({ index }) => index > newest);
+    const paths = disk.paths().filter(isSnapshotPath);
+    return paths
+      .flatMap((path) => parseSnapshot(this.#cluster, disk.bytesOf(path)) ?? [])
+      .filter(({ index }) => index > newest);
   }
+}
 
-  /** Returns null if the file is not complete. */
-  #read(bytes: Uint8Array | null): DurableSnapshot | null {
-    if (bytes === null) return null;
-    let progress: SnapshotProgress = INITIAL_PROGRESS;
-    let digest = 0;
-    try {
-      for (let offset = 0; offset < bytes.byteLength; ) {
-        const result = readChunk(this.#salt, bytes, offset);
-        if (result.type !== "chunk") return null;
-        const { chunk } = result;
-        progress = addChunk(progress, chunk);
-        if (chunk.kind === ChunkKind.piece || chunk.kind === ChunkKind.part) digest = crc32(chunk.content, digest);
-        offset = result.end;
-      }
-      if (progress.header === null || !isConsistent(progress)) return null;
-      const { index, term, configuration } = progress.header;
-      return { index, term, configuration: decodeConfiguration(configuration), digest };
-    } catch {
-      return null;
+/** Returns null if the file is not complete. */
+export function parseSnapshot(cluster: string, bytes: Uint8Array | null): DurableSnapshot | null {
+  if (bytes === null) return null;
+  const salt = clusterSaltOf({ cluster });
+  const places: Uint8Array[] = [];
+  let progress: SnapshotProgress = INITIAL_PROGRESS;
+  let digest = 0;
+  try {
+    for (let offset = 0; offset < bytes.byteLength; ) {
+      const result = readChunk(salt, bytes, offset);
+      if (result.type !== "chunk") return null;
+      const { chunk } = result;
+      progress = addChunk(progress, chunk);
+      if (chunk.kind === ChunkKind.piece || chunk.kind === ChunkKind.part) digest = crc32(chunk.content, digest);
+      if (chunk.kind === ChunkKind.places) places.push(chunk.content);
+      offset = result.end;
     }
+    if (progress.header === null || !isConsistent(progress)) return null;
+    const { index, term, configuration } = progress.header;
+    const { files } = progress.payloads;
+    const payloads = places.flatMap((content) => decodePlaces(content, files));
+    const content = { digest: addPayloads(digest, payloads), payloads, files: files.map(({ name }) => name) };
+    return { index, term, configuration: decodeConfiguration(configuration), ...content };
+  } catch {
+    return null;
   }
 }

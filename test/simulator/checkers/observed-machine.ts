@@ -41,6 +41,8 @@ export interface ReplicaObserver {
   checkState(digest: number): void;
   /** Called after each command, timer and activation, and after `trim` has dropped old changes or cached keys. */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
+  /** Called after a command has added payloads. @param growth the change of `machine.payloadBytes` */
+  payloadsAdded(index: number, bytes: number, growth: number): void;
   /** Called when the state is larger than the quota allows. */
   exceeded(detail: string): void;
   /** Returns true if the fault `double-apply` is due, so that the next command is applied twice. */
@@ -59,10 +61,18 @@ export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserve
   const beforeCommand = (index: number): void => {
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
+  const withPayloadCount = (context: ApplyContext): ApplyContext => {
+    const before = machine.payloadBytes ?? 0;
+    const countPayloads = (bytes: number): void => {
+      context.countPayloads?.(bytes);
+      observer.payloadsAdded(context.index, bytes, (machine.payloadBytes ?? 0) - before);
+    };
+    return { ...context, countPayloads };
+  };
   /** Also reports a command that the quota rejects, because all replicas have to reject the same commands. */
   const applyOrReject = (command: Uint8Array, context: ApplyContext): Uint8Array => {
     try {
-      return machine.apply(command, context);
+      return machine.apply(command, withPayloadCount(context));
     } catch (error) {
       if (error instanceof OverQuota) observer.applied(context.index, command, NO_RESULT);
       throw error;
@@ -93,7 +103,7 @@ export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserve
     },
     fire: (id, data, context, kind) => {
       beforeCommand(context.index);
-      machine.fire?.(id, data, context, kind);
+      machine.fire?.(id, data, withPayloadCount(context), kind);
       observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
     },
     activate: (activation, context) => {
@@ -120,6 +130,13 @@ export function digestOf(machine: ReplicaMachine): number {
   let digest = crc32(`${machine.bytes} ${machine.cacheBytes} ${machine.payloadBytes}`);
   for (const piece of machine.snapshot(payloads)) digest = crc32(piece, digest);
   return addPayloads(digest, payloads);
+}
+
+/** Returns the handles in a state. A handle that several rows share occurs several times. */
+export function payloadsOf(machine: ReplicaMachine): PayloadHandle[] {
+  const payloads: PayloadHandle[] = [];
+  for (const _ of machine.snapshot(payloads));
+  return payloads;
 }
 
 /** Adds those properties of payloads to a CRC that are the same on all replicas. */

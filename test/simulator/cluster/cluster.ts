@@ -10,6 +10,7 @@ import type { DirectoryEvent } from "../../../src/server/directory/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";
+import { PayloadChecker } from "../checkers/payload-checker.ts";
 import { isQuorum } from "../checkers/quorums.ts";
 import { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import type { Count } from "../coverage.ts";
@@ -41,7 +42,7 @@ export type ClusterEvent = NodeEvent | DirectoryEvent;
 
 export interface SimulatedClusterOptions
   extends RollingUpgradeOptions,
-    Pick<NodeStarterOptions, "raftChecker" | "getQuota" | "onClientStart" | "onNodeStart"> {
+    Pick<NodeStarterOptions, "raftChecker" | "getQuota" | "getDiskBytes" | "onClientStart" | "onNodeStart"> {
   /** Determines the first start of a cluster that is bootstrapped; null if all nodes start together. */
   readonly bootstrap: Prng | null;
   readonly count: Count;
@@ -72,7 +73,8 @@ export class SimulatedCluster {
   readonly directory: SimulatedDirectory;
   readonly operator: Operator;
   readonly upgrade: RollingUpgrade;
-  readonly disks = new DiskFaults((id) => this.#getHost(id));
+  readonly disks: DiskFaults;
+  readonly payloadChecker: PayloadChecker;
   readonly eventChecker: EventChecker;
   readonly readinessChecker: ReadinessChecker;
   readonly wrongDisks: WrongDisks;
@@ -88,6 +90,8 @@ export class SimulatedCluster {
     const { network, report, nodes, limits, timing } = context;
     this.#context = context;
     this.#options = options;
+    this.payloadChecker = new PayloadChecker(this.#hosts, raftChecker, limits, report);
+    this.disks = new DiskFaults((id) => this.#getHost(id), this.payloadChecker);
     this.endState = new ExpectedEndState(this.#hosts, raftChecker, limits.maxLogBytes);
     this.availability = new Availability(context, this.#hosts, raftChecker, this.endState);
     this.clients = new ExternalClients(context);
@@ -109,6 +113,7 @@ export class SimulatedCluster {
     this.#starter = new NodeStarter(context, {
       ...options,
       eventChecker: this.eventChecker,
+      payloadChecker: this.payloadChecker,
       readinessChecker: this.readinessChecker,
       getJoinUrls: (id) => this.endState.nodes.filter((other) => other !== id).map((other) => this.getUrl(other)),
       onLeader: (id) => this.#bootstrap?.checkLeader(id),
@@ -364,6 +369,7 @@ export class SimulatedCluster {
   #replaceDisk(host: Host, disk: MemoryDisk): void {
     host.disk = disk;
     host.hasDiskError = false;
+    this.payloadChecker.checkDisk(host);
     checkReceivedSnapshot(host);
     if (host.dataState !== "latent-corruption") return;
     host.dataState = wouldReadCorruptByte(host) ? "corrupt" : "intact";

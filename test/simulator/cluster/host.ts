@@ -2,6 +2,7 @@
 
 import type { ClusterNode } from "../../../src/join/index.ts";
 import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import type { DiskSpace } from "../../../src/platform/runtime/environment.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { DurableLog } from "../checkers/durable-log.ts";
@@ -58,6 +59,8 @@ export interface Host {
   readonly fillers: Set<object>;
   /** True if a fault has made an operation on the disk fail, or will do so, since the process has started. */
   hasDiskError: boolean;
+  /** True if a snapshot has failed since the process has started. */
+  hasFailedSnapshot: boolean;
   /** The longest time that the state machine needs for a command. */
   maxApplyMs: number;
   /** The indexes of the snapshots that the node has reported as received, and has not restored yet. */
@@ -93,6 +96,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   slowdowns: new Set(),
   fillers: new Set(),
   hasDiskError: false,
+  hasFailedSnapshot: false,
   maxApplyMs: 0,
   pendingRestores: [],
   initialStates: [],
@@ -185,10 +189,20 @@ export function wouldReadCorruptByte({ corruptByte, disk }: Host): boolean {
   return files.includes(path) && disk.bytesOf(path)[offset] === value;
 }
 
+/** Returns the payload files, including those that are being received. */
+export const getPayloadFiles = (disk: MemoryDisk): string[] =>
+  disk.paths().filter((path) => /\/payloads-\d/.test(path));
+
+/** Returns the space of a disk of this size. A fault that fills the disk leaves less. */
+export function measureSpace(disk: MemoryDisk, totalBytes: number): DiskSpace {
+  const usedBytes = disk.paths().reduce((sum, path) => sum + disk.bytesOf(path).byteLength, 0);
+  return { totalBytes, freeBytes: Math.max(0, Math.min(totalBytes - usedBytes, disk.freeBytes)) };
+}
+
 export function measureFiles(disk: MemoryDisk): { readonly logBytes: number; readonly snapshotBytes: number[] } {
   const sizesOf = (paths: readonly string[]): number[] => paths.map((path) => disk.bytesOf(path).byteLength);
   const segments = disk.paths().filter((path) => path.includes("/wal-"));
-  const snapshots = disk.paths().filter((path) => path.includes(".snap") || path.endsWith(".part"));
+  const snapshots = disk.paths().filter((path) => path.includes("/snapshot-"));
   // Leaves out the oldest segment. A large frame can make it as large as all other segments together, and it stays
   // while one of its entries is needed.
   const logBytes = sizesOf(segments.slice(1)).reduce((sum, bytes) => sum + bytes, 0);

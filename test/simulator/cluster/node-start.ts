@@ -3,16 +3,18 @@
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { JoinOptions } from "../../../src/join/options.ts";
 import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import type { Disk } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
 import type { EventChecker } from "../checkers/event-checker.ts";
 import { observeReplica } from "../checkers/observed-machine.ts";
+import type { PayloadChecker } from "../checkers/payload-checker.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
 import { getVirtualClock, Process } from "../engine/process.ts";
 import type { SimulatedClient } from "./external-clients.ts";
-import { getSyncMs, type Host, isMarkedAsDiverged } from "./host.ts";
+import { getSyncMs, type Host, isMarkedAsDiverged, measureSpace } from "./host.ts";
 import { createNodeSecurity } from "./secrets.ts";
 import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
 
@@ -20,7 +22,7 @@ import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
  * A moment at which a fault is most likely to reveal a bug:
  *
  * - `election-started`, `leader-elected`: no other node knows of the event yet.
- * - `snapshot-written`: a snapshot file has changed or a log segment was deleted, and this is not durable yet.
+ * - `snapshot-written`: a snapshot or a payload file has changed or a log segment was deleted, and this is not durable yet.
  */
 export type CriticalMoment = "election-started" | "leader-elected" | "snapshot-written";
 
@@ -28,7 +30,9 @@ export interface NodeStarterOptions {
   readonly raftChecker: RaftChecker;
   readonly eventChecker: EventChecker;
   readonly readinessChecker: ReadinessChecker;
+  readonly payloadChecker: PayloadChecker;
   getQuota(id: string): number | undefined;
+  getDiskBytes(id: string): number | undefined;
   /** Returns the URLs through which a new node joins. */
   getJoinUrls(id: string): readonly string[];
   onEvent(id: string, event: NodeEvent): void;
@@ -71,23 +75,40 @@ export class NodeStarter {
       security: hasSecrets ? createNodeSecurity() : undefined,
       clockRates,
       memoryDisk: host.disk,
-      disk: host.durableLog.observe(host.disk),
+      disk: this.#observeDisk(host),
       getSyncMs: () => getSyncMs(host),
     });
     host.process = process;
     host.machine = machine;
     host.runsOldVersion = isOldVersion;
     host.isShuttingDown = false;
+    host.hasFailedSnapshot = false;
     host.starts++;
     host.maxApplyMs = prng.chance(SLOW_MACHINE_CHANCE) ? prng.between(0, MAX_SLOW_APPLY_MS) : 0;
-    host.disk.onOperation = (operation, path) => {
-      const isSegmentDeleted = operation === "remove" && path.includes("/wal-");
-      if (path.includes("/snapshot-") || isSegmentDeleted) this.#options.onMoment("snapshot-written", id);
-    };
     host.onNextStart?.();
     host.onNextStart = null;
     network.hostUp(id);
     this.#join(host, process, machine);
+  }
+
+  #observeDisk(host: Host): Disk {
+    const { id, disk, durableLog } = host;
+    const { payloadChecker, getDiskBytes, onMoment } = this.#options;
+    /** The names that received snapshots have during their flush. */
+    const received = new Set<string>();
+    disk.onOperation = (operation, path) => {
+      if (operation === "rename" && path.endsWith(".part")) received.add(path.replace(/-[^-]*\.part$/, ".snap.new"));
+      if (operation === "create") received.delete(path);
+      if (operation === "rename" && path.endsWith(".snap.new")) {
+        payloadChecker.checkNewSnapshot(host, path.slice(0, -".new".length), received.has(path));
+      }
+      if (operation === "remove" && path.includes("/payloads-")) payloadChecker.checkDisk(host);
+      const isSegmentDeleted = operation === "remove" && path.includes("/wal-");
+      if (/\/(snapshot-|payloads)/.test(path) || isSegmentDeleted) onMoment("snapshot-written", id);
+    };
+    const totalBytes = getDiskBytes(id);
+    const observed = durableLog.observe(disk);
+    return totalBytes === undefined ? observed : { ...observed, space: async () => measureSpace(disk, totalBytes) };
   }
 
   #join(host: Host, process: Process, machine: ReplicaMachine): void {
@@ -146,7 +167,7 @@ export class NodeStarter {
 
   #observeMachine(host: Host, process: Process, machine: ReplicaMachine): ReplicaMachine {
     const { id } = host;
-    const { raftChecker } = this.#options;
+    const { raftChecker, payloadChecker } = this.#options;
     const { replicas } = raftChecker;
     return observeReplica(machine, {
       needsState: (index) => replicas.needsState(id, index),
@@ -155,6 +176,7 @@ export class NodeStarter {
         process.spendTime(this.#context.prng.skewed(0, host.maxApplyMs));
         raftChecker.commandApplied(id, index, command, result);
       },
+      payloadsAdded: (index, bytes, growth) => payloadChecker.handleAdded(host, machine, index, bytes, growth),
       exceeded: (detail) => this.#context.report("quota-respected", `the state of ${id} has ${detail}`),
       shouldApplyTwice: () => host.appliesTwice,
       diverged: () => {
@@ -212,6 +234,7 @@ export class NodeStarter {
     const { onEvent, raftChecker } = this.#options;
     onEvent(id, event);
     if (event.type === "snapshot-installed") host.pendingRestores.push(event.index);
+    if (event.type === "snapshot-failed") host.hasFailedSnapshot = true;
     this.#options.eventChecker.check(id, event);
     if (event.type === "diverged") host.dataState = "diverged";
     if (event.type === "leader-elected") {

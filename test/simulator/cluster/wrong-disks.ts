@@ -50,6 +50,7 @@ const NO_OBSERVER: ReplicaObserver = {
   needsState: () => false,
   checkState: () => {},
   applied: () => {},
+  payloadsAdded: () => {},
   exceeded: () => {},
   shouldApplyTwice: () => false,
   diverged: () => {},

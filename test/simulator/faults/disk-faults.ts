@@ -1,14 +1,21 @@
 /** Faults of the disks, other than crashes. */
 
 import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/memory-disk.ts";
-import { flipRandomBit, getClosedSegments, getNewestSnapshot, type Host } from "../cluster/host.ts";
+import type { PayloadChecker } from "../checkers/payload-checker.ts";
+import { flipRandomBit, getClosedSegments, getNewestSnapshot, getPayloadFiles, type Host } from "../cluster/host.ts";
 import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 
+const TRUNCATION_CHANCE = 0.2;
+/** So many bytes identify a payload in the files of other nodes. */
+const SAMPLE_BYTES = 24;
+
 export class DiskFaults {
   readonly #getHost: (id: string) => Host;
+  readonly #payloadChecker: PayloadChecker;
 
-  constructor(getHost: (id: string) => Host) {
+  constructor(getHost: (id: string) => Host, payloadChecker: PayloadChecker) {
+    this.#payloadChecker = payloadChecker;
     this.#getHost = getHost;
   }
 
@@ -83,7 +90,7 @@ export class DiskFaults {
     // Skips a node that is still starting, because it is about to read all of its files.
     if (host.node === null || host.dataState !== "intact") return null;
     const { disk } = host;
-    const partial = disk.paths().filter((path) => path.endsWith(".part"));
+    const partial = disk.paths().filter((path) => path.includes("/snapshot-") && path.endsWith(".part"));
     if (partial.length > 0) {
       host.corruptPartByte = flipRandomBit(disk, partial, prng);
       return host.corruptPartByte?.path ?? null;
@@ -94,5 +101,38 @@ export class DiskFaults {
     host.corruptByte = flipRandomBit(disk, snapshots.length > 0 ? snapshots : getClosedSegments(disk), prng);
     if (host.corruptByte !== null) host.dataState = "latent-corruption";
     return host.corruptByte?.path ?? null;
+  }
+
+  /**
+   * Damages a payload file of the first node. Also damages the same content on the other nodes, wherever they have it.
+   * Returns a description, or null if the first node has no such file.
+   */
+  damagePayloads([id = "", ...others]: readonly string[], prng: Prng): string | null {
+    const host = this.#getHost(id);
+    const { disk } = host;
+    const paths = getPayloadFiles(disk).filter((path) => disk.bytesOf(path).byteLength > 0);
+    if (paths.length === 0) return null;
+    const path = prng.pick(paths);
+    const bytes = Buffer.from(disk.bytesOf(path));
+    const offset = prng.below(bytes.byteLength);
+    // Truncates only durable files, because `putFile` would make others durable.
+    if (prng.chance(TRUNCATION_CHANCE) && !path.endsWith(".part") && disk.durableBytesOf(path) !== null) {
+      disk.putFile(path, new Uint8Array(bytes.subarray(0, offset)));
+      this.#payloadChecker.handleDamage(host, { path, start: offset, end: bytes.byteLength });
+      return `${path} is cut off at ${offset}`;
+    }
+    const flip = (on: Host, file: string, start: number): string => {
+      on.disk.flipBit(file, 8 * start + prng.below(8));
+      this.#payloadChecker.handleDamage(on, { path: file, start, end: start + 1 });
+      return `${file} at ${start}`;
+    };
+    const sample = bytes.subarray(offset, offset + SAMPLE_BYTES);
+    const copies = others.map(this.#getHost).flatMap((other) =>
+      getPayloadFiles(other.disk).flatMap((file) => {
+        const start = Buffer.from(other.disk.bytesOf(file)).indexOf(sample);
+        return start < 0 ? [] : [flip(other, file, start)];
+      }),
+    );
+    return [flip(host, path, offset), ...copies].join(", ");
   }
 }

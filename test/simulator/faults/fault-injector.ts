@@ -103,6 +103,14 @@ export class FaultInjector {
         return cluster.disks.corrupt(id, prng) ? id : `${id}, only a crash: its log is too short`;
       case "bit-rot":
         return cluster.canLoseData(id) ? cluster.disks.corruptWhileRunning(id, prng) : null;
+      case "payload-damage": {
+        const first = prng.chance(0.5) ? (leader ?? id) : id;
+        const share = prng.pick([0, 0.5, 1]);
+        return cluster.disks.damagePayloads(
+          [first, ...this.#nodesExcept(first).filter(() => prng.chance(share))],
+          prng,
+        );
+      }
       case "pause": {
         const process = cluster.getProcess(id);
         process?.pause(durationMs);

@@ -19,6 +19,8 @@ const ALL_KINDS_CHANCE = 0.3;
 /** Long runs always have `IDLE_KINDS` if their profile has them, with the weight `IDLE_WEIGHT`. */
 const IDLE_KINDS: readonly FaultKind[] = ["long-outage", "idle-period"];
 const IDLE_WEIGHT = 4;
+/** Makes about a third of the faults damage payloads, however many other kinds the run has. */
+const DAMAGE_WEIGHT_PER_KIND = 1;
 const PICKED_KINDS = { min: 2, max: 7 };
 
 export interface FaultScheduleOptions extends FaultInjectorOptions {
@@ -27,6 +29,8 @@ export interface FaultScheduleOptions extends FaultInjectorOptions {
   readonly only: ReadonlySet<number> | null;
   /** The kinds of faults that occur; null if the seed picks them. */
   readonly kinds: readonly FaultKind[] | null;
+  /** The kinds that the workload adds to those that the seed picks. */
+  readonly addedKinds: readonly FaultKind[];
   /** True if the run is meant to last for virtual hours. */
   readonly isLong: boolean;
   /** Returns true while new faults have to wait. */
@@ -55,7 +59,7 @@ export class FaultSchedule {
     this.#profile = FAULT_PROFILES[options.profile];
     this.#intervals = new Prng(options.seed ^ 0x5eed);
     this.#restarts = new Prng(options.seed ^ 0xfeed);
-    const kinds = options.kinds ?? this.#pickKinds(new Prng(options.seed ^ 0xface));
+    const kinds = options.kinds ?? [...this.#pickKinds(new Prng(options.seed ^ 0xface)), ...options.addedKinds];
     this.kinds = KINDS.filter((kind) => kinds.includes(kind));
   }
 
@@ -128,6 +132,7 @@ export class FaultSchedule {
   #pickKind(prng: Prng, kinds: readonly FaultKind[]): FaultKind {
     const weightOf = (kind: FaultKind): number => {
       if (this.#options.isLong && IDLE_KINDS.includes(kind)) return IDLE_WEIGHT;
+      if (kind === "payload-damage") return DAMAGE_WEIGHT_PER_KIND * kinds.length;
       return this.#profile.weights[kind] ?? 1; // A kind that the profile does not have can be requested.
     };
     let remaining = prng.next() * kinds.reduce((sum, kind) => sum + weightOf(kind), 0);

@@ -38,6 +38,8 @@ export const FAULTS = {
   "disk-loss": "A host crashes and loses its disk. The node restarts with an empty one.",
   "disk-corruption": "A host crashes, and a bit of its log or of its snapshot flips while it is down.",
   "bit-rot": "A bit flips on the disk of a running node.",
+  "payload-damage":
+    "A payload file is cut off, or a bit of a payload flips on one node, on several or on all. Only `queue-backlogs` expects this.",
   pause: "A node's event loop is blocked.",
   "clock-jump": "The wall clock of a host is set forwards or backwards.",
   isolation: "A node cannot reach any other node.",

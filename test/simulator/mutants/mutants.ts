@@ -17,6 +17,7 @@ import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
+import { PAYLOAD_MUTANTS } from "./payload-mutants.ts";
 import { QUOTA_MUTANTS } from "./quota-mutants.ts";
 import { READ_MUTANTS } from "./read-mutants.ts";
 import { RECIPE_MUTANTS } from "./recipe-mutants.ts";
@@ -39,6 +40,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...WATCH_MUTANTS,
   ...STORAGE_MUTANTS,
   ...SNAPSHOT_MUTANTS,
+  ...PAYLOAD_MUTANTS,
   ...COMPARISON_MUTANTS,
   ...MEMBERSHIP_MUTANTS,
   ...NODE_MUTANTS,

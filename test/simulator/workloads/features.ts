@@ -31,6 +31,7 @@ import { createNewClusterWorkload } from "./features/new-cluster-workload.ts";
 import { createOnceWorkload } from "./features/once-workload.ts";
 import { createPresenceWorkload } from "./features/presence-workload.ts";
 import { createOldProgram, createProgram, type QueueSizes, REAL_SIZES } from "./features/programs.ts";
+import { createQueueBacklogWorkload } from "./features/queue-backlog-workload.ts";
 import {
   createQueueBurstWorkload,
   createQueueFlowWorkload,
@@ -57,7 +58,7 @@ const UPGRADED = "machines";
  * Features that run alone. Either they stop nodes, or the state of additional features would not fit into the simulated
  * messages or the quota.
  */
-export const EXCLUSIVE: readonly string[] = ["actor-rows", "adversary", "backups", "quota"];
+export const EXCLUSIVE: readonly string[] = ["actor-rows", "adversary", "backups", "queue-backlogs", "quota"];
 
 /**
  * The workloads of actors and queues, by name. They get about half of the default run, because most bugs were found
@@ -66,6 +67,7 @@ export const EXCLUSIVE: readonly string[] = ["actor-rows", "adversary", "backups
 const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonly create: CreateFeatureWorkload }>> = {
   "actor-rows": { weight: 4, create: createRowsWorkload },
   actors: { weight: 6, create: createActorWorkload },
+  "queue-backlogs": { weight: 4, create: createQueueBacklogWorkload },
   "queue-bursts": { weight: 1, create: createQueueBurstWorkload },
   "queue-flows": { weight: 2, create: createQueueFlowWorkload },
   "queue-groups": { weight: 2, create: createQueueGroupWorkload },
@@ -193,6 +195,8 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     needsSecrets: workloads.some((workload) => workload.needsSecrets),
     limits: workloads[0]?.limits,
     quotaOf: (node) => workloads[0]?.quotaOf?.(node),
+    diskBytesOf: (node) => workloads[0]?.diskBytesOf?.(node),
+    faultKinds: workloads[0]?.faultKinds,
     probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],
     clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),

@@ -23,7 +23,8 @@ import { FIELDS } from "../../../../src/features/rate-limit/machine.ts";
 import { type DeclaredSchema, fields } from "../../../../src/features/shared/arguments.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
-import { decodeValue, encodeValue } from "../../../../src/platform/codec/value-codec.ts";
+import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
+import { decodeValue, encodeValue, writeValue } from "../../../../src/platform/codec/value-codec.ts";
 import { MAX_TOPIC_LENGTH } from "../../../../src/platform/limits.ts";
 import { encodeBatch, encodeList } from "../../../../src/transport/protocol/entry.ts";
 import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../src/transport/protocol/leases.ts";
@@ -187,6 +188,13 @@ export function createExtremeArgs(prng: Prng, machine: AnyMachine, name: string)
 const withTarget = (target: Target, args: unknown): Uint8Array =>
   writeTarget(new ByteWriter(), target).raw(encodeValue(args)).finish();
 
+/** Encodes a call whose `data` is the tag by which snapshots and stored answers refer to a payload. */
+function withForgedHandle(target: Target, args: object): Uint8Array {
+  const writer = writeTarget(new ByteWriter(), target);
+  writeValue(writer, { ...args, data: new PayloadHandle(1, MIN_PAYLOAD_BYTES, null) }, { onPayload: () => {} });
+  return writer.finish();
+}
+
 /** Returns each query of each machine, and the request for its changes, for a name that the token allows. */
 export const createAllQueries = (): Uint8Array[] => [
   ...CALLS.query.map(([machine, name]) => encodeCall(machine, { type: "query", name, args: argsOf(machine, name) })),
@@ -274,6 +282,9 @@ function createCall(prng: Prng, type: "command" | "query"): Uint8Array {
     prng.chance(EXTREME_CHANCE) ? createExtremeArgs(prng, machine, name) : argsOf(machine, name);
   const given = machine.timerCommands?.includes(name) ? { ...ARGS[machine.name], [field]: key } : createArgs();
   const args = given !== undefined && field in given ? { ...given, [field]: key } : given;
+  if (args !== undefined && "data" in args && prng.chance(MUTATION_CHANCE)) {
+    return withForgedHandle({ type, machine: machine.name, name, keys: [key] }, args);
+  }
   if (!prng.chance(MUTATION_CHANCE)) return encodeCall(machine, { type, name, args });
   // The target names a key that the token allows, while the arguments might name a different key.
   return withTarget({ type, machine: machine.name, name, keys: [ADVERSARY] }, args);
@@ -318,6 +329,10 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
     }
     case "poll":
       return { type, id: pickCount(1), waitMs: pickCount(20), query: createQuery(prng) };
+    case "disk-offer":
+      return { type, maxBytes: prng.pick(COUNTS), bytes: prng.pick(COUNTS) };
+    case "read-payloads":
+      return { type, ids: vary(prng, [prng.below(100)], [[], COUNTS, [1, 1]]), index: pickCount(0) };
     default:
       return {
         ...{ type, id: type === "end-poll" ? pickCount(1) : INTRUDER, packed: Uint8Array.of(FIRST_RAFT_KIND) },

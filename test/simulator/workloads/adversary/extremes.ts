@@ -20,8 +20,18 @@ const NUMBERS = [...COUNTS, -0, -1, -MAX, 0.5, Number.MIN_VALUE, 2 ** 53, Number
 const TEXTS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
 const NESTED_JSON = "[".repeat(600) + "]".repeat(600);
 const BINARIES = [new Uint8Array(), Uint8Array.of(255), encodeValue("null"), encodeValue(NESTED_JSON)];
-/** The last two values have the form of a job in `pushBulk` that shares the options of another job. */
-const OTHERS = [null, true, false, {}, [], ["a", "null", 0], ["0", new Uint8Array(), MAX]];
+/** The first two values imitate payloads. The last two have the form of a job in `pushBulk` that shares the options of another job. */
+const OTHERS = [
+  { isLost: true },
+  { id: 1, byteLength: 256, home: "wal", offset: 0 },
+  null,
+  true,
+  false,
+  {},
+  [],
+  ["a", "null", 0],
+  ["0", new Uint8Array(), MAX],
+];
 
 /** Longer texts and lists do not fit into a simulated message. */
 const MAX_TEXT_LENGTH = 4_096;

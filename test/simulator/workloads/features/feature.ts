@@ -26,6 +26,10 @@ export interface FeatureWorkload {
   readonly limits?: Workload["limits"];
   /** As `Workload.quotaOf`. */
   quotaOf?(node: string): number;
+  /** As `Workload.diskBytesOf`. */
+  diskBytesOf?(node: string): number | undefined;
+  /** As `Workload.faultKinds`. */
+  readonly faultKinds?: Workload["faultKinds"];
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */
   start?(worker: Worker): Promise<void> | void;
   /** As `Workload.work`. Errors for which `isExpected` returns true need not be caught. */

@@ -3,15 +3,14 @@
 import type { ReplicaMachine } from "../../../../src/machine/index.ts";
 import type { Hole, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
 import { fillHoles } from "../../../../src/platform/codec/value-codec.ts";
+import { payloadsOf } from "../../checkers/observed-machine.ts";
 
 export class PayloadContents {
   readonly #byId = new Map<number, Uint8Array>();
 
   /** Copies the new payloads of a state. Call it right after their command, while they are still in memory. */
   addFrom(machine: ReplicaMachine): void {
-    const payloads: PayloadHandle[] = [];
-    for (const _ of machine.snapshot(payloads));
-    for (const payload of payloads) this.#get(payload);
+    for (const payload of payloadsOf(machine)) this.#get(payload);
   }
 
   /** Returns an answer as a client has to get it. */

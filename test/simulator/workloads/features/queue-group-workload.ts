@@ -2,6 +2,7 @@
 
 import type { BulkJob, ChildJob, FlowNode, Job, JobLimits, Queue, QueueWorker } from "../../../../src/client.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
+import { MIN_PAYLOAD_BYTES } from "../../../../src/platform/codec/payload.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Prng } from "../../engine/prng.ts";
 import type { Worker } from "../../workload.ts";
@@ -107,6 +108,8 @@ class GroupWorkload implements FeatureWorkload {
   readonly #subscribers: Subscribers;
   readonly #orderedShare: number;
   readonly #resultPrefix: string;
+  /** The share of data and results that are large enough to go to the disk. */
+  readonly #payloadShare: number;
   #created = 0;
   #lastWorkers: QueueWorker[] | null = null;
   #isLastSubscriberBehind: (() => boolean) | null = null;
@@ -117,6 +120,7 @@ class GroupWorkload implements FeatureWorkload {
     this.#model = new QueueModel(context, mix.queues);
     this.#subscribers = new Subscribers(context, this.#model);
     this.#orderedShare = context.prng.pick([0.1, 0.1, 0.5, 0.9]);
+    this.#payloadShare = context.prng.pick([0, 0.3]);
     this.#resultPrefix = `result in ${mix.queues[0]} of job `;
   }
 
@@ -245,7 +249,14 @@ class GroupWorkload implements FeatureWorkload {
       this.#context.report("flows-exact", `job ${job.id} gets the results [${values}] instead of [${before}]`);
     }
     this.#checkHolder(worker, job);
-    return `${this.#resultPrefix}${job.id}, token ${job.fencingToken}${worker.prng.chance(0.04) ? PADDING : ""}`;
+    const result = `${this.#resultPrefix}${job.id}, token ${job.fencingToken}`;
+    if (worker.prng.chance(0.04)) return result + PADDING;
+    return worker.prng.chance(this.#payloadShare) ? result.padEnd(MIN_PAYLOAD_BYTES) : result;
+  }
+
+  #createData(prng: Prng): unknown {
+    const number = ++this.#created;
+    return prng.chance(this.#payloadShare) ? `${number}`.padEnd(MIN_PAYLOAD_BYTES) : number;
   }
 
   #createJob(prng: Prng, depth: number): ChildJob & { readonly id: string } {
@@ -255,7 +266,7 @@ class GroupWorkload implements FeatureWorkload {
       ...{ queue: prng.pick(this.#mix.queues), optional: prng.chance(0.2) },
     });
     return {
-      ...{ id: `${++this.#created}`, data: this.#created, delayMs: pickDelay(prng, 0.15) },
+      ...{ data: this.#createData(prng), id: `${this.#created}`, delayMs: pickDelay(prng, 0.15) },
       ...(prng.chance(0.8) && { group: prng.pick(GROUPS) }),
       ...{ ordered: prng.chance(this.#orderedShare), priority: prng.pick([0, 0, 1]) },
       ...{ attempts: prng.pick([1, 1, 2, 3]), backoff: pickDelay(prng, 0.5) },
@@ -359,7 +370,7 @@ class GroupWorkload implements FeatureWorkload {
     const queue = getQueue(worker, job.queue);
     try {
       if (action === "changeDelay") await queue.changeDelay(job.id, pickDelay(prng, 0.5));
-      else if (action === "updateData") await queue.updateData(job.id, ++this.#created);
+      else if (action === "updateData") await queue.updateData(job.id, this.#createData(prng));
       else await queue[action](job.id);
     } catch (error) {
       if (!hasCode(error, "JOB_NOT_FOUND")) throw error; // The model has checked it.

@@ -1,6 +1,7 @@
 /**
  * Programs that run a separate small cluster, save backups, and lose disks. They then restore a backup or force a new
- * cluster, which starts a new generation. One client stays connected through all generations.
+ * cluster, which starts a new generation. One client stays connected through all generations. Each generation has to
+ * keep the payloads of a queue.
  */
 
 import { saveBackup } from "../../../../src/backup.ts";
@@ -13,11 +14,13 @@ import type { Environment, Network } from "../../../../src/platform/runtime/envi
 import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
 import type { NodeEvent } from "../../../../src/server/index.ts";
 import { joinWithMachines, type WithMachines } from "../../../support/machines.ts";
+import { getPayloadFiles } from "../../cluster/host.ts";
 import { createClientSecurity, createNodeSecurity, createSecretWith } from "../../cluster/secrets.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
-import { abortAfter, type CreateFeatureWorkload, type FeatureContext } from "./feature.ts";
+import { abortAfter, type CreateFeatureWorkload, type FeatureContext, textOf } from "./feature.ts";
+import { createLargeText } from "./large-texts.ts";
 import { CLIENT_GRANT } from "./tokens.ts";
 
 const FIRST_PORT = 20_000;
@@ -25,6 +28,7 @@ const UNUSED_PORT = 19_999;
 const FOLDER = "/backups";
 const PATH = `${FOLDER}/1`;
 const KEY = "key";
+const QUEUE = "kept";
 const DISASTERS = 2;
 const TTL_MS = 1_500;
 const TIMEOUT_MS = 5_000;
@@ -89,6 +93,31 @@ async function backUp(client: Client): Promise<Uint8Array> {
   return disk.bytesOf(PATH);
 }
 
+/** Damages the data of a job on the first node. That job has to fail if no other node has a copy, and no other job. */
+async function checkDamage({ report }: FeatureContext, worker: Worker, cluster: OwnCluster, client: Client) {
+  const queue = client.queue<string>("damaged");
+  const [damaged = "", intact = ""] = ["damaged", "intact"].map(createLargeText);
+  const [id = ""] = await queue.pushBulk([{ data: damaged }, { data: intact }]);
+  await backUp(client); // Makes the leader write a snapshot.
+  const disk = cluster.disks.get(client.leader?.id ?? "") ?? new MemoryDisk();
+  const findIn = (path: string): number => textOf(disk.bytesOf(path)).indexOf(damaged);
+  const paths = getPayloadFiles(disk).filter((path) => findIn(path) >= 0);
+  for (const path of paths) disk.flipBit(path, 8 * findIn(path) + worker.prng.below(8 * damaged.length));
+  const isLost = cluster.ids.length === 1 && paths.length > 0;
+  for (const expected = new Set(isLost ? [intact] : [damaged, intact]); expected.size > 0; ) {
+    const job = await queue.take({ signal: abortAfter(worker, TIMEOUT_MS) });
+    if (job.data !== intact && (job.data !== damaged || isLost))
+      report("payloads-exact", `a job has the data ${job.data}`);
+    await job.ack();
+    expected.delete(job.data);
+  }
+  const job = await queue.getJob(id);
+  if (isLost && job?.state === "failed" && !job.failedReason?.includes("was damaged on the disk")) {
+    report("payloads-exact", `a damaged job has failed with the reason ${job.failedReason}`);
+  }
+  if (job?.state === "completed" && isLost) report("payloads-exact", "a job without its data has completed");
+}
+
 async function runGenerations(context: FeatureContext, worker: Worker, port: number): Promise<void> {
   const { report } = context;
   const { prng, process } = worker;
@@ -112,13 +141,17 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     highest.set(name, number);
   };
   const write = async (): Promise<number> => {
-    const { revision } = await client.put(KEY, `${++value}`);
+    await client.queue(QUEUE).push(createLargeText(`${++value}`), { id: `${value}` });
+    const { revision } = await client.put(KEY, `${value}`);
     checkNumber("revision", revision);
     return revision;
   };
   const checkValue = async (expected: string, after: string): Promise<void> => {
     const found = (await client.get(KEY))?.value;
     if (found !== expected) report("backup-exact", `after ${after}, the value is ${found}, not ${expected}`);
+    const { data } = (await client.queue(QUEUE).getJob(expected)) ?? {};
+    if (data !== createLargeText(expected))
+      report("payloads-exact", `after ${after}, job ${expected} has the data ${data}`);
   };
   /** Returns the options of a node that must not emit an event. */
   const forbidding = (type: NodeEvent["type"], when: string): WithMachines<Partial<JoinOptions>> => ({
@@ -140,7 +173,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     for (const id of ids) await cluster.start(id, PROGRAM);
     for (let left = DISASTERS; ; left--) {
       checkNumber("ticket", await client.machine(tickets).next());
-      if (left === 0) return;
+      if (left === 0) return await checkDamage(context, worker, cluster, client);
       await write();
       if (prng.chance(0.5)) backups.set(`${value}`, await backUp(client));
       const revision = await write();

@@ -3,6 +3,7 @@
 import type { NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { FailureCause, JobState } from "../../../../../src/features/queue/records.ts";
 import type { TransitionType } from "../../../../../src/features/queue/transitions.ts";
+import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { FeatureContext } from "../feature.ts";
 import { Identities } from "./identities.ts";
 import { failedChildrenOf, isInFlow, isOpen, type ModelJob, type Outcome, openDescendantsOf } from "./model-job.ts";
@@ -152,7 +153,8 @@ export class ModelJobs {
   /** Returns true if the results that unfinished parents store take more memory than a history may. */
   #isShortOfMemory(): boolean {
     const children = [...this.queues.values()].flatMap(({ jobs }) => [...jobs].flatMap((job) => job.children));
-    const bytes = children.reduce((sum, { outcome }) => sum + (outcome?.bytes ?? 0), 0);
-    return bytes > this.#context.queueSizes.historyBytes;
+    // Larger results are on the disk.
+    const sizes = children.map(({ outcome }) => outcome?.bytes ?? 0).filter((bytes) => bytes < MIN_PAYLOAD_BYTES);
+    return sizes.reduce((sum, bytes) => sum + bytes, 0) > this.#context.queueSizes.historyBytes;
   }
 }

@@ -193,7 +193,7 @@ export class QueueModel {
     queue.start(job);
     [job.taker, job.token] = [taker, token];
     if (attempt > ++job.starts) report("jobs-exact", `job ${id} has attempt ${attempt} too early`);
-    this.#expect("jobs-exact", `the data of job ${id}`, data, job.options.data);
+    this.#expect("jobs-exact", `the data of job ${id}`, `${data}`, `${job.options.data}`);
     this.#steps.move(job, "started", "active");
   }
 

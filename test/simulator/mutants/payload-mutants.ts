@@ -1,0 +1,175 @@
+/** Mutants of the payloads on disk, and of the disk quota. */
+
+import type { Mutant } from "./mutant.ts";
+
+const BACKLOGS = { profile: "faulty", features: ["queue-backlogs"] } as const;
+const DAMAGE = { ...BACKLOGS, faultKinds: ["payload-damage", "long-outage", "kill", "isolation"] } as const;
+
+export const PAYLOAD_MUTANTS: readonly Mutant[] = [
+  {
+    name: "payloads-not-flushed",
+    rule: "A payload file is flushed before its snapshot gets its final name.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-durable"],
+    edits: [{ file: "storage/payload-writer.ts", find: "await file.sync();", replace: "" }],
+  },
+  {
+    name: "payload-folder-not-flushed",
+    rule: "The name of a payload file is durable before its snapshot gets its final name.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-durable"],
+    edits: [{ file: "storage/payload-writer.ts", find: "await disk.syncFolder(folder);", replace: "" }],
+  },
+  {
+    name: "received-payloads-not-flushed",
+    rule: "A received payload file is flushed before it gets its final name.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-durable"],
+    edits: [{ file: "storage/payload-receiver.ts", find: "await this.#file.sync();", replace: "" }],
+  },
+  {
+    name: "received-payload-names-not-flushed",
+    rule: "The names of received payload files are durable before their snapshot gets its final name.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-durable"],
+    edits: [
+      {
+        file: "storage/snapshot-receiver.ts",
+        find: "if (payloads.files.length > 0) await",
+        replace: "if (false) await",
+      },
+    ],
+  },
+  {
+    name: "payloads-deleted-early",
+    rule: "A payload file is deleted only after a snapshot that does not list it is durable.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-durable"],
+    edits: [
+      {
+        file: "storage/snapshot-store.ts",
+        find: "await this.#disk.rename(draft, path);",
+        replace:
+          "this.payloads.use(info, []); await this.payloads.removeUnused(() => []); await this.#disk.rename(draft, path);",
+      },
+    ],
+  },
+  {
+    name: "received-payloads-deleted-early",
+    rule: "The payload files of a received snapshot are kept, although the replica has not loaded that snapshot yet.",
+    ...BACKLOGS,
+    faultKinds: ["isolation", "long-outage", "membership-change", "slow-disk"],
+    edits: [{ file: "storage/payload-store.ts", find: "...listed, ...this.#incoming, ", replace: "...listed, " }],
+  },
+  {
+    name: "session-payloads-forgotten",
+    rule: "A snapshot keeps the payloads of the answers that sessions store, because a client might ask again.",
+    ...BACKLOGS,
+    faultKinds: ["kill", "power-loss", "slow-client", "connection-reset"],
+    edits: [
+      {
+        file: "machine/replica-snapshot.ts",
+        find: 'const holes = outcome.type === "applied" ? outcome.holes : undefined;',
+        replace: "const holes = undefined;",
+      },
+    ],
+  },
+  {
+    name: "session-payload-not-kept",
+    rule: "A payload that only a session holds keeps its file, although its job is gone.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-durable"],
+    // Counts only the payloads of rows as live. The snapshot still has the places of the sessions' payloads.
+    edits: [
+      {
+        file: "machine/replica-snapshot.ts",
+        find: "    payloads.push(payload);\n  }\n}",
+        replace: "    payloads.push(Object.assign(Object.create(payload), { isOfSession: true }));\n  }\n}",
+      },
+      {
+        file: "storage/payload-writer.ts",
+        find: "listed.liveBytes += RECORD_HEADER_BYTES",
+        replace: "if (!payload.isOfSession) listed.liveBytes += RECORD_HEADER_BYTES",
+      },
+      {
+        file: "storage/payload-store.ts",
+        find: "files.map(({ name }) => name));\n    return new Set",
+        replace: "files.map(({ name, liveBytes }) => liveBytes > 0 && name));\n    return new Set",
+      },
+    ],
+  },
+  {
+    name: "payload-not-checked",
+    rule: "A payload is checked against its checksum whenever it is read.",
+    ...DAMAGE,
+    caughtBy: ["payloads-exact", "payloads-durable"],
+    edits: [
+      { file: "storage/payload-reader.ts", find: "if (isContentOf(one.payload, content))", replace: "if (true)" },
+    ],
+  },
+  {
+    name: "payload-lost-without-asking",
+    rule: "A damaged payload counts as lost only when every other member has said that it has no copy.",
+    ...DAMAGE,
+    caughtBy: ["payloads-exact"],
+    edits: [{ file: "server/payloads/answers.ts", find: "this.#repair.isLost(payload)", replace: "true" }],
+  },
+  {
+    name: "missing-payloads-spread",
+    rule: "A snapshot that lacks a payload does not replace the copy of its receiver.",
+    ...DAMAGE,
+    caughtBy: ["payloads-exact"],
+    edits: [
+      {
+        file: "server/snapshots/snapshots.ts",
+        find: "if (offset === 0) this.#checkMissingPayloads(index);",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "payload-files-never-deleted",
+    rule: "Payload files that no snapshot lists are deleted.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-bounded"],
+    edits: [
+      {
+        file: "storage/payload-store.ts",
+        find: "for (const name of unused) await removeIfExists(this.#disk, this.#pathOf(name));",
+        replace: "",
+      },
+    ],
+  },
+  {
+    name: "dead-payloads-stay",
+    rule: "A node writes a snapshot when that frees disk space, so that space comes back after a drain.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-bounded"],
+    edits: [{ file: "server/snapshots/snapshot-rule.ts", find: " && !this.#freesSpace", replace: "" }],
+  },
+  {
+    name: "unwritten-payloads-unbounded",
+    rule: "A node stops applying entries while it has too many payloads that no snapshot has written.",
+    ...BACKLOGS,
+    faultKinds: ["slow-disk", "kill"],
+    caughtBy: ["payloads-bounded"],
+    edits: [
+      { file: "server/snapshots/snapshot-rule.ts", find: "return unwrittenBytes === 0 ||", replace: "return true ||" },
+    ],
+  },
+  {
+    name: "no-disk-quota",
+    rule: "The disk quota rejects jobs before a disk is full.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-bounded"],
+    edits: [{ file: "machine/quota.ts", find: "this.#admitToDisk(bytes, claim);", replace: "" }],
+  },
+  {
+    name: "disk-quota-stops-workers",
+    rule: "Workers can take and complete jobs although the disk quota is used up.",
+    ...BACKLOGS,
+    faultKinds: ["full-disk", "disk-error"],
+    caughtBy: ["payloads-bounded"],
+    edits: [{ file: "machine/quota.ts", find: "usesReserve ? disk.payloadGrowth : disk", replace: "disk" }],
+  },
+];

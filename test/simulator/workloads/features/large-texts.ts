@@ -1,0 +1,11 @@
+/** Texts that are large enough to become payloads. Each starts with a label, from which the rest follows. */
+
+import { crc32 } from "node:zlib";
+import { MIN_PAYLOAD_BYTES } from "../../../../src/platform/codec/payload.ts";
+
+const MAX_EXTRA_LENGTH = 700;
+
+export function createLargeText(label: string): string {
+  const number = crc32(label);
+  return `${label}: `.padEnd(MIN_PAYLOAD_BYTES + (number % MAX_EXTRA_LENGTH), number.toString(36));
+}

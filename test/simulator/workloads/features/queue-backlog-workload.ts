@@ -1,0 +1,240 @@
+/**
+ * Clients that fill a queue with large jobs, and drain it again. The backlog outlives many snapshots, so the data,
+ * results and stacks of its jobs come back from payload files. Faults damage these files, and some disks are small.
+ */
+
+import { saveBackup } from "../../../../src/backup.ts";
+import type { Job, JobInfo, Queue } from "../../../../src/client.ts";
+import { encodeData } from "../../../../src/features/queue/data.ts";
+import { encodeText } from "../../../../src/platform/codec/bytes.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
+import type { Worker } from "../../workload.ts";
+import { abortAfter, type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload } from "./feature.ts";
+import { createLargeText } from "./large-texts.ts";
+
+const QUEUE = "backlog";
+/** The jobs have so many attempts that only damage lets them fail. */
+const OPTIONS = { visibilityTimeoutMs: 1_000, maxAttempts: 1_000 };
+const BACKLOGS = [10, 25, 50];
+const MAX_BULK = 4;
+const WAIT_MS = 500;
+const DAMAGE_CHANCE = 0.6;
+const SMALL_DISK_CHANCE = 0.4;
+/** The disk quota is at most a third of these sizes, which is too little for the larger backlogs. */
+const DISKS_BYTES = [100, 120, 160].map((kib) => kib * 1024);
+const BACKUP_FOLDER = "/backups";
+const STACK_START = "Error: failed\n    at";
+const DAMAGED = "was damaged on the disk";
+
+type Part = "data" | "result" | "stack";
+
+/** A job as its clients have observed it. */
+interface ObservedJob {
+  /** All values that clients have sent, oldest first. */
+  readonly sent: Readonly<Record<Part, string[]>>;
+  /** True from a successful `push` until the job has run, has lost its data, or might have been removed. */
+  isOwed: boolean;
+  hasEnded: boolean;
+}
+
+const getQueue = ({ client }: Worker): Queue<string> => client.queue<string>(QUEUE, OPTIONS);
+
+class BacklogWorkload implements FeatureWorkload {
+  readonly faultKinds: FeatureWorkload["faultKinds"];
+  readonly #context: FeatureContext;
+  readonly #jobs = new Map<string, ObservedJob>();
+  /** The sizes of the disks, by node; null if the nodes do not know them. */
+  readonly #disks: Map<string, number> | null;
+  readonly #maxBacklog: number;
+  /** The number of jobs that are not finished, according to the log. */
+  #backlog = 0;
+  #isFilling = true;
+
+  constructor(context: FeatureContext) {
+    const { prng, log } = context;
+    this.#context = context;
+    this.faultKinds = prng.chance(DAMAGE_CHANCE) ? ["payload-damage"] : [];
+    this.#disks = prng.chance(SMALL_DISK_CHANCE) ? new Map() : null;
+    this.#maxBacklog = prng.pick(BACKLOGS);
+    log.on("queues", (event, machine) => {
+      const { waiting, delayed, active } = machine.query("counts", { queue: QUEUE }) as Record<string, number>;
+      this.#backlog = (waiting ?? 0) + (delayed ?? 0) + (active ?? 0);
+      if (this.#backlog >= this.#maxBacklog) this.#isFilling = false;
+      if (this.#backlog <= 1) this.#isFilling = true;
+      if (event.type !== "command" || event.name !== "nack") return;
+      const { id, reason } = event.args as { readonly id: string; readonly reason?: string };
+      if (reason?.includes(DAMAGED) && event.result.type === "done" && event.result.value === "failed") {
+        context.count("jobsDamaged");
+        this.#check(id, "data", reason);
+        this.#end(id);
+      }
+    });
+  }
+
+  diskBytesOf(node: string): number | undefined {
+    if (this.#disks?.has(node) === false) this.#disks.set(node, this.#context.prng.pick(DISKS_BYTES));
+    return this.#disks?.get(node);
+  }
+
+  async work(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    const choice = prng.next();
+    if (choice < 0.02) await this.#backUp(worker);
+    else if (choice < 0.2) await this.#read(worker, prng.pick([...this.#jobs.keys(), "none"]));
+    else if (choice < 0.27) await this.#change(worker);
+    else if (prng.chance(this.#isFilling ? 0.8 : 0.1)) await this.#push(worker);
+    else await (prng.chance(0.7) ? this.#take(worker) : this.#runWorker(worker));
+  }
+
+  async findUnreleased(worker: Worker): Promise<string | null> {
+    const queue = getQueue(worker);
+    {
+      await using _running = queue.work((job) => this.#start(job), { concurrency: 2 });
+      for (let before = Number.POSITIVE_INFINITY; this.#backlog > 0 && this.#backlog < before; ) {
+        before = this.#backlog;
+        await worker.sleep(WAIT_MS);
+      }
+    }
+    return this.#backlog === 0 ? null : `${this.#backlog} jobs of the backlog are not drained`;
+  }
+
+  /** Checks what is kept of the jobs, and removes it. Then the disk quota has to have room again. */
+  async finish(worker: Worker): Promise<void> {
+    const { report } = this.#context;
+    const { client } = worker;
+    for (const [id, { isOwed }] of this.#jobs) if (isOwed) report("queue-exact", `job ${id} was lost`);
+    await Promise.all([...this.#jobs.keys()].slice(-MAX_BULK).map((id) => this.#read(worker, id)));
+    await getQueue(worker).drain({ states: ["completed", "failed"] });
+    const smallest = Math.min(...(await client.cluster.members()).map(({ id }) => this.diskBytesOf(id) ?? Infinity));
+    for (const node of await client.cluster.status()) {
+      if ("error" in node || node.diskQuotaBytes <= smallest / 3) continue;
+      report("payloads-bounded", `${node.id} has a disk quota of ${node.diskQuotaBytes}, but a disk has ${smallest}`);
+    }
+  }
+
+  /** Returns a new value for a part of a job. */
+  #create(id: string, part: Part): string {
+    const job = this.#jobs.get(id) ?? { sent: { data: [], result: [], stack: [] }, isOwed: false, hasEnded: false };
+    this.#jobs.set(id, job);
+    const text = createLargeText(`${part === "stack" ? STACK_START : part} ${job.sent[part].length} of job ${id}`);
+    job.sent[part].push(text);
+    return text;
+  }
+
+  #end(id: string): void {
+    Object.assign(this.#jobs.get(id) ?? {}, { isOwed: false, hasEnded: true });
+  }
+
+  /** Checks a value that a client has got, or the message that it has got instead. */
+  #check(id: string, part: Part, value: unknown): void {
+    const { report, checkLost, count } = this.#context;
+    const sent = this.#jobs.get(id)?.sent[part] ?? [];
+    count("payloadsRead");
+    if (typeof value !== "string" || !value.includes(DAMAGED)) {
+      if (!sent.includes(value as string))
+        report("payloads-exact", `the ${part} of job ${id} is ${JSON.stringify(value)}`);
+      return;
+    }
+    const encode = (text: string) => (part === "stack" ? encodeText(text) : encodeData(part, text));
+    checkLost(`the ${part} of job ${id}`, sent.map(encode));
+  }
+
+  /** Runs a command that adds payloads. Returns false if the disk quota has rejected it. */
+  async #tryToAdd(call: Promise<unknown>): Promise<boolean> {
+    try {
+      await call;
+      return true;
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED") || error.details["quota"] !== "disk") throw error;
+      this.#context.count("diskQuotaRejections");
+      return false;
+    }
+  }
+
+  async #push(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    const ids: string[] = [];
+    const createJob = () => {
+      const id = `${this.#jobs.size}`;
+      ids.push(id);
+      // With priorities, jobs leave in another order than they came, so that files are partly dead.
+      const options = { priority: prng.below(3), removeOnComplete: prng.pick([true, 3]), removeOnFail: 3 };
+      return { id, data: this.#create(id, "data"), ...options };
+    };
+    // A child and its parent share the payload of the child's result.
+    const jobs = prng.chance(0.1)
+      ? [{ ...createJob(), children: [{ ...createJob(), optional: true }] }]
+      : Array.from({ length: 1 + prng.below(MAX_BULK) }, createJob);
+    if (await this.#tryToAdd(getQueue(worker).pushBulk(jobs))) {
+      for (const job of ids.flatMap((id) => this.#jobs.get(id) ?? [])) job.isOwed = !job.hasEnded;
+    } else if (this.#context.prng.chance(0.3)) this.#isFilling = false;
+  }
+
+  #start({ id, data }: Job<string>): void {
+    this.#check(id, "data", data);
+    this.#end(id);
+  }
+
+  async #take(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    try {
+      const job = await getQueue(worker).take({ signal: abortAfter(worker, WAIT_MS) });
+      this.#start(job);
+      for (const { id, result } of prng.chance(0.3) ? await job.getChildren() : []) {
+        if (result !== undefined) this.#check(id, "result", result);
+      }
+      if (prng.chance(0.5) && (await this.#tryToAdd(job.ack({ result: this.#create(job.id, "result") })))) return;
+      await (prng.chance(0.8) ? job.ack() : job.nack());
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      this.#context.report("payloads-bounded", `a worker can't drain the queue: ${error.message}`);
+    }
+  }
+
+  async #runWorker(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    const run = (job: Job<string>): string => {
+      this.#start(job);
+      if (prng.chance(0.6)) return this.#create(job.id, "result");
+      throw Object.assign(new Error("failed"), { stack: this.#create(job.id, "stack") });
+    };
+    await using _running = getQueue(worker).work(run, { concurrency: 2, backoffMs: WAIT_MS, onError: () => {} });
+    await worker.sleep(prng.skewed(0, WAIT_MS / 5));
+  }
+
+  /** Replaces or removes a job. A stored answer might then be the only reference to the earlier data. */
+  async #change(worker: Worker): Promise<void> {
+    const id = `${this.#jobs.size - 1 - worker.prng.below(this.#maxBacklog)}`;
+    if (!this.#jobs.has(id)) return;
+    if (worker.prng.chance(0.5)) {
+      await this.#tryToAdd(getQueue(worker).updateData(id, this.#create(id, "data"))).catch((error: unknown) => {
+        if (!hasCode(error, "JOB_NOT_FOUND")) throw error;
+      });
+      return;
+    }
+    // Removing a parent also removes its child, which has the next id.
+    for (const removed of [id, `${Number(id) + 1}`]) this.#end(removed);
+    await getQueue(worker).remove(id);
+  }
+
+  async #read(worker: Worker, id: string): Promise<void> {
+    const job: JobInfo<string> | null = await getQueue(worker).getJob(id);
+    if (job === null) return;
+    const { data, result, resultError, stacktrace } = job;
+    this.#check(id, "data", data ?? DAMAGED);
+    if (result !== undefined || resultError?.includes(DAMAGED)) this.#check(id, "result", result ?? resultError);
+    for (const stack of stacktrace) this.#check(id, "stack", stack);
+  }
+
+  /** `saveBackup` checks every payload of the backup. */
+  async #backUp({ client }: Worker): Promise<void> {
+    const options = { disk: new MemoryDisk([BACKUP_FOLDER]), timeoutMs: 4 * WAIT_MS };
+    await saveBackup(client, `${BACKUP_FOLDER}/1`, options).catch((error: unknown) => {
+      // A fault can hit the node that writes the snapshot, and a chunk might not fit into a simulated message.
+      if (!hasCode(error, "DISK_FULL", "DISK_FAILED", "ANSWER_TOO_LARGE")) throw error;
+    });
+  }
+}
+
+export const createQueueBacklogWorkload: CreateFeatureWorkload = (context) => new BacklogWorkload(context);
