@@ -59,6 +59,6 @@ export {
 } from "./snapshot-file.ts";
 export { type SnapshotHeader, type SnapshotInfo, totalBytesOf } from "./snapshot-format.ts";
 export type { IncomingSnapshot, SnapshotReceiver } from "./snapshot-receiver.ts";
-export { divergedError, type SnapshotOptions, SnapshotStore } from "./snapshot-store.ts";
+export { divergedError, replacedError, type SnapshotOptions, SnapshotStore } from "./snapshot-store.ts";
 export { RESERVE_BYTES, Wal, type WalOptions } from "./wal.ts";
 export type { Batch, EntryId, LogHandler, StoredState, WalEntry } from "./wal-format.ts";

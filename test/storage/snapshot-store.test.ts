@@ -33,6 +33,18 @@ test("the latest snapshot is the one with the highest index, not the one that wa
   }
 });
 
+test("a snapshot that is written again ends the reads of its old file, even if its flush fails", async () => {
+  const { disk, store } = await storeWith(5);
+  const gate = disk.hold("read");
+  const reading = codeOf(store.readChunks(5, 0, 100));
+  await gate.reached;
+  disk.failNext("syncFolder", "EIO");
+  assert.is(await codeOf(store.write(headerOf(5), [Uint8Array.of(1)])), "DISK_FAILED");
+  gate.release();
+  assert.is(await reading, "COMPACTED");
+  assert.is(store.latest?.bytes, disk.bytesOf(snapshotPath(5)).byteLength);
+});
+
 test("an empty folder has no snapshots", async () => {
   const { store } = await storeWith();
   assert.equal([store.latest, store.all], [null, []]);

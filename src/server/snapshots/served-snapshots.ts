@@ -23,7 +23,7 @@ interface ServedSnapshot {
   /** The connection of the most recent request; null if it is lost. */
   peer: Peer | null;
   /** Null until the snapshot is written. */
-  index: number | null;
+  info: SnapshotInfo | null;
   isReading: boolean;
   expiresAt: number;
 }
@@ -41,7 +41,7 @@ export interface SnapshotReader {
   /** Writes a snapshot of this moment or later. @throws ConclaveError */
   write(): Promise<SnapshotInfo>;
   /** @throws ConclaveError */
-  read(index: number, offset: number): Promise<NodeAnswer>;
+  read(info: SnapshotInfo, offset: number): Promise<NodeAnswer>;
 }
 
 export class ServedSnapshots {
@@ -56,7 +56,7 @@ export class ServedSnapshots {
 
   /** The indexes of the snapshots that must not be removed. */
   get held(): number[] {
-    return [...this.#backups].flatMap(({ index }) => (index === null ? [] : [index]));
+    return [...this.#backups].flatMap(({ info }) => info?.index ?? []);
   }
 
   /** Answers with a snapshot of this moment or later, and keeps it for the process. */
@@ -75,7 +75,7 @@ export class ServedSnapshots {
     const backup: ServedSnapshot = {
       process,
       peer,
-      index: null,
+      info: null,
       isReading: false,
       expiresAt: this.#after(MAX_IDLE_MS),
     };
@@ -86,7 +86,7 @@ export class ServedSnapshots {
     (isCurrent ? Promise.resolve(latest) : this.#snapshots.write()).then(
       (info) => {
         const { index } = info;
-        backup.index = index;
+        backup.info = info;
         backup.expiresAt = this.#after(MAX_SILENT_MS);
         const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", savedAt: clock.timeMs() });
         answer.ok({ type: "snapshot", index, total: totalBytesOf(info), origin });
@@ -101,7 +101,7 @@ export class ServedSnapshots {
   /** Answers with the next part of a snapshot. @throws ConclaveError `COMPACTED`, `BUSY` */
   read(index: number, offset: number, peer: Peer | null, answer: Answer<NodeAnswer>): void {
     const backup = this.#find(index, peer);
-    if (backup === undefined) {
+    if (backup?.info == null) {
       throw new ConclaveError("COMPACTED", `The snapshot at index ${index} is not kept any more. Start a new backup.`);
     }
     if (backup.isReading) throw busy("Another part of this snapshot is being read.", RETRY_MS);
@@ -110,7 +110,7 @@ export class ServedSnapshots {
     if (peer !== null && backup.peer !== peer) this.#context.actor.watch(peer);
     backup.peer = peer;
     this.#snapshots
-      .read(index, offset)
+      .read(backup.info, offset)
       .then(answer.ok, answer.fail)
       .finally(() => {
         backup.isReading = false;
@@ -137,7 +137,7 @@ export class ServedSnapshots {
 
   #find(index: number, peer: Peer | null): ServedSnapshot | undefined {
     const process = processOf(peer);
-    return [...this.#backups].find((backup) => backup.index === index && backup.process === process);
+    return [...this.#backups].find((backup) => backup.info?.index === index && backup.process === process);
   }
 
   #after(ms: number): number {
