@@ -82,8 +82,8 @@ export interface Inspection extends LogReport {
   readonly divergedAt: number | null;
   /**
    * The first damage that keeps the node from starting: in the log, in the newest snapshot, a gap between the two,
-   * or a missing payload file of that snapshot. The report does not cover the log after damage in the log. Null if there
-   * is no such damage.
+   * or a missing payload file of that snapshot. The report does not cover the log after damage in the log.
+   * Null if the node can start.
    */
   readonly damage: Damage | null;
 }

@@ -48,9 +48,9 @@ export interface JobOptions {
   /**
    * Says how long the job is kept after it has completed. `true` removes it at once, and `false` keeps it until you
    * remove it. A number, or `{ count, ageMs }`, keeps the newest jobs that have this same option. A job that is kept
-   * because of this option counts toward the memory quota, and is never deleted early.
+   * because of this option counts toward the quotas, and is never deleted early.
    *
-   * Default: the newest 10,000 jobs are kept for 24 hours, as far as there is spare memory.
+   * Default: the newest 10,000 jobs are kept for 24 hours, as far as there is spare room.
    */
   readonly removeOnComplete?: boolean | number | KeepJobs;
   /** Like `removeOnComplete`, for failed jobs. The default keeps the newest 10,000 jobs for 14 days. */

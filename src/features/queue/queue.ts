@@ -54,7 +54,8 @@ export interface Queue<T> {
    * `onDuplicate`, and returns the id of the existing job. With `transaction`, always returns the new job's id, because
    * duplicates are found only after the commit.
    *
-   * @throws ConclaveError `BUSY` if the queue is full, `QUOTA_EXCEEDED`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`.
+   * @throws ConclaveError `QUOTA_EXCEEDED` if the memory quota or the disk quota has no room, `BUSY` beyond `maxItems` or
+   * `maxBytes`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`.
    * With `transaction`: `TOO_LARGE`, `INVALID_ARGUMENT`, `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the
    * database driver
    */

@@ -1,6 +1,7 @@
 # A cluster of three nodes on one host, and backups. It needs Docker Compose 2.23 or later.
 # CONCLAVE_SECRET in the file .env is the secret of the cluster. Keep that file out of version control.
 # The volume "backups" is on the same host, and `docker compose down --volumes` deletes it: copy the backups elsewhere.
+# The nodes and 29 backups share one disk, and each has all waiting jobs. To limit them, set "diskQuotaBytes" below.
 #
 # To save a backup now, and to list all:
 #   docker compose run --rm backup backup --to /backups

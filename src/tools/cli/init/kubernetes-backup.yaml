@@ -12,6 +12,7 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   resources:
+    # Room for 29 backups is needed, and each contains all waiting jobs. For a large backlog, raise this or lower --keep.
     requests: { storage: 10Gi }
 ---
 apiVersion: batch/v1

@@ -31,7 +31,7 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   resources:
-    requests: { storage: 10Gi }
+    requests: { storage: 10Gi } # The same as in kubernetes.yaml.
 ---
 apiVersion: v1
 kind: Pod

@@ -109,4 +109,5 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
+          # A third of this becomes the disk quota, which limits the backlog of jobs.
           requests: { storage: 10Gi }
