@@ -1,10 +1,10 @@
 /** Answers requests for what a node has recorded: over HTTP for the live page, and over links for `conclave ui`. */
 
+import { describeQuotas, type QuotaSizes } from "../../machine/quota-use.ts";
 import type { MemberView } from "../../transport/protocol/node.ts";
 import type { Recording } from "../../transport/protocol/recording.ts";
 import type { NodeContext } from "../context.ts";
 import type { Peers } from "../membership/peers.ts";
-import { describeQuotas, type QuotaSizes } from "./quota-use.ts";
 
 type RecordingContext = Pick<NodeContext, "cluster" | "raft" | "recorder" | "getHosting"> & {
   readonly peers: Pick<Peers, "isLinked">;

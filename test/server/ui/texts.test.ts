@@ -3,7 +3,7 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { describeQuotas } from "../../../src/server/monitoring/quota-use.ts";
+import { describeQuotas } from "../../../src/machine/quota-use.ts";
 import { electionAt, findElections } from "../../../src/server/ui/browser/elections.ts";
 import { explain, timeOfStep } from "../../../src/server/ui/browser/explanation.ts";
 import { History } from "../../../src/server/ui/browser/history.ts";

@@ -1,9 +1,9 @@
 /** Describes the use of both quotas, so that `status` and the live page show the same. */
 
-import { WARNING_SHARE } from "../../machine/index.ts";
-import { byteSize } from "../../platform/byte-size.ts";
-import type { NodeStatus } from "../../transport/protocol/node.ts";
-import type { Quotas, QuotaUse } from "../../transport/protocol/recording.ts";
+import { byteSize } from "../platform/byte-size.ts";
+import type { NodeStatus } from "../transport/protocol/node.ts";
+import type { Quotas, QuotaUse } from "../transport/protocol/recording.ts";
+import { WARNING_SHARE } from "./quota.ts";
 
 export type QuotaSizes = Pick<NodeStatus, "stateBytes" | "quotaBytes" | "diskBytes" | "diskQuotaBytes">;
 
