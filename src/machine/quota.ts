@@ -179,6 +179,16 @@ const withAdmit = (quota: Quota, admit: Quota["admit"]): Quota => ({
 const historyShareOf = (quotaBytes: number, freeBytes: number): number =>
   Math.max(freeBytes, quotaBytes * SMALL_SHARE) * SMALL_SHARE;
 
+/** A low disk quota leaves a history this much memory, because clients wait for the most recent results and events. */
+const MIN_HISTORY_BYTES = 1024 * 1024;
+
+/**
+ * Returns the largest size of a history of a machine with payloads, without these payloads. Snapshots contain the
+ * history, so it could otherwise fill a small disk quota, and keep an empty queue from getting jobs.
+ */
+export const historyBytesOnDisk = (room: Omit<Room, "cacheBytes">): number =>
+  Math.min(room.historyBytes, Math.max(room.historyPayloadBytes, MIN_HISTORY_BYTES));
+
 export class ReplicaQuota implements Quota {
   /** The quota for the command of a timer, which uses the reserve. */
   readonly forTimer: Quota = withAdmit(this, (growth: number, ownBytes: number, claim: Claim = ROOT) =>

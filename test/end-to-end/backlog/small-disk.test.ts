@@ -14,7 +14,7 @@ import { Crashes } from "./deployments.ts";
 
 const test = suite("end-to-end: small disk");
 
-const CASES = process.env["SMALL_DISKS"] ?? "64:100 64:3000 64:500000 300:100 300:3000 300:500000";
+const CASES = process.env["SMALL_DISKS"] ?? "32:100 64:100 64:3000 64:500000 300:100 300:3000 300:500000";
 
 /** Returns a command that runs in a namespace of its own, in which `folder` is a new file system. */
 const onSmallDisk = (folder: string, megabytes: number, [program, args]: Command): Command => [

@@ -9,9 +9,11 @@
  *   ask for such a result, or repeat its acknowledgement.
  *
  * The lists of the last two kinds are *optional*, and together take at most `historyBytes` of memory, and
- * `historyPayloadBytes` on the disk. Beyond that, the largest of them loses its oldest jobs, so that a busy queue does not empty the history of a quiet queue.
+ * `historyPayloadBytes` on the disk. Beyond that, the largest of them loses its oldest jobs, so that a busy queue does
+ * not empty the history of a quiet queue.
  */
 
+import { historyBytesOnDisk } from "../../../machine/quota.ts";
 import { sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
@@ -186,7 +188,8 @@ export class JobHistory {
    */
   makeRoom(growth: number, context: Context): void {
     if (this.bytes === 0) return;
-    const { historyBytes, historyPayloadBytes } = context;
+    const { historyPayloadBytes } = context;
+    const historyBytes = historyBytesOnDisk(context);
     for (let stepsLeft = MAX_STEPS + (2 * Math.max(0, growth)) / MIN_JOB_BYTES; ; ) {
       const largest = this.#byMemory.largestAbove(historyBytes) ?? this.#byPayloads.largestAbove(historyPayloadBytes);
       if (largest === undefined) return;
