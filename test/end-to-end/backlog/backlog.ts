@@ -77,7 +77,8 @@ export class Backlog {
         else if (seen.has(data.number)) problems.push(`job ${id} has run twice`);
         seen.add(data.number);
         await onProgress?.(seen.size);
-        return data; // A result is a payload too.
+        // A result is a payload too. Most jobs have none, because the cluster keeps results for a minute.
+        return data.number % 100 === 0 ? data : undefined;
       },
       { concurrency: CONCURRENCY },
     );
