@@ -13,7 +13,7 @@ import { runProgram, withSystems } from "./systems.ts";
 
 const options = createCommand("npm run bench:backlog --")
   .description(
-    "Fills a queue, kills and restarts its servers, and runs the jobs. It measures the memory, the disk space and the " +
+    "Fills a queue, kills and restarts its servers, and runs the jobs. It measures memory, disk space and " +
       'time. It needs Linux, "redis-server" on the PATH, and the programs of PostgreSQL.',
   )
   .option("--jobs <n>", "the number of jobs", integer(1, 10_000_000), 300_000)

@@ -107,7 +107,7 @@ export class Nodes implements Deployment {
   }
 }
 
-/** A program that calls `join` with `oneHost`, or with PostgreSQL. Its small memory quota gives several payload files. */
+/** A program that calls `join` with `oneHost`, or with PostgreSQL. Its small quota gives several payload files. */
 export class SharedNode implements Deployment {
   readonly crashes = new Crashes();
   readonly folder = mkdtempSync(path.join(os.tmpdir(), "conclave-"));

@@ -40,7 +40,7 @@ async function fillQuota(backlog: Backlog, bytes: number): Promise<number> {
 }
 
 for (const [megabytes = 0, bytes = 0] of CASES.split(" ").map((one) => one.split(":").map(Number))) {
-  const name = `on ${megabytes} MB, the quota rejects jobs of ${bytes} bytes before the disk is full, and workers drain them`;
+  const name = `on ${megabytes} MB, jobs of ${bytes} bytes are rejected before the disk is full, and then drained`;
   test.skipIf(canMount ? null : "unshare can't mount a file system").slow(name, async () => {
     const cluster = await Cluster.prepare(1);
     const crashes = new Crashes();
