@@ -1,5 +1,5 @@
 /**
- * `npm run bench:many-jobs`: measures a node with many small jobs: its memory, and the time to restart and run jobs.
+ * `npm run bench:million`: measures a node with many small jobs: its memory, and the time to restart and run jobs.
  */
 
 import * as os from "node:os";
@@ -11,7 +11,7 @@ import { connectToCluster } from "../../src/tools/cli/processes/connect.ts";
 import { BenchCluster } from "./cluster.ts";
 import { usageOf } from "./usage.ts";
 
-const { jobs, groups, delayed } = createCommand("npm run bench:many-jobs --")
+const { jobs, groups, delayed } = createCommand("npm run bench:million --")
   .description("Adds jobs to a cluster of one node, kills the node, and measures the time until it answers again.")
   .option("--jobs <n>", "the number of jobs", integer(1, 10_000_000), 1_000_000)
   .option("--groups <n>", "the number of groups among which the jobs are divided", integer(0, 10_000_000), 0)
@@ -77,7 +77,7 @@ async function measure(cluster: BenchCluster): Promise<string> {
   return table(rows);
 }
 
-const folder = path.join(os.tmpdir(), `conclave-bench-many-jobs-${process.pid}`);
+const folder = path.join(os.tmpdir(), `conclave-bench-million-${process.pid}`);
 const cluster = new BenchCluster({ nodes: 1, folder, onFailure: fail });
 await measure(cluster)
   .finally(() => cluster.stop())
