@@ -32,6 +32,7 @@ const MAX_STEP_MS = 30_000;
 /** Ends a step in which the cluster is busy, but time hardly advances. */
 const MAX_STEP_EVENTS = 1_000_000;
 const COMPARISON_INTERVAL_MS = 500;
+const FILE_CHECK_INTERVAL_MS = 200;
 const LOST_CLIENTS_INTERVAL_MS = 5_000;
 
 export class ClusterRecovery {
@@ -77,7 +78,7 @@ export class ClusterRecovery {
     const findFiles = (): string[] =>
       cluster.endState.nodes.flatMap((id) => cluster.payloadChecker.findExcess(id) ?? []);
     await this.#waitUntil(
-      () => findFiles().length === 0,
+      this.#fromTimeToTime(() => findFiles().length === 0),
       "payloads-bounded",
       () => findFiles().join("; "),
     );
@@ -138,6 +139,18 @@ export class ClusterRecovery {
     );
     isDone = true;
     await this.#converged();
+  }
+
+  /** Wraps a condition that is too expensive to test after each event. Once it has held, it stays true. */
+  #fromTimeToTime(condition: () => boolean): () => boolean {
+    const { scheduler } = this.#options;
+    let [nextMs, hasHeld] = [0, false];
+    return () => {
+      if (hasHeld || scheduler.nowMs < nextMs) return hasHeld;
+      nextMs = scheduler.nowMs + FILE_CHECK_INTERVAL_MS;
+      hasHeld = condition();
+      return hasHeld;
+    };
   }
 
   #checkStates(): void {

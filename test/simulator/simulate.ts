@@ -106,7 +106,7 @@ class Simulation {
       nowMs: () => scheduler.nowMs,
       report,
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
-      checkLost: (name, contents) => this.#cluster.payloadChecker.checkLost(name, contents),
+      checkDamaged: (...args) => this.#cluster.payloadChecker.checkDamaged(...args),
       fastestClock,
       timeline,
       isUpgrade,

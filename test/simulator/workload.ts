@@ -106,8 +106,8 @@ export interface WorkloadContext {
   readonly report: ReportViolation;
   /** Calls `act` after a delay, even if processes crash. Use it to simulate systems outside of the cluster. */
   schedule(delayMs: number, act: () => void): void;
-  /** See `PayloadChecker.checkLost`. */
-  checkLost(name: string, contents: readonly Uint8Array[]): void;
+  /** See `PayloadChecker.checkDamaged`. */
+  checkDamaged(name: string, contents: readonly Uint8Array[], isLost: boolean): void;
   /** Increments a counter of the coverage. */
   readonly count: Count;
   /** The rate of the fastest clock that a node can have; 1 is accurate. */

@@ -33,8 +33,10 @@ interface Origin {
 
 /** A node applies no entry once its unwritten payloads have reached this multiple of the size that calls for a snapshot. */
 const MAX_UNWRITTEN_STEPS = 3;
-/** The disk quota, with the reserve of workers and the history of finished jobs. */
-const QUOTA_WITH_RESERVES = 1.05;
+/** The share of the disk quota that the history of finished jobs can always take. */
+const HISTORY_SHARE = 0.01;
+/** The disk quota, with the reserve of workers and that history. */
+const QUOTA_WITH_RESERVES = 1.04 + HISTORY_SHARE;
 /** Stored answers can refer to the payloads of deleted jobs. Their end does not call for a snapshot. */
 const MAX_SESSION_BYTES = 8_192;
 
@@ -80,9 +82,9 @@ export class PayloadChecker {
     if (index !== observed.index) this.#checkUnwritten(host, bytes - addedBytes);
     observed.index = index;
     const quotaBytes = host.node?.status().diskQuotaBytes ?? Number.POSITIVE_INFINITY;
-    if (growth > 0 && (machine.payloadBytes ?? 0) > QUOTA_WITH_RESERVES * quotaBytes) {
-      const sizes = `${machine.payloadBytes} bytes, with a disk quota of ${quotaBytes}`;
-      this.#report("payloads-bounded", `the payloads of ${host.id} grow to ${sizes}`);
+    const diskBytes = (machine.bytes ?? 0) + (machine.payloadBytes ?? 0);
+    if (growth > HISTORY_SHARE * quotaBytes && diskBytes > QUOTA_WITH_RESERVES * quotaBytes) {
+      this.#report("payloads-bounded", `${host.id} grows to ${diskBytes} bytes, with a disk quota of ${quotaBytes}`);
     }
   }
 
@@ -121,21 +123,29 @@ export class PayloadChecker {
       if (home !== null || excused.has(id)) continue;
       const missing = `a snapshot without payload ${id}`;
       if (!isReceived) this.#report("payloads-durable", `${host.id} writes ${missing}, which is not damaged`);
-      else if (this.#hasCopy(host, id)) this.#report("payloads-exact", `${host.id} replaces its copy by ${missing}`);
+      // A node can't find a payload in entries that it has not applied.
+      else if (this.#hasCopy(host, id) && (this.#origins.get(id)?.index ?? 0) <= (host.raft?.appliedIndex ?? 0))
+        this.#report("payloads-exact", `${host.id} replaces its copy by ${missing}`);
       excused.add(id);
     }
     this.checkDisk(host);
   }
 
-  /** Checks the claim that a payload with one of these contents has no intact copy on any member. */
-  checkLost(name: string, contents: readonly Uint8Array[]): void {
+  /**
+   * Checks the claim that a payload with one of these contents is damaged.
+   *
+   * @param isLost true if the claim is that no member has an intact copy
+   */
+  checkDamaged(name: string, contents: readonly Uint8Array[], isLost: boolean): void {
     const checksums = contents.map(checksumOfBytes);
     const ids = [...this.#origins].flatMap(([id, { checksum }]) => (checksums.includes(checksum) ? [id] : []));
+    const damaged = ids.filter((id) => [...this.#observed.values()].some(({ excused }) => excused.has(id)));
+    if (damaged.length === 0) this.#report("payloads-exact", `${name} counts as damaged, but no fault has hit it`);
     const members = this.#raftChecker.configuration?.members ?? [];
     const hosts = members.flatMap((member) => this.#hosts.get(member.id) ?? []);
-    const keepers = ids.map((id) => hosts.find((host) => this.#hasCopy(host, id))?.id);
-    if (keepers.includes(undefined)) return;
-    this.#report("payloads-exact", `${name} (payload ${ids.join()}) counts as lost, but ${keepers.at(-1)} has a copy`);
+    const keepers = damaged.map((id) => hosts.find((host) => this.#hasCopy(host, id))?.id);
+    if (!isLost || keepers.includes(undefined)) return;
+    this.#report("payloads-exact", `${name} counts as lost, but ${keepers.at(-1)} has a copy`);
   }
 
   /** Returns a description of payload files that a node should have deleted or copied by now, or null. */

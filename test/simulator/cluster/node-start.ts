@@ -106,9 +106,9 @@ export class NodeStarter {
       const isSegmentDeleted = operation === "remove" && path.includes("/wal-");
       if (/\/(snapshot-|payloads)/.test(path) || isSegmentDeleted) onMoment("snapshot-written", id);
     };
-    const totalBytes = getDiskBytes(id);
     const observed = durableLog.observe(disk);
-    return totalBytes === undefined ? observed : { ...observed, space: async () => measureSpace(disk, totalBytes) };
+    const space = async () => measureSpace(disk, getDiskBytes(id) ?? 0);
+    return getDiskBytes(id) === undefined ? observed : { ...observed, space };
   }
 
   #join(host: Host, process: Process, machine: ReplicaMachine): void {

@@ -3,7 +3,7 @@
 import type { Mutant } from "./mutant.ts";
 
 const BACKLOGS = { profile: "faulty", features: ["queue-backlogs"] } as const;
-const DAMAGE = { ...BACKLOGS, faultKinds: ["payload-damage", "long-outage", "kill", "isolation"] } as const;
+const DAMAGE = { ...BACKLOGS, faultKinds: ["payload-damage"] } as const;
 
 export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   {
@@ -63,9 +63,10 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "session-payloads-forgotten",
-    rule: "A snapshot keeps the payloads of the answers that sessions store, because a client might ask again.",
+    rule: "A snapshot has the payloads of the answers that sessions store, because a client might ask again.",
     ...BACKLOGS,
-    faultKinds: ["kill", "power-loss", "slow-client", "connection-reset"],
+    faultKinds: ["kill", "shutdown", "leadership-transfer"],
+    caughtBy: ["payloads-exact"],
     edits: [
       {
         file: "machine/replica-snapshot.ts",
@@ -76,25 +77,16 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "session-payload-not-kept",
-    rule: "A payload that only a session holds keeps its file, although its job is gone.",
+    rule: "A payload that only a session holds stays readable when its file is replaced.",
     ...BACKLOGS,
-    caughtBy: ["payloads-durable"],
-    // Counts only the payloads of rows as live. The snapshot still has the places of the sessions' payloads.
+    faultKinds: ["clock-jump"],
+    caughtBy: ["payloads-exact"],
+    // The snapshot moves a copy of the handle. The handle itself follows only while a job has it too.
     edits: [
       {
         file: "machine/replica-snapshot.ts",
-        find: "    payloads.push(payload);\n  }\n}",
-        replace: "    payloads.push(Object.assign(Object.create(payload), { isOfSession: true }));\n  }\n}",
-      },
-      {
-        file: "storage/payload-writer.ts",
-        find: "listed.liveBytes += RECORD_HEADER_BYTES",
-        replace: "if (!payload.isOfSession) listed.liveBytes += RECORD_HEADER_BYTES",
-      },
-      {
-        file: "storage/payload-store.ts",
-        find: "files.map(({ name }) => name));\n    return new Set",
-        replace: "files.map(({ name, liveBytes }) => liveBytes > 0 && name));\n    return new Set",
+        find: "writer.count(bytesAfter);\n    payloads.push(payload);",
+        replace: "writer.count(bytesAfter);\n    payloads.push(Object.create(payload));",
       },
     ],
   },
@@ -118,6 +110,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     name: "missing-payloads-spread",
     rule: "A snapshot that lacks a payload does not replace the copy of its receiver.",
     ...DAMAGE,
+    faultKinds: ["payload-damage", "isolation", "kill"],
     caughtBy: ["payloads-exact"],
     edits: [
       {
@@ -168,7 +161,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     name: "disk-quota-stops-workers",
     rule: "Workers can take and complete jobs although the disk quota is used up.",
     ...BACKLOGS,
-    faultKinds: ["full-disk", "disk-error"],
+    faultKinds: ["kill"],
     caughtBy: ["payloads-bounded"],
     edits: [{ file: "machine/quota.ts", find: "usesReserve ? disk.payloadGrowth : disk", replace: "disk" }],
   },

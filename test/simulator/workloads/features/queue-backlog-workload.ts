@@ -12,6 +12,7 @@ import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload } from "./feature.ts";
 import { createLargeText } from "./large-texts.ts";
+import { repeatTake } from "./repeated-take.ts";
 
 const QUEUE = "backlog";
 /** The jobs have so many attempts that only damage lets them fail. */
@@ -46,16 +47,20 @@ class BacklogWorkload implements FeatureWorkload {
   readonly #jobs = new Map<string, ObservedJob>();
   /** The sizes of the disks, by node; null if the nodes do not know them. */
   readonly #disks: Map<string, number> | null;
+  /** The share of their size that disks report while the queue is drained. The quota can fall below the backlog. */
+  readonly #shrunkShare: number;
   readonly #maxBacklog: number;
   /** The number of jobs that are not finished, according to the log. */
   #backlog = 0;
   #isFilling = true;
+  #repeatedTakes = 0;
 
   constructor(context: FeatureContext) {
     const { prng, log } = context;
     this.#context = context;
     this.faultKinds = prng.chance(DAMAGE_CHANCE) ? ["payload-damage"] : [];
     this.#disks = prng.chance(SMALL_DISK_CHANCE) ? new Map() : null;
+    this.#shrunkShare = prng.pick([1, 0.5]);
     this.#maxBacklog = prng.pick(BACKLOGS);
     log.on("queues", (event, machine) => {
       const { waiting, delayed, active } = machine.query("counts", { queue: QUEUE }) as Record<string, number>;
@@ -74,13 +79,15 @@ class BacklogWorkload implements FeatureWorkload {
 
   diskBytesOf(node: string): number | undefined {
     if (this.#disks?.has(node) === false) this.#disks.set(node, this.#context.prng.pick(DISKS_BYTES));
-    return this.#disks?.get(node);
+    const bytes = this.#disks?.get(node);
+    return bytes === undefined || this.#isFilling ? bytes : bytes * this.#shrunkShare;
   }
 
   async work(worker: Worker): Promise<void> {
     const { prng } = worker;
     const choice = prng.next();
     if (choice < 0.02) await this.#backUp(worker);
+    else if (choice < 0.035) await this.#repeatTake(worker);
     else if (choice < 0.2) await this.#read(worker, prng.pick([...this.#jobs.keys(), "none"]));
     else if (choice < 0.27) await this.#change(worker);
     else if (prng.chance(this.#isFilling ? 0.8 : 0.1)) await this.#push(worker);
@@ -99,7 +106,7 @@ class BacklogWorkload implements FeatureWorkload {
     return this.#backlog === 0 ? null : `${this.#backlog} jobs of the backlog are not drained`;
   }
 
-  /** Checks what is kept of the jobs, and removes it. Then the disk quota has to have room again. */
+  /** Checks what is kept of the jobs, and removes it. Also checks that the disk quota fits the smallest disk. */
   async finish(worker: Worker): Promise<void> {
     const { report } = this.#context;
     const { client } = worker;
@@ -128,7 +135,7 @@ class BacklogWorkload implements FeatureWorkload {
 
   /** Checks a value that a client has got, or the message that it has got instead. */
   #check(id: string, part: Part, value: unknown): void {
-    const { report, checkLost, count } = this.#context;
+    const { report, checkDamaged, count } = this.#context;
     const sent = this.#jobs.get(id)?.sent[part] ?? [];
     count("payloadsRead");
     if (typeof value !== "string" || !value.includes(DAMAGED)) {
@@ -137,7 +144,7 @@ class BacklogWorkload implements FeatureWorkload {
       return;
     }
     const encode = (text: string) => (part === "stack" ? encodeText(text) : encodeData(part, text));
-    checkLost(`the ${part} of job ${id}`, sent.map(encode));
+    checkDamaged(`the ${part} of job ${id}`, sent.map(encode), true);
   }
 
   /** Runs a command that adds payloads. Returns false if the disk quota has rejected it. */
@@ -225,6 +232,11 @@ class BacklogWorkload implements FeatureWorkload {
     this.#check(id, "data", data ?? DAMAGED);
     if (result !== undefined || resultError?.includes(DAMAGED)) this.#check(id, "result", result ?? resultError);
     for (const stack of stacktrace) this.#check(id, "stack", stack);
+  }
+
+  async #repeatTake(worker: Worker): Promise<void> {
+    const queue = `repeated ${++this.#repeatedTakes}`;
+    await this.#tryToAdd(repeatTake(this.#context, worker, queue, createLargeText(queue)));
   }
 
   /** `saveBackup` checks every payload of the backup. */
