@@ -224,8 +224,8 @@ export function decodeRecords(body: Uint8Array, handler: RecordHandler): void {
     const record = reader.u8();
     if (record === RecordKind.entry) {
       const kind = reader.u8();
-      const id = readEntryId(reader);
-      handler.entry({ ...id, kind, payload: reader.bytes() });
+      const { index, term } = readEntryId(reader);
+      handler.entry({ index, term, kind, payload: reader.bytes() });
     } else if (record === RecordKind.state) {
       handler.state(readState(reader));
     } else if (record === RecordKind.reset) {

@@ -280,26 +280,33 @@ class ListsBySize {
   /** The sum of that size. */
   bytes = 0;
   readonly #size: "bytes" | "payloadBytes";
-  readonly #lists: Tree<List, undefined>;
+  readonly #sorted: Tree<List, undefined>;
+  /** The lists that have changed since the largest one was last needed. Most of the time, it is not needed. */
+  readonly #unsorted = new Set<List>();
 
   constructor(size: "bytes" | "payloadBytes") {
     this.#size = size;
-    this.#lists = emptyTree((a, b) => a[size] - b[size] || compareTexts(a.queue, b.queue) || compareTexts(a.id, b.id));
+    this.#sorted = emptyTree((a, b) => a[size] - b[size] || compareTexts(a.queue, b.queue) || compareTexts(a.id, b.id));
   }
 
   /** Returns the largest list if all lists together are larger than `maxBytes`. */
   largestAbove(maxBytes: number): List | undefined {
-    return this.bytes > maxBytes ? this.#lists.maxKey() : undefined;
+    if (this.bytes <= maxBytes) return undefined;
+    for (const list of this.#unsorted) this.#sorted.set(list, undefined);
+    this.#unsorted.clear();
+    return this.#sorted.maxKey();
   }
 
   /** Updates the size of a list whose jobs have just changed. */
   resize(list: List, growth: number): void {
     if (growth === 0) return;
-    if (this.#lists.delete(list)) this.bytes -= list[this.#size];
+    if (this.#unsorted.has(list) || this.#sorted.delete(list)) this.bytes -= list[this.#size];
     list[this.#size] += growth;
-    if (list.jobs.size === 0 || list[this.#size] === 0) return;
-    this.#lists.set(list, undefined);
-    this.bytes += list[this.#size];
+    if (list.jobs.size === 0 || list[this.#size] === 0) this.#unsorted.delete(list);
+    else {
+      this.#unsorted.add(list);
+      this.bytes += list[this.#size];
+    }
   }
 }
 
