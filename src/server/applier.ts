@@ -17,7 +17,7 @@ export interface AppliedEntry {
 
 export class Applier {
   readonly #context: NodeContext;
-  readonly #snapshotRule: Pick<SnapshotRule, "workMs" | "canApply">;
+  readonly #snapshotRule: Pick<SnapshotRule, "handleApplied" | "canApply">;
   #commitIndex: LogIndex = NO_INDEX;
   /** The number of calls of `pause` without a `resume`. No entry is applied unless it is 0. */
   #pauses = 0;
@@ -25,7 +25,7 @@ export class Applier {
   /** Committed entries that were read from the disk. */
   #entriesRead: readonly Entry[] = [];
 
-  constructor(context: NodeContext, snapshotRule: Pick<SnapshotRule, "workMs" | "canApply">) {
+  constructor(context: NodeContext, snapshotRule: Pick<SnapshotRule, "handleApplied" | "canApply">) {
     this.#context = context;
     this.#snapshotRule = snapshotRule;
   }
@@ -72,7 +72,7 @@ export class Applier {
         const startMs = clock.nowMs();
         const applied = replica.apply(entry.index, payload, entry.term);
         const nowMs = clock.nowMs();
-        this.#snapshotRule.workMs += nowMs - startMs;
+        this.#snapshotRule.handleApplied(startMs, nowMs);
         yield { entry, applied };
         if (!this.#snapshotRule.canApply) return; // The end of the next snapshot requests another turn.
         if (nowMs < endMs) continue;

@@ -1,7 +1,7 @@
 /**
  * Decides when a node writes a snapshot. One rule weighs what a snapshot saves against what it costs: it is due once
- * replaying the log would take longer than writing it, or once it would free disk space. Such snapshots take at most a
- * twentieth of the node's time.
+ * replaying the log would take longer than writing the snapshot. A node that is busy puts it off until the replay would
+ * take several times as long. A snapshot that only frees disk space has to wait longer still.
  *
  * Two bounds come before that rule: the size of the log, and the size of the payloads that are still in memory.
  */
@@ -10,13 +10,21 @@ import type { NodeContext } from "../context.ts";
 
 /** A snapshot is due when the applied log after the newest snapshot has reached this share of `maxLogBytes`. */
 const LOG_SHARE = 0.75;
-/** The estimated cost of a snapshot is 1 ms for this much state, and at least `MIN_COST_MS` for its flushes. */
-const STATE_BYTES_PER_MS = 100_000;
-const MIN_COST_MS = 20;
-/** A shorter replay is not worth a snapshot, because the rest of a start takes as long. */
+/** The bytes of a snapshot that a node stores per millisecond, on its own disk and in a database. */
+const DISK_BYTES_PER_MS = 300_000;
+const DATABASE_BYTES_PER_MS = 30_000;
+/** The state that a node encodes per millisecond at best. It matters if the state has grown since the last snapshot. */
+const STATE_BYTES_PER_MS = 1_000_000;
+/** The least cost of a snapshot, for its flushes. */
+const MIN_COST_MS = 25;
+/** While entries keep coming, the replay has to take this many times the cost. */
+const BUSY_FACTOR = 4;
+/** A shorter replay is never worth a snapshot, because the rest of a start takes longer. */
 const MIN_REPLAY_MS = 100;
-/** The pause after a snapshot, as a multiple of its cost. */
-const PAUSE_PER_COST = 20;
+/** A node is idle once it has applied no entry for this time. */
+const IDLE_MS = 50;
+/** A snapshot that only frees space follows the previous one after this many times its cost. */
+const SPACE_FACTOR = 20;
 /** The first and the longest pause after a snapshot has failed. */
 const MIN_RETRY_MS = 500;
 const MAX_RETRY_MS = 8_000;
@@ -34,12 +42,13 @@ export interface Mark {
   readonly payloadBytes: number;
 }
 
-type RuleContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "state" | "store" | "wal">;
+type RuleContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "shared" | "state" | "store" | "wal">;
 
 export class SnapshotRule {
-  /** The total time that this node has spent on applying entries. */
-  workMs = 0;
   readonly #context: RuleContext;
+  /** The total time that this node has spent on applying entries, and when it has applied the last one. */
+  #workMs = 0;
+  #workedMs = 0;
   /** The counters of the snapshot that the replica has most recently written or loaded. */
   #last: Mark;
   /** The value that `addedPayloadBytes` would have if no payload were in memory. */
@@ -54,9 +63,15 @@ export class SnapshotRule {
     this.#last = this.mark();
   }
 
+  /** Records the time during which an entry was applied. */
+  handleApplied(startMs: number, endMs: number): void {
+    this.#workMs += endMs - startMs;
+    this.#workedMs = endMs;
+  }
+
   mark(): Mark {
     const { addedPayloadBytes, payloadBytes } = this.#context.replica;
-    return { workMs: this.workMs, addedPayloadBytes, payloadBytes };
+    return { workMs: this.#workMs, addedPayloadBytes, payloadBytes };
   }
 
   /** Records that the state of `mark` is in a snapshot. @param encodingMs how long the snapshot has taken to encode */
@@ -90,14 +105,14 @@ export class SnapshotRule {
     if (store.payloads.needsRewrite || this.hasManyUnwritten || this.#isLogFull) return 0;
     // A snapshot of a node that is catching up would be outdated at once.
     if (state.replica === "replaying" || replica.appliedIndex < raft.snapshot.index) return Number.POSITIVE_INFINITY;
-    if (!this.isReplaySlow && !this.#freesSpace) return Number.POSITIVE_INFINITY;
-    return this.#endedMs + PAUSE_PER_COST * this.#costMs;
+    const forSpaceMs = this.#freesSpace ? this.#endedMs + SPACE_FACTOR * this.#costMs : Number.POSITIVE_INFINITY;
+    if (!this.isReplaySlow) return forSpaceMs;
+    return this.#replayMs >= BUSY_FACTOR * this.#costMs ? 0 : Math.min(forSpaceMs, this.#workedMs + IDLE_MS);
   }
 
   /** True if a restart would spend more time on the entries after the newest snapshot than a new snapshot takes. */
   get isReplaySlow(): boolean {
-    const replayMs = this.workMs - this.#last.workMs;
-    return replayMs >= MIN_REPLAY_MS && replayMs >= this.#costMs;
+    return this.#replayMs >= MIN_REPLAY_MS && this.#replayMs >= this.#costMs;
   }
 
   /** True if the payloads in memory call for a snapshot. */
@@ -146,10 +161,16 @@ export class SnapshotRule {
     return wal.bytesAfter(raft.snapshot.index) - unappliedBytes >= maxBytes;
   }
 
+  get #replayMs(): number {
+    return this.#workMs - this.#last.workMs;
+  }
+
+  /** The time to encode and to store a snapshot. The wait for the disk is estimated, because a load would distort it. */
   get #costMs(): number {
-    const { replica, store } = this.#context;
-    const bytes = Math.max(replica.stateBytes, store.latest?.bytes ?? 0);
-    return Math.max(MIN_COST_MS, this.#encodingMs, bytes / STATE_BYTES_PER_MS);
+    const { replica, shared, store } = this.#context;
+    const encodingMs = Math.max(this.#encodingMs, replica.stateBytes / STATE_BYTES_PER_MS);
+    const storingMs = (store.latest?.bytes ?? 0) / (shared === null ? DISK_BYTES_PER_MS : DATABASE_BYTES_PER_MS);
+    return Math.max(MIN_COST_MS, encodingMs + storingMs);
   }
 
   get #freesSpace(): boolean {

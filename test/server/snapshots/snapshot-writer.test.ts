@@ -116,8 +116,9 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
       if (replica.appliedIndex === lastIndex) receive(1);
       const index = logIndex(replica.appliedIndex + 1);
       replica.apply(index, null);
-      rule.workMs += state.entryMs;
+      const startMs = created.clock.nowMs();
       created.clock.advance(state.entryMs);
+      rule.handleApplied(startMs, created.clock.nowMs());
       raft.commitIndex = index;
       raft.appliedIndex = index;
       state.logBytesMost = Math.max(state.logBytesMost, bytesAfter(0));
@@ -157,27 +158,34 @@ test("a node that catches up counts only the entries that it has applied, and so
   assert.equal(one.written, [75, 150]);
 });
 
-test("a snapshot is written when the replay would take longer, and takes at most a twentieth of the time", async () => {
+test("a busy node writes a snapshot when the replay would take four times as long", async () => {
   const one = setUp(1_000_000);
   one.entryMs = 10;
-  await one.append(100);
-  assert.equal(one.written, [10, 50, 90], "a small state costs 20 ms");
+  await one.append(35);
+  assert.equal(one.written, [10, 20, 30], "a small state costs 25 ms");
   const large = setUp(1_000_000);
   large.entryMs = 100;
-  large.snapshotBytes = 50_000_000;
-  await large.append(250);
-  assert.equal(large.written, [1, 101, 201], "this state costs 500 ms");
+  large.snapshotBytes = 150_000_000;
+  await large.append(50);
+  assert.equal(large.written, [1, 21, 41], "this state costs 500 ms");
 });
 
-test("a node that has become idle writes the snapshot that it had to put off", async () => {
+test("an idle node writes a snapshot if the replay would take longer than that", async () => {
   const one = setUp(1_000_000);
-  one.entryMs = 10;
-  await one.append(30);
-  assert.equal([one.written, one.clock.nextMs], [[10], 200]);
-  one.clock.advance(200);
-  one.writer.run();
-  await turns();
-  assert.equal(one.written, [10, 30]);
+  one.entryMs = 100;
+  one.snapshotBytes = 150_000_000;
+  const idle = async (): Promise<void> => {
+    one.clock.advance(50);
+    one.writer.run();
+    await turns();
+  };
+  await one.append(5);
+  await idle();
+  assert.equal(one.written, [1]);
+  await one.append(1);
+  assert.equal([one.written, one.clock.nextMs], [[1], 50]);
+  await idle();
+  assert.equal(one.written, [1, 6]);
 });
 
 test("a slow replay causes a snapshot only once the node has caught up", async () => {
