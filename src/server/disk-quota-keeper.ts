@@ -3,8 +3,8 @@
  * full, because taking and completing a job need the log, so a full disk could never be drained.
  *
  * Each node tells the others which quota fits its disk, and which fits its free space. The leader proposes the largest
- * quota that fits every disk, its own free space, and the free space of a quorum. So another program that fills the disk
- * of one follower does not stop the cluster.
+ * quota that fits every disk, and the free space of a quorum. So another program that fills the disk
+ * of one node does not stop the cluster.
  */
 
 import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
@@ -13,7 +13,6 @@ import type { Peer } from "../transport/mailbox/index.ts";
 import type { Payload } from "../transport/protocol/entry.ts";
 import type { DiskOffer } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";
-import type { SnapshotRule } from "./snapshots/snapshot-rule.ts";
 
 /** Payload files can be half dead, and a snapshot writes new files before it deletes old ones. */
 const SPACE_PER_QUOTA = 3;
@@ -29,16 +28,14 @@ function quotaFor(spaceBytes: number, maxLogBytes: number): number {
 
 export class DiskQuotaKeeper {
   readonly #context: NodeContext;
-  readonly #rule: Pick<SnapshotRule, "isStuck">;
   /** The most recent offer of each member. A member that is down keeps its offer. */
   readonly #offers = new Map<string, DiskOffer>();
   /** The quota that this leader has most recently proposed. It might not be applied yet. */
   #proposed: number | null = null;
   #measuring: Promise<void> = Promise.resolve();
 
-  constructor(context: NodeContext, rule: Pick<SnapshotRule, "isStuck">) {
+  constructor(context: NodeContext) {
     this.#context = context;
-    this.#rule = rule;
   }
 
   /** Updates the offer of this node, in the background. */
@@ -88,14 +85,15 @@ export class DiskQuotaKeeper {
       hasQuorum(configuration, (id) => (this.#offers.get(id)?.bytes ?? -1) >= bytes);
     const fitting = offers.filter(fitsQuorum).map(({ bytes }) => bytes);
     if (fitting.length === 0) return null;
-    const bytes = Math.min(own.bytes, Math.max(...fitting), ...offers.map(({ maxBytes }) => maxBytes));
+    // A leader that is stuck has to apply every entry until another node leads, so it must not get further payloads.
+    const bytes = own.bytes === 0 ? 0 : Math.min(Math.max(...fitting), ...offers.map(({ maxBytes }) => maxBytes));
     if (bytes === (this.#proposed ?? replica.diskQuotaBytes)) return null;
     this.#proposed = bytes;
     return { type: "set-disk-quota", bytes };
   }
 
   async #getOffer(): Promise<DiskOffer> {
-    const { diskQuotaBytes, getDiskSpace, limits, store, wal } = this.#context;
+    const { diskQuotaBytes, getDiskSpace, limits, state, store, wal } = this.#context;
     const space = await getDiskSpace();
     let maxBytes = diskQuotaBytes ?? DEFAULT_DISK_QUOTA_BYTES;
     let bytes = maxBytes;
@@ -105,6 +103,6 @@ export class DiskQuotaKeeper {
       maxBytes = Math.min(diskQuotaBytes ?? Number.POSITIVE_INFINITY, quotaFor(space.totalBytes, limits.maxLogBytes));
       bytes = Math.min(maxBytes, quotaFor(spaceBytes, limits.maxLogBytes));
     }
-    return { maxBytes, bytes: this.#rule.isStuck ? 0 : bytes };
+    return { maxBytes, bytes: state.replica === "stuck" ? 0 : bytes };
   }
 }

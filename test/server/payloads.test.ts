@@ -75,6 +75,13 @@ function damage(disk: MemoryDisk, number: number): void {
   disk.flipBit(path, 8 * (offset + 500));
 }
 
+function failSnapshots(disk: MemoryDisk): void {
+  disk.onOperation = (operation, path) => {
+    if (operation === "create" && path.endsWith("payloads.new"))
+      throw Object.assign(new Error("full"), { code: "ENOSPC" });
+  };
+}
+
 /** Adds jobs until the disk quota rejects one. Returns their number, and the error. */
 async function flood(queue: Queue<unknown>, data: unknown): Promise<readonly [number, ConclaveError]> {
   for (const count of range(2_000)) {
@@ -232,7 +239,7 @@ test(
 );
 
 test.slow(
-  "the disk quota fits the smallest disk and the free space of a majority, but not a follower that is full",
+  "the disk quota fits the smallest disk and the free space of a majority, but not a single node that is full",
   withHosts(async (hosts) => {
     const spaces = new Map<string, DiskSpace>(
       THREE.map((host) => [host, { totalBytes: 300 * MiB, freeBytes: 300 * MiB }]),
@@ -250,7 +257,7 @@ test.slow(
     assert.is(await quotaAfter(other, 151, 151), 50);
     assert.is(await quotaAfter(other, 151, 31), 10);
     assert.is(await quotaAfter(follower, 300, 300), 50);
-    assert.is(await quotaAfter(leader, 300, 16), 5);
+    assert.is(await quotaAfter(leader, 300, 16), 10);
   }),
 );
 
@@ -259,10 +266,7 @@ test(
   withHosts(async (hosts) => {
     await start(hosts, ["n1"]);
     const [disk, queue] = [diskOf(hosts, "n1"), hosts.node("n1").client.queue("q")];
-    disk.onOperation = (operation, path) => {
-      if (operation === "create" && path.endsWith("payloads.new"))
-        throw Object.assign(new Error("full"), { code: "ENOSPC" });
-    };
+    failSnapshots(disk);
     const [count] = await flood(queue, dataOf(0));
     assert.ok(count < 50, `${count}`);
     for (const _ of range(count)) await (await queue.take()).ack();
@@ -312,6 +316,21 @@ test.slow(
     const { commitIndex } = hosts.node(leader).status();
     await eventually("the follower", () => hosts.node(follower).status().appliedIndex >= commitIndex);
     assert.not(events.some(({ type }) => type === "snapshot-installed"));
+  }),
+);
+
+test.slow(
+  "a node whose snapshots fail is not ready, and hands leadership to another node",
+  withHosts(async (hosts) => {
+    await start(hosts, THREE);
+    const [leader] = await hosts.byRole();
+    const queue = (await hosts.client(...THREE)).queue("q");
+    failSnapshots(diskOf(hosts, leader));
+    for (const i of range(40)) await queue.push(dataOf(i)).catch(() => {});
+    await sleep(1_000);
+    assert.match(await hosts.readyz(leader), "its snapshots fail");
+    assert.not(hosts.node(leader).isLeader);
+    await queue.push(dataOf(0));
   }),
 );
 

@@ -8,16 +8,18 @@ import { suite } from "../support/suite.ts";
 
 const test = suite("node: states of a replica");
 
-const STATES = ["replaying", "serving", "restoring", "stopping", "stopped"] as const;
+const STATES = ["replaying", "serving", "stuck", "restoring", "stopping", "stopped"] as const;
 
 /** The next state for each state in `STATES`. */
 // biome-ignore format: a table
 const EXPECTED: Readonly<Record<ReplicaEvent, readonly ReplicaState[]>> = {
-  "caught-up":       ["serving",   "serving",   "restoring", "stopping", "stopped"],
-  "restore-started": ["restoring", "restoring", "restoring", "stopping", "stopped"],
-  restored:          ["replaying", "serving",   "replaying", "stopping", "stopped"],
-  close:             ["stopping",  "stopping",  "restoring", "stopping", "stopped"],
-  stop:              ["stopped",   "stopped",   "stopped",   "stopped",  "stopped"],
+  "caught-up":       ["serving",   "serving",   "stuck",     "restoring", "stopping", "stopped"],
+  "snapshots-fail":  ["stuck",     "stuck",     "stuck",     "restoring", "stopping", "stopped"],
+  "snapshots-work":  ["replaying", "serving",   "replaying", "restoring", "stopping", "stopped"],
+  "restore-started": ["restoring", "restoring", "restoring", "restoring", "stopping", "stopped"],
+  restored:          ["replaying", "serving",   "stuck",     "replaying", "stopping", "stopped"],
+  close:             ["stopping",  "stopping",  "stopping",  "restoring", "stopping", "stopped"],
+  stop:              ["stopped",   "stopped",   "stopped",   "stopped",   "stopped",  "stopped"],
 };
 
 test("every event leads from every state to the expected one", () => {

@@ -115,9 +115,11 @@ export class SnapshotRule {
     return this.#replayMs >= MIN_REPLAY_MS && this.#replayMs >= this.#costMs;
   }
 
-  /** True if the payloads in memory call for a snapshot. */
+  /** True if the payloads in memory call for a snapshot. On a small disk, their copy in the log does so earlier. */
   get hasManyUnwritten(): boolean {
-    return this.#unwrittenBytes >= Steps.snapshot * this.#payloadStepBytes;
+    const { limits, replica } = this.#context;
+    const diskBytes = Math.max(replica.diskQuotaBytes / 4, limits.smallPayloadFileBytes);
+    return this.#unwrittenBytes >= Math.min(Steps.snapshot * this.#payloadStepBytes, diskBytes);
   }
 
   /**
@@ -137,8 +139,7 @@ export class SnapshotRule {
   /** False if the next entry has to wait for a snapshot. After a failure, the commands that were under way still fit. */
   get canApply(): boolean {
     const extraBytes = this.isStuck ? this.#context.limits.maxProposalBytes : 0;
-    const unwrittenBytes = this.#unwrittenBytes;
-    return unwrittenBytes === 0 || unwrittenBytes < Steps.pause * this.#payloadStepBytes + extraBytes;
+    return this.#unwrittenBytes < Steps.pause * this.#payloadStepBytes + extraBytes;
   }
 
   /** An upper bound of the size of the payloads that are only in memory and in the log. */
@@ -148,8 +149,7 @@ export class SnapshotRule {
 
   get #payloadStepBytes(): number {
     const { limits, replica } = this.#context;
-    const bytes = Math.min(limits.maxLogBytes / 2, replica.quotaBytes / 4, replica.diskQuotaBytes / 4);
-    return Math.max(bytes, limits.smallPayloadFileBytes);
+    return Math.min(limits.maxLogBytes / 2, replica.quotaBytes / 4);
   }
 
   /** Counts only applied entries, because a snapshot can't replace the others. */

@@ -1,7 +1,6 @@
 /** Snapshots are written often enough that the log stays within its limit, and never of a wrong state. */
 
 import * as assert from "uvu/assert";
-import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { type Configuration, createConfiguration, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
 import type { NodeContext } from "../../../src/server/context.ts";
 import { SnapshotRule } from "../../../src/server/snapshots/snapshot-rule.ts";
@@ -203,7 +202,7 @@ test("payloads in memory are written even if a fetched snapshot is ahead, becaus
   const one = setUp();
   await one.append(1);
   one.raft.snapshot = { index: logIndex(150), term: term(1), configuration: FOUNDERS };
-  one.rule.handleCounted(one.rule.mark(), 10 * DEFAULT_LIMITS.smallPayloadFileBytes);
+  one.rule.handleCounted(one.rule.mark(), 2 * MAX_LOG_BYTES);
   assert.not(one.rule.canApply);
   one.writer.run();
   await turns();
