@@ -16,7 +16,7 @@
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
+import { DEFAULT_DISK_QUOTA_BYTES, MIN_QUOTA_BYTES } from "../platform/limits.ts";
 import type { QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
@@ -150,6 +150,21 @@ export interface QuotaState {
   readonly usedReserves: ReadonlyMap<string, UsedReserve>;
 }
 
+/** The replicated part of the disk quota. */
+export interface DiskQuota {
+  readonly bytes: number;
+  /** Commands that use the reserve can add payloads up to this size of the state. */
+  readonly reserveEnd: number;
+}
+
+/** Returns a new disk quota. If it is below the size of the state, the reserve begins there, so that flows can finish. */
+export const newDiskQuota = (bytes: number, usedBytes: number): DiskQuota => ({
+  bytes,
+  reserveEnd: Math.ceil((1 + RESERVE_SHARE) * Math.max(bytes, usedBytes)),
+});
+
+export const DEFAULT_DISK_QUOTA = newDiskQuota(DEFAULT_DISK_QUOTA_BYTES, 0);
+
 const ROOT: Claim = { machine: "" };
 
 export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReserves: new Map() };
@@ -196,8 +211,7 @@ export class ReplicaQuota implements Quota {
   );
   /** The quota for the command of a lease that has ended, which is never rejected. */
   readonly forAttachment: Quota = withAdmit(this, UNLIMITED.admit);
-  /** The size of the disk quota. */
-  diskBytes = DEFAULT_DISK_QUOTA_BYTES;
+  disk = DEFAULT_DISK_QUOTA;
   readonly #usage: Usage;
   #bytes = NO_QUOTA.bytes;
   #usedReserves = new Map<string, UsedReserve>();
@@ -231,7 +245,10 @@ export class ReplicaQuota implements Quota {
     const freeBytes = Math.max(0, this.#bytes - this.#usage.usedBytes());
     return {
       historyBytes: historyShareOf(this.#bytes, freeBytes),
-      historyPayloadBytes: historyShareOf(this.diskBytes, this.diskBytes - this.#usage.diskBytes()),
+      historyPayloadBytes: historyShareOf(
+        Math.max(this.disk.bytes, MIN_QUOTA_BYTES),
+        this.disk.bytes - this.#usage.diskBytes(),
+      ),
       cacheBytes: freeBytes * LARGE_SHARE,
     };
   }
@@ -267,10 +284,10 @@ export class ReplicaQuota implements Quota {
     const growth = usesReserve ? disk.payloadGrowth : disk.payloadGrowth + memoryGrowth;
     if (growth <= 0) return;
     const neededBytes = this.#usage.diskBytes() + growth + disk.spareBytes;
-    if (neededBytes <= this.diskBytes * (usesReserve ? 1 + RESERVE_SHARE : LARGE_SHARE)) return;
+    if (neededBytes <= (usesReserve ? this.disk.reserveEnd : LARGE_SHARE * this.disk.bytes)) return;
     const { name = "", bytes = 0 } = share?.(true) ?? {};
     const nameBytes = bytes + growth + disk.spareBytes;
-    if (!usesReserve && nameBytes <= LARGE_SHARE * (this.diskBytes - (neededBytes - nameBytes))) return;
+    if (!usesReserve && nameBytes <= LARGE_SHARE * (this.disk.bytes - (neededBytes - nameBytes))) return;
     throw new OverQuota({ machine, name: 2 * nameBytes >= neededBytes ? name : "", isDisk: true });
   }
 

@@ -72,11 +72,11 @@ test("a flood of names is stopped at 90 % of the quota, and leaves room for othe
 
 test("a history gets 10 % of the free room, or 1 % of the quota if that is more, and caches get 90 % of it", () => {
   const state = new Fixture();
-  state.quota.diskBytes = QUOTA_BYTES + 20_000;
+  state.quota.disk = newDiskQuota(QUOTA_BYTES + 10_000_000, 0);
   state.sizes.set("queues/mail", QUOTA_BYTES - 10_000);
-  assert.equal(state.quota.room, { historyBytes: 1_000, historyPayloadBytes: 3_000, cacheBytes: 9_000 });
+  assert.equal(state.quota.room, { historyBytes: 1_000, historyPayloadBytes: 1_001_000, cacheBytes: 9_000 });
   state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
-  assert.equal(state.quota.room, { historyBytes: 320, historyPayloadBytes: 520, cacheBytes: 0 });
+  assert.equal(state.quota.room, { historyBytes: 320, historyPayloadBytes: 996_800, cacheBytes: 0 });
 });
 
 test("a command that does not grow passes, also if the quota was lowered below the size of the state", () => {

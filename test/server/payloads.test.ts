@@ -334,4 +334,28 @@ test.slow(
   }),
 );
 
+test(
+  "if the quota falls below the size of the state, failed jobs stay, and flows with results finish",
+  withHosts(async (hosts) => {
+    const space = { totalBytes: 300 * MiB, freeBytes: 300 * MiB };
+    hosts.disks.set("n1", Object.assign(new MemoryDisk(), { space: async () => space }));
+    await start(hosts, ["n1"]);
+    const { client } = hosts.node("n1");
+    const [failing, parents, parts] = [client.queue("failing"), client.queue("parents"), client.queue("parts")];
+    for (const i of range(10)) {
+      await failing.push(dataOf(i, 50_000), { attempts: 1 });
+      await (await failing.take()).nack();
+    }
+    const id = await parents.push(dataOf(0, 900_000), { children: [{ queue: parts, data: null }] });
+    space.freeBytes = 0;
+    await sleep(16_000);
+    assert.is(await codeOf(parts.push(dataOf(0))), "QUOTA_EXCEEDED");
+    await client.queue("other").pause();
+    assert.is((await failing.getJobCounts()).failed, 10);
+    await (await parts.take()).ack({ result: dataOf(1) });
+    const parent = await parents.take();
+    assert.equal([parent.id, await parent.getChildrenValues()], [id, [dataOf(1)]]);
+  }),
+);
+
 test.run();

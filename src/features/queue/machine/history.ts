@@ -183,15 +183,18 @@ export class JobHistory {
   /**
    * Removes the oldest jobs of the largest optional lists, until these lists fit into their room.
    *
-   * @param growth the bytes that the running command has added. At least that much is freed, even if all old jobs are
-   * small
+   * The disk quota can fall for a moment, as when another program fills the disk. That must not delete failed jobs, so
+   * the disk quota only keeps the lists from growing, and takes no more from them than the command has added elsewhere.
+   *
+   * @param before the sizes before the running command. At least its growth is freed, even if all old jobs are small
    */
-  makeRoom(growth: number, context: Context): void {
+  makeRoom(before: Pick<JobHistory, "bytes" | "payloadBytes">, context: Context): void {
     if (this.bytes === 0) return;
-    const { historyPayloadBytes } = context;
-    const historyBytes = historyBytesOnDisk(context);
-    for (let stepsLeft = MAX_STEPS + (2 * Math.max(0, growth)) / MIN_JOB_BYTES; ; ) {
-      const largest = this.#byMemory.largestAbove(historyBytes) ?? this.#byPayloads.largestAbove(historyPayloadBytes);
+    const maxBytes = Math.min(context.historyBytes, Math.max(historyBytesOnDisk(context), before.bytes));
+    const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes - context.payloadBytes);
+    const growth = Math.max(0, this.bytes - before.bytes) + Math.max(0, this.payloadBytes - before.payloadBytes);
+    for (let stepsLeft = MAX_STEPS + (2 * growth) / MIN_JOB_BYTES; ; ) {
+      const largest = this.#byMemory.largestAbove(maxBytes) ?? this.#byPayloads.largestAbove(maxPayloadBytes);
       if (largest === undefined) return;
       if (stepsLeft <= 0) {
         context.setTimer("history", 0, "historyFull");

@@ -40,7 +40,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(com
       try {
         const { bytes, payloadBytes } = state.history;
         const result = run(state, args, context);
-        state.history.makeRoom(state.history.bytes - bytes + state.history.payloadBytes - payloadBytes, context);
+        state.history.makeRoom({ bytes, payloadBytes }, context);
         for (const [queue, availableBefore] of state.opened) settle(queue, availableBefore, context);
         reportEvictions(state, context);
         return result;
