@@ -12,6 +12,9 @@ export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, 
 /** The process or the system has too many open files. */
 export const isNoDescriptorError = (error: unknown): boolean => hasSystemCode(error, ["EMFILE", "ENFILE"]);
 
+/** A part of a file can't be read, for example because of a bad sector. */
+export const isUnreadableError = (error: unknown): boolean => hasSystemCode(error, ["EIO"]);
+
 export const isNotFoundError = (error: unknown): boolean => hasSystemCode(error, ["ENOENT"]);
 
 export const diskFailed = (what: string, cause: unknown): ConclaveError =>

@@ -2,9 +2,9 @@
 
 import type { PayloadHandle } from "../platform/codec/payload.ts";
 import { isContentOf } from "../platform/codec/payload-checksum.ts";
-import type { Disk } from "../platform/runtime/environment.ts";
+import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { withFile } from "./files.ts";
-import { RECORD_HEADER_BYTES } from "./payload-format.ts";
+import { RECORD_HEADER_BYTES, readUnlessBroken } from "./payload-format.ts";
 
 /** Requests that wait are read together up to this size, so that a database needs only one statement for them. */
 const MAX_BATCH_BYTES = 2 * 1024 * 1024;
@@ -96,18 +96,28 @@ export class PayloadReader {
   }
 
   #readFile(name: string, wanted: Wanted[]): Promise<unknown> {
-    return withFile(this.#disk, `${this.#folder}/${name}`, (file) => {
-      const reads = neighboursAmong(wanted).map(async (run) => {
-        const first = (run[0] as Wanted).start;
-        const bytes = await file.read(first, (run.at(-1) as Wanted).end - first);
-        for (const one of run) {
-          const content = bytes.subarray(one.start - first, one.end - first);
-          if (isContentOf(one.payload, content)) one.content = content;
-          else this.#onDamaged(one.payload, name, one.start - RECORD_HEADER_BYTES);
-        }
-      });
-      return Promise.all(reads);
-    });
+    return withFile(this.#disk, `${this.#folder}/${name}`, (file) =>
+      Promise.all(neighboursAmong(wanted).map((run) => this.#readRun(file, run))),
+    );
+  }
+
+  /** Reads a payload that seems damaged again, alone. One bad sector fails the read of all its neighbours. */
+  async #readRun(file: DiskFile, run: readonly Wanted[]): Promise<void> {
+    await readContents(file, run);
+    for (const one of run.filter(({ content }) => content === null)) {
+      await readContents(file, [one]);
+      if (one.content === null) this.#onDamaged(one.payload, one.file, one.start - RECORD_HEADER_BYTES);
+    }
+  }
+}
+
+/** Sets the content of the payloads that are intact. */
+async function readContents(file: DiskFile, run: readonly Wanted[]): Promise<void> {
+  const first = (run[0] as Wanted).start;
+  const bytes = await readUnlessBroken(file, first, (run.at(-1) as Wanted).end - first);
+  for (const one of run) {
+    const content = bytes.subarray(one.start - first, one.end - first);
+    if (isContentOf(one.payload, content)) one.content = content;
   }
 }
 

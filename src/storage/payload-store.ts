@@ -60,7 +60,10 @@ export class PayloadStore {
     this.#smallFileBytes = smallFileBytes;
     this.#reader = new PayloadReader(disk, folder, (payload, file, offset) => {
       this.#damaged.add(payload);
-      this.#report(file, dataError(this.#pathOf(file), offset, "the checksum of a payload does not match"));
+      this.#report(
+        file,
+        dataError(this.#pathOf(file), offset, "a payload can't be read, or its checksum does not match"),
+      );
     });
   }
 

@@ -188,6 +188,19 @@ test("whichever bit of a file flips, no wrong payload is read or sent, and the n
   }
 });
 
+test("a read that fails once loses nothing, and a bad sector counts as damage", async () => {
+  const { disk, store, save } = await setUp();
+  const payloads = payloadsOf(1, 2);
+  const { bytes } = await save(1, payloads);
+  disk.failNext("read", "EIO");
+  assert.equal([await store.payloads.read(payloads), store.payloads.needsRewrite], [[1, 2].map(contentOf), false]);
+  disk.onOperation = (operation) => {
+    if (operation === "read") throw Object.assign(new Error("bad sector"), { code: "EIO" });
+  };
+  assert.equal(await store.payloads.read(payloads), [null, null]);
+  assert.is(await codeOf(store.readChunks(1, bytes, 1e6)), "DATA_CORRUPT");
+});
+
 test("an invalid offset from another process is not taken for damage", async () => {
   const { store, save } = await setUp();
   const info = await save(1, payloadsOf(1, 2));
