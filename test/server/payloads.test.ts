@@ -358,4 +358,16 @@ test(
   }),
 );
 
+test.slow(
+  "a member that had no intact copy is asked again, because it might have repaired its own",
+  withHosts(async (hosts) => {
+    await start(hosts, THREE);
+    const [leader, follower, other] = await hosts.byRole();
+    const queue = await fill(hosts.node(leader).client);
+    for (const host of [leader, follower]) damage(diskOf(hosts, host), 0);
+    hosts.cut(leader, other);
+    assert.is((await queue.getJob("0", { timeoutMs: 30_000 }))?.data, dataOf(0));
+  }),
+);
+
 test.run();

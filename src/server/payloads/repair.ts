@@ -1,6 +1,7 @@
 /**
  * Replaces damaged payloads by the copies of other members, and answers their requests for copies. A payload is *lost*
- * once every other member has said that it has no intact copy. On a single node, that is at once.
+ * once every other member has said, in the same round of requests, that it has no intact copy. An earlier answer does not
+ * count, because that member might have repaired its own copy since. On a single node, that is at once.
  */
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
@@ -12,18 +13,26 @@ import { MAX_PAYLOAD_IDS, type NodeAnswer } from "../../transport/protocol/node.
 import type { NodeContext } from "../context.ts";
 import { inSlices } from "../snapshots/slices.ts";
 
-/** The least time between two rounds of requests. */
+/** The least time between two rounds of requests. After a long round, the pause is `PAUSE_PER_ROUND` times as long. */
 export const REPAIR_RETRY_MS = 500;
-/** The other node has to search its whole state. */
-const ASK_TIMEOUT_MS = 60_000;
+const PAUSE_PER_ROUND = 4;
+const MAX_PAUSE_MS = 15_000;
+/** The other node has to search its whole state, so the timeout of a request grows with that. */
+const MIN_TIMEOUT_MS = 5_000;
+const STATE_BYTES_PER_MS = 10_000;
 
 type Copies = Extract<NodeAnswer, { type: "payloads" }>;
-/** Why a member has sent no copy: it has none, or it might not have applied the payload's entry yet. */
-type Refusal = "none" | "behind";
+/** What the members have answered about a damaged payload. */
+interface Refusals {
+  /** The members that have had no copy in any round. */
+  readonly asked: Set<string>;
+  /** The members that have had no copy in the latest round, although they had applied the payload's entry. */
+  readonly certain: Set<string>;
+}
 
 export class PayloadRepair {
   readonly #context: NodeContext;
-  readonly #refusals = new WeakMap<PayloadHandle, Map<string, Refusal>>();
+  readonly #refusals = new WeakMap<PayloadHandle, Refusals>();
   #isAsking = false;
   #isSearching = false;
 
@@ -32,14 +41,14 @@ export class PayloadRepair {
   }
 
   isLost(payload: PayloadHandle): boolean {
-    return this.#others.every((id) => this.#refusals.get(payload)?.get(id) === "none");
+    return this.#others.every((id) => this.#refusals.get(payload)?.certain.has(id));
   }
 
   /** True if each connected member was asked for each damaged payload. */
   get hasAskedAll(): boolean {
     const { peers, store } = this.#context;
     const linked = this.#others.filter((id) => peers.isLinked(id));
-    return [...store.payloads.damaged].every((one) => linked.every((id) => this.#refusals.get(one)?.has(id)));
+    return [...store.payloads.damaged].every((one) => linked.every((id) => this.#refusals.get(one)?.asked.has(id)));
   }
 
   /** Asks the other members for the damaged payloads, unless that is already happening. */
@@ -94,8 +103,11 @@ export class PayloadRepair {
 
   async #askAll(): Promise<void> {
     const { clock, state, store } = this.#context;
+    const startMs = clock.nowMs();
+    const open = [...store.payloads.damaged].filter((one) => !this.isLost(one));
+    for (const payload of open) this.#refusals.get(payload)?.certain.clear();
     for (const id of this.#others) {
-      const wanted = [...store.payloads.damaged].filter((one) => this.#refusals.get(one)?.get(id) !== "none");
+      const wanted = open.filter((one) => store.payloads.damaged.has(one));
       try {
         while (wanted.length > 0 && !state.isStopped)
           wanted.push(...(await this.#ask(id, wanted.splice(0, MAX_PAYLOAD_IDS))));
@@ -103,14 +115,18 @@ export class PayloadRepair {
         // The member is down or busy. The next round asks it again.
       }
     }
-    await sleep(clock, REPAIR_RETRY_MS, state.stopSignal).catch(() => {});
+    await sleep(
+      clock,
+      Math.max(REPAIR_RETRY_MS, Math.min(PAUSE_PER_ROUND * (clock.nowMs() - startMs), MAX_PAUSE_MS)),
+      state.stopSignal,
+    ).catch(() => {});
   }
 
   /** Returns the payloads for which the answer had no room. @throws ConclaveError */
   async #ask(from: string, payloads: readonly PayloadHandle[]): Promise<PayloadHandle[]> {
-    const { peers, raft, store, onEvent, requestAdvance } = this.#context;
+    const { peers, raft, replica, store, onEvent, requestAdvance } = this.#context;
     const request = { type: "read-payloads", ids: payloads.map(({ id }) => id), index: raft.snapshot.index } as const;
-    const answer = await peers.ask(from, request, ASK_TIMEOUT_MS);
+    const answer = await peers.ask(from, request, MIN_TIMEOUT_MS + Math.ceil(replica.stateBytes / STATE_BYTES_PER_MS));
     if (answer.type !== "payloads") return [];
     const copies = new Map(answer.copies);
     const left = payloads.filter((payload) => {
@@ -126,8 +142,10 @@ export class PayloadRepair {
     }
     if (answer.hasMore) return count > 0 ? left : [];
     for (const payload of left) {
-      const refusals = this.#refusals.get(payload) ?? new Map<string, Refusal>();
-      this.#refusals.set(payload, refusals.set(from, answer.isBehind ? "behind" : "none"));
+      const refusals = this.#refusals.get(payload) ?? { asked: new Set(), certain: new Set() };
+      this.#refusals.set(payload, refusals);
+      refusals.asked.add(from);
+      if (!answer.isBehind) refusals.certain.add(from);
     }
     return [];
   }
