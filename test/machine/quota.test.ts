@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { DeferredSizes } from "../../src/machine/deferred-sizes.ts";
-import { OverQuota, ReplicaQuota, readQuota, writeQuota } from "../../src/machine/quota.ts";
+import { newDiskQuota, OverQuota, ReplicaQuota, readQuota, writeQuota } from "../../src/machine/quota.ts";
 import { ByteReader, ByteWriter } from "../../src/platform/codec/bytes.ts";
 import { suite } from "../support/suite.ts";
 

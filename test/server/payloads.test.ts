@@ -6,12 +6,12 @@ import type { DiskSpace } from "../../src/platform/runtime/environment.ts";
 import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { virtualSuite } from "../support/suite.ts";
+import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarnings } from "../support/warnings.ts";
 import { type Hosts, urlOf, withHosts } from "./hosts.ts";
 
-const test = virtualSuite("payloads in a cluster");
+const test = suite("payloads in a cluster");
 
 const MiB = 1024 * 1024;
 const MAX_LOG_BYTES = 64 * 1024;
@@ -95,7 +95,7 @@ async function flood(queue: Queue<unknown>, data: unknown): Promise<readonly [nu
   throw new Error("nothing was rejected");
 }
 
-test(
+test.virtual(
   "data, results and stacks take no memory, and come back from the files after a restart",
   withHosts(async (hosts) => {
     await start(hosts, ["n1"]);
@@ -130,7 +130,7 @@ test(
   }),
 );
 
-test(
+test.virtual(
   "a backlog reaches a new member, a forced cluster, and a cluster that restores its backup",
   withHosts(async (hosts) => {
     const events = await start(hosts, ["n1"]);
@@ -149,7 +149,7 @@ test(
   }),
 );
 
-test(
+test.virtual(
   "no job is lost or loses an attempt if every node has damage, but each payload has an intact copy",
   withHosts(async (hosts) => {
     const events = await start(hosts, THREE);
@@ -168,7 +168,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a job waits, and does not fail, while the only intact copy is on a member that is down",
   withHosts(async (hosts) => {
     await start(hosts, THREE);
@@ -184,7 +184,7 @@ test.slow(
   }),
 );
 
-test(
+test.virtual(
   "on a single node, only the damaged job fails, with a clear reason, and backups still work",
   withHosts(async (hosts) => {
     const warnings = collectWarnings("q");
@@ -205,7 +205,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a follower finds damage in the background, and replaces the payload",
   withHosts(async (hosts) => {
     await start(hosts, THREE);
@@ -217,7 +217,7 @@ test.slow(
   }),
 );
 
-test(
+test.virtual(
   "at the disk quota, push fails with a remedy, other queues and keys go on, and workers drain the queue",
   withHosts(async (hosts) => {
     const events = await start(hosts, ["n1"], { diskQuotaBytes: 4 * MiB });
@@ -238,7 +238,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "the disk quota fits the smallest disk and the free space of a majority, but not a single node that is full",
   withHosts(async (hosts) => {
     const spaces = new Map<string, DiskSpace>(
@@ -261,7 +261,7 @@ test.slow(
   }),
 );
 
-test(
+test.virtual(
   "while snapshots fail, push fails and workers drain the queue; afterwards push works again",
   withHosts(async (hosts) => {
     await start(hosts, ["n1"]);
@@ -276,7 +276,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "while a snapshot is slow, a follower stops applying, and a leader lets only producers wait",
   withHosts(async (hosts) => {
     await start(hosts, THREE);
@@ -303,7 +303,7 @@ test.slow(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a follower that restarts catches up from the log, and does not copy the backlog",
   withHosts(async (hosts) => {
     const events = await start(hosts, THREE);
@@ -319,7 +319,7 @@ test.slow(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a node whose snapshots fail is not ready, and hands leadership to another node",
   withHosts(async (hosts) => {
     await start(hosts, THREE);
@@ -334,7 +334,7 @@ test.slow(
   }),
 );
 
-test(
+test.virtual(
   "if the quota falls below the size of the state, failed jobs stay, and flows with results finish",
   withHosts(async (hosts) => {
     const space = { totalBytes: 300 * MiB, freeBytes: 300 * MiB };
@@ -358,7 +358,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a member that had no intact copy is asked again, because it might have repaired its own",
   withHosts(async (hosts) => {
     await start(hosts, THREE);

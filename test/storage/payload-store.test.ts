@@ -194,9 +194,8 @@ test("a read that fails once loses nothing, and a bad sector counts as damage", 
   const { bytes } = await save(1, payloads);
   disk.failNext("read", "EIO");
   assert.equal([await store.payloads.read(payloads), store.payloads.needsRewrite], [[1, 2].map(contentOf), false]);
-  disk.onOperation = (operation) => {
-    if (operation === "read") throw Object.assign(new Error("bad sector"), { code: "EIO" });
-  };
+  const badSector = Object.assign(new Error("bad sector"), { code: "EIO" });
+  disk.delay = (operation) => (operation === "read" ? Promise.reject(badSector) : null);
   assert.equal(await store.payloads.read(payloads), [null, null]);
   assert.is(await codeOf(store.readChunks(1, bytes, 1e6)), "DATA_CORRUPT");
 });

@@ -61,8 +61,6 @@ export interface CommandContext<Change = unknown> {
    * but no command can read the bytes again. If a result has the handle, the client gets the bytes in its place.
    */
   toPayload<T>(value: T): T | PayloadHandle;
-  /** The size of the payloads that `toPayload` has created in this command. */
-  readonly payloadBytes: number;
   /** With `useReserve`: raises the reserve for this command to half of the quota. */
   overdraw(): void;
   /** Lets this command grow only if the quotas would have room for this many more bytes, without the reserve. */

@@ -189,15 +189,22 @@ test("a kept job whose result has no room completes without its result", async (
 test.virtual.slow(
   "a worker that gets no job because kept jobs use up the quota warns with the remedy, and continues after it",
   async () => {
-    await using cluster = await testCluster(SMALL);
+    await using cluster = await testCluster({ ...SMALL, config: { quotaBytes: 4 * 1024 * 1024 } });
     const warnings = collectWarnings("full");
     const queue = cluster.client.queue("full", { defaultJobOptions: { removeOnComplete: false } });
     const ids = await queue.pushBulk(Array.from({ length: 300 }, () => ({ data: null })));
-    await fill(cluster.client.queue("other"));
-    await using _worker = queue.work(() => "x".repeat(5_000), { concurrency: 50 });
+    // Small data and the progress of a job stay in memory.
+    const others = Array.from({ length: 50 }, () => ({ data: "x".repeat(250) }));
+    while (
+      (await cluster.client
+        .queue("other")
+        .pushBulk(others)
+        .catch(() => null)) !== null
+    );
+    await using _worker = queue.work((job) => job.progress("x".repeat(5_000)), { concurrency: 50 });
     await eventually("the warning", () => warnings.some((text) => text.includes("`queue.drain({ states")));
     await queue.drain({ states: ["completed"] });
-    await codeOf(queue.result(ids.at(-1) ?? ""));
+    await queue.result(ids.at(-1) ?? "");
   },
 );
 

@@ -15,7 +15,7 @@ type Warning = Extract<NodeEvent, { readonly queue: string }>;
 async function startCluster(nodes: number) {
   const warnings: Warning[] = [];
   const onEvent = (_id: string, event: NodeEvent): void => void ("queue" in event && warnings.push(event));
-  return { cluster: await testCluster({ nodes, config: { diskQuotaBytes: 4 * 2 ** 20 }, onEvent }), warnings };
+  return { cluster: await testCluster({ nodes, config: { quotaBytes: 4 * 2 ** 20 }, onEvent }), warnings };
 }
 
 /** Lets a parent fail, by removing its child. */
@@ -66,23 +66,24 @@ test("many failures cause few events, whose counts include every job, also if th
 test("failed jobs that another queue evicts are reported with their number, and kept jobs with the quota", async () => {
   const { cluster, warnings } = await startCluster(1);
   await using _cluster = cluster;
-  const data = "x".repeat(20_000);
   const invoices = cluster.client.queue("invoices");
   for (let i = 0; i < 10; i++) {
-    await invoices.push(data, { attempts: 1 });
-    await (await invoices.take()).nack();
+    await invoices.push(null, { attempts: 1 });
+    const job = await invoices.take();
+    await job.progress("x".repeat(20_000)); // Unlike large data, the progress stays in memory.
+    await job.nack();
   }
   assert.equal(warnings, []);
   let error: unknown;
   while (error === undefined)
     await cluster.client
       .queue("news")
-      .push(data)
+      .pushBulk(Array.from({ length: 40 }, () => ({ data: "x".repeat(250) })))
       .catch((cause) => (error = cause));
   assert.match(String(error), /"news".*`removeOnFail` keeps count too, and `drain\(\{ states/);
   assert.match(
     warnings.map(describeWarning).join(),
-    /^1 failed job of the queue "invoices" was deleted early.*`removeOnFail`\.$/,
+    /^\d+ failed jobs? of the queue "invoices" (was|were) deleted early.*`removeOnFail`\.$/,
   );
   await sleep(MINUTE_MS + 1_000);
   assert.equal([warnings.length, totalOf(warnings)], [2, 10 - (await invoices.getJobCounts()).failed]);

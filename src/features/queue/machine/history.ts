@@ -184,14 +184,14 @@ export class JobHistory {
    * Removes the oldest jobs of the largest optional lists, until these lists fit into their room.
    *
    * The disk quota can fall for a moment, as when another program fills the disk. That must not delete failed jobs, so
-   * the disk quota only keeps the lists from growing, and takes no more from them than the command has added elsewhere.
+   * the disk quota only keeps the lists from growing. The memory quota also shrinks them.
    *
    * @param before the sizes before the running command. At least its growth is freed, even if all old jobs are small
    */
   makeRoom(before: Pick<JobHistory, "bytes" | "payloadBytes">, context: Context): void {
     if (this.bytes === 0) return;
     const maxBytes = Math.min(context.historyBytes, Math.max(historyBytesOnDisk(context), before.bytes));
-    const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes - context.payloadBytes);
+    const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes);
     const growth = Math.max(0, this.bytes - before.bytes) + Math.max(0, this.payloadBytes - before.payloadBytes);
     for (let stepsLeft = MAX_STEPS + (2 * growth) / MIN_JOB_BYTES; ; ) {
       const largest = this.#byMemory.largestAbove(maxBytes) ?? this.#byPayloads.largestAbove(maxPayloadBytes);
