@@ -41,7 +41,7 @@ export interface ReplicaObserver {
   checkState(digest: number): void;
   /** Called after each command, timer and activation, and after `trim` has dropped old changes or cached keys. */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
-  /** Called after a command has added payloads. @param growth the change of `machine.payloadBytes` */
+  /** Called after a command has added payloads. @param growth that of all payloads, minus the freed memory */
   payloadsAdded(index: number, bytes: number, growth: number): void;
   /** Called when the state is larger than the quota allows. */
   exceeded(detail: string): void;
@@ -62,10 +62,11 @@ export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserve
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
   const withPayloadCount = (context: ApplyContext): ApplyContext => {
-    const before = machine.payloadBytes ?? 0;
-    const countPayloads = (bytes: number): void => {
-      context.countPayloads?.(bytes);
-      observer.payloadsAdded(context.index, bytes, (machine.payloadBytes ?? 0) - before);
+    const [payloadBytes, bytes] = [machine.payloadBytes ?? 0, machine.bytes ?? 0];
+    const countPayloads = (addedBytes: number): void => {
+      context.countPayloads?.(addedBytes);
+      const freedBytes = Math.max(0, bytes - (machine.bytes ?? 0));
+      observer.payloadsAdded(context.index, addedBytes, (machine.payloadBytes ?? 0) - payloadBytes - freedBytes);
     };
     return { ...context, countPayloads };
   };

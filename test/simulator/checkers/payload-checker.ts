@@ -37,6 +37,8 @@ const MAX_UNWRITTEN_STEPS = 3;
 const HISTORY_SHARE = 0.01;
 /** The disk quota, with the reserve of workers and that history. */
 const QUOTA_WITH_RESERVES = 1.04 + HISTORY_SHARE;
+/** A command passes the quota if it frees as much as it adds. It can also free timers, which this checker does not see. */
+const MAX_TIMER_BYTES = 1_024;
 /** Stored answers can refer to the payloads of deleted jobs. Their end does not call for a snapshot. */
 const MAX_SESSION_BYTES = 8_192;
 
@@ -68,7 +70,7 @@ export class PayloadChecker {
   /**
    * Called after a command has added payloads.
    *
-   * @param growth the change of `machine.payloadBytes`
+   * @param growth see `ReplicaObserver.payloadsAdded`
    */
   handleAdded(host: Host, machine: ReplicaMachine, index: number, addedBytes: number, growth: number): void {
     const observed = this.#observe(host);
@@ -83,7 +85,7 @@ export class PayloadChecker {
     observed.index = index;
     const quotaBytes = host.node?.status().diskQuotaBytes ?? Number.POSITIVE_INFINITY;
     const diskBytes = (machine.bytes ?? 0) + (machine.payloadBytes ?? 0);
-    if (growth > HISTORY_SHARE * quotaBytes && diskBytes > QUOTA_WITH_RESERVES * quotaBytes) {
+    if (growth > HISTORY_SHARE * quotaBytes + MAX_TIMER_BYTES && diskBytes > QUOTA_WITH_RESERVES * quotaBytes) {
       this.#report("payloads-bounded", `${host.id} grows to ${diskBytes} bytes, with a disk quota of ${quotaBytes}`);
     }
   }
