@@ -31,8 +31,8 @@ interface Origin {
   readonly term: number;
 }
 
-/** A node applies no entry once its unwritten payloads have reached this multiple of the size that calls for a snapshot. */
-const MAX_UNWRITTEN_STEPS = 3;
+/** A node applies no entry once its unwritten payloads have reached this multiple of `maxLogBytes`. */
+const MAX_UNWRITTEN_SHARE = 1.5;
 /** The share of the disk quota that the history of finished jobs can always take. */
 const HISTORY_SHARE = 0.01;
 /** The disk quota, with the reserve of workers and that history. */
@@ -168,9 +168,8 @@ export class PayloadChecker {
   }
 
   #checkUnwritten({ id, hasFailedSnapshot }: Host, bytes: number): void {
-    const { maxLogBytes, smallPayloadFileBytes, maxProposalBytes } = this.#limits;
-    const stepBytes = Math.max(maxLogBytes / 2, smallPayloadFileBytes);
-    const maxBytes = MAX_UNWRITTEN_STEPS * stepBytes + (hasFailedSnapshot ? maxProposalBytes : 0);
+    const { maxLogBytes, maxProposalBytes } = this.#limits;
+    const maxBytes = MAX_UNWRITTEN_SHARE * maxLogBytes + (hasFailedSnapshot ? maxProposalBytes : 0);
     if (bytes < maxBytes) return;
     this.#report(
       "payloads-bounded",

@@ -1,5 +1,6 @@
 /** Faults of the disks, other than crashes. */
 
+import { Buffer } from "node:buffer";
 import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/memory-disk.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
 import { flipRandomBit, getClosedSegments, getNewestSnapshot, getPayloadFiles, type Host } from "../cluster/host.ts";
@@ -7,7 +8,7 @@ import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 
 const TRUNCATION_CHANCE = 0.2;
-/** So many bytes identify a payload in the files of other nodes. */
+/** The number of bytes that identify a payload in the files of other nodes. */
 const SAMPLE_BYTES = 24;
 
 export class DiskFaults {

@@ -62,6 +62,13 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "storage/payload-store.ts", find: "...listed, ...this.#incoming, ", replace: "...listed, " }],
   },
   {
+    name: "replica-payloads-deleted-early",
+    rule: "The payload files of a replica are kept until it has loaded the snapshot that replaces its state.",
+    ...BACKLOGS,
+    faultKinds: ["isolation", "slow-disk", "bit-rot"],
+    edits: [{ file: "storage/payload-store.ts", find: "[this.#current, ...snapshots]", replace: "snapshots" }],
+  },
+  {
     name: "session-payloads-forgotten",
     rule: "A snapshot has the payloads of the answers that sessions store, because a client might ask again.",
     ...BACKLOGS,
@@ -111,6 +118,9 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     rule: "A snapshot that lacks a payload does not replace the copy of its receiver.",
     ...DAMAGE,
     faultKinds: ["payload-damage", "isolation", "kill"],
+    rare:
+      "the last intact copy has to be on a member that needs a snapshot; none of 25 runs detected it. " +
+      "`test/server/payloads.test.ts` does",
     caughtBy: ["payloads-exact"],
     edits: [
       {
@@ -138,7 +148,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     rule: "A node writes a snapshot when that frees disk space, so that space comes back after a drain.",
     ...BACKLOGS,
     caughtBy: ["payloads-bounded"],
-    edits: [{ file: "server/snapshots/snapshot-rule.ts", find: " && !this.#freesSpace", replace: "" }],
+    edits: [{ file: "server/snapshots/snapshot-rule.ts", find: "this.#freesSpace ?", replace: "false ?" }],
   },
   {
     name: "unwritten-payloads-unbounded",
@@ -147,7 +157,11 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     faultKinds: ["slow-disk", "kill"],
     caughtBy: ["payloads-bounded"],
     edits: [
-      { file: "server/snapshots/snapshot-rule.ts", find: "return unwrittenBytes === 0 ||", replace: "return true ||" },
+      {
+        file: "server/snapshots/snapshot-rule.ts",
+        find: "return this.#unwrittenBytes < Steps.pause",
+        replace: "return 0 < Steps.pause",
+      },
     ],
   },
   {
