@@ -40,7 +40,7 @@ test("the legend shows every colour", () => {
 
 /** Classes of the layout, of controls, and of text that explains itself. */
 const FRAME =
-  "actions add advice cells completed data event failed header members node on queue retried row skip time tools tree verdict".split(
+  "actions add advice cells completed data event failed header members nearly-used node on queue retried row skip time tools tree verdict withdrawn".split(
     " ",
   );
 
