@@ -37,7 +37,7 @@ const MAX_UNWRITTEN_SHARE = 1.5;
 const HISTORY_SHARE = 0.01;
 /** The disk quota, with the reserve of workers and that history. */
 const QUOTA_WITH_RESERVES = 1.04 + HISTORY_SHARE;
-/** A command passes the quota if it frees as much as it adds. It can also free timers, which this checker does not see. */
+/** A command passes the quota if it frees as much as it adds. This checker does not see the timers that it frees. */
 const MAX_TIMER_BYTES = 1_024;
 /** Stored answers can refer to the payloads of deleted jobs. Their end does not call for a snapshot. */
 const MAX_SESSION_BYTES = 8_192;
@@ -96,8 +96,8 @@ export class PayloadChecker {
   }
 
   /**
-   * Checks the snapshots that a restart might find. A crash might keep or undo any change of a name that is not flushed,
-   * so each payload has to be intact both with and without these changes.
+   * Checks the snapshots that a restart might find. A crash might keep or undo any change of a name that is not
+   * flushed, so each payload has to be intact both with and without these changes.
    */
   checkDisk(host: Host): void {
     if (this.#origins.size === 0 || this.#raftChecker.replicas.wasAnyDiverged) return;

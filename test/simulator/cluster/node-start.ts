@@ -22,7 +22,8 @@ import { CLUSTER, type ClusterContext, getUrl } from "./settings.ts";
  * A moment at which a fault is most likely to reveal a bug:
  *
  * - `election-started`, `leader-elected`: no other node knows of the event yet.
- * - `snapshot-written`: a snapshot or a payload file has changed or a log segment was deleted, and this is not durable yet.
+ * - `snapshot-written`: a snapshot or a payload file has changed or a log segment was deleted, and this is not
+ *   durable yet.
  */
 export type CriticalMoment = "election-started" | "leader-elected" | "snapshot-written";
 

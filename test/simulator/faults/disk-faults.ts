@@ -1,6 +1,5 @@
 /** Faults of the disks, other than crashes. */
 
-import { Buffer } from "node:buffer";
 import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/memory-disk.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
 import { flipRandomBit, getClosedSegments, getNewestSnapshot, getPayloadFiles, type Host } from "../cluster/host.ts";
@@ -10,6 +9,7 @@ import type { Prng } from "../engine/prng.ts";
 const TRUNCATION_CHANCE = 0.2;
 /** The number of bytes that identify a payload in the files of other nodes. */
 const SAMPLE_BYTES = 24;
+const LATIN_1 = new TextDecoder("latin1");
 
 export class DiskFaults {
   readonly #getHost: (id: string) => Host;
@@ -114,11 +114,11 @@ export class DiskFaults {
     const paths = getPayloadFiles(disk).filter((path) => disk.bytesOf(path).byteLength > 0);
     if (paths.length === 0) return null;
     const path = prng.pick(paths);
-    const bytes = Buffer.from(disk.bytesOf(path));
+    const bytes = disk.bytesOf(path);
     const offset = prng.below(bytes.byteLength);
     // Truncates only durable files, because `putFile` would make others durable.
     if (prng.chance(TRUNCATION_CHANCE) && !path.endsWith(".part") && disk.durableBytesOf(path) !== null) {
-      disk.putFile(path, new Uint8Array(bytes.subarray(0, offset)));
+      disk.putFile(path, bytes.subarray(0, offset));
       this.#payloadChecker.handleDamage(host, { path, start: offset, end: bytes.byteLength });
       return `${path} is cut off at ${offset}`;
     }
@@ -127,10 +127,10 @@ export class DiskFaults {
       this.#payloadChecker.handleDamage(on, { path: file, start, end: start + 1 });
       return `${file} at ${start}`;
     };
-    const sample = bytes.subarray(offset, offset + SAMPLE_BYTES);
+    const sample = LATIN_1.decode(bytes.subarray(offset, offset + SAMPLE_BYTES));
     const copies = others.map(this.#getHost).flatMap((other) =>
       getPayloadFiles(other.disk).flatMap((file) => {
-        const start = Buffer.from(other.disk.bytesOf(file)).indexOf(sample);
+        const start = LATIN_1.decode(other.disk.bytesOf(file)).indexOf(sample);
         return start < 0 ? [] : [flip(other, file, start)];
       }),
     );

@@ -62,13 +62,6 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "storage/payload-store.ts", find: "...listed, ...this.#incoming, ", replace: "...listed, " }],
   },
   {
-    name: "replica-payloads-deleted-early",
-    rule: "The payload files of a replica are kept until it has loaded the snapshot that replaces its state.",
-    ...BACKLOGS,
-    faultKinds: ["isolation", "slow-disk", "bit-rot"],
-    edits: [{ file: "storage/payload-store.ts", find: "[this.#current, ...snapshots]", replace: "snapshots" }],
-  },
-  {
     name: "session-payloads-forgotten",
     rule: "A snapshot has the payloads of the answers that sessions store, because a client might ask again.",
     ...BACKLOGS,

@@ -20,7 +20,10 @@ const NUMBERS = [...COUNTS, -0, -1, -MAX, 0.5, Number.MIN_VALUE, 2 ** 53, Number
 const TEXTS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
 const NESTED_JSON = "[".repeat(600) + "]".repeat(600);
 const BINARIES = [new Uint8Array(), Uint8Array.of(255), encodeValue("null"), encodeValue(NESTED_JSON)];
-/** The first two values imitate payloads. The last two have the form of a job in `pushBulk` that shares the options of another job. */
+/**
+ * The first two values imitate payloads. The last two have the form of a job in `pushBulk` that shares the options of
+ * another job.
+ */
 const OTHERS = [
   { isLost: true },
   { id: 1, byteLength: 256, home: "wal", offset: 0 },

@@ -8,6 +8,7 @@ import { decodeChanges, type Change as KeyChange } from "../../../../src/feature
 import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import type { ApplyContext, MachineWarning, ReplicaMachine } from "../../../../src/machine/index.ts";
+import { OverQuota } from "../../../../src/machine/quota.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import type { Hole } from "../../../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
@@ -116,7 +117,7 @@ export class LogObserver {
       },
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
-        const result = machines.apply(command, this.#observeEffects(machines, context));
+        const result = this.#apply(machines, command, context);
         this.#reportCommand(machines, command, this.#payloads.fill(result, context.holes));
         this.#reportKeys(machines);
         return result;
@@ -142,6 +143,18 @@ export class LogObserver {
         this.#report(machines, machine, { type: "timer", id: id.slice(end + 1) });
       },
     });
+  }
+
+  /** Checks here that the disk quota lets workers take jobs, because that error need not reach the workload. */
+  #apply(machines: ReplicaMachine, command: Uint8Array, context: ApplyContext): Uint8Array {
+    try {
+      return machines.apply(command, this.#observeEffects(machines, context));
+    } catch (error) {
+      if (error instanceof OverQuota && error.owner.isDisk === true && describeCall(command).name === "take") {
+        this.#context.report("payloads-bounded", `the disk quota rejects a take in entry ${context.index}`);
+      }
+      throw error;
+    }
   }
 
   /** Returns true if no replica has applied this command or timer before. */

@@ -15,7 +15,7 @@ import { createLargeText } from "./large-texts.ts";
 import { repeatTake } from "./repeated-take.ts";
 
 const QUEUE = "backlog";
-/** The jobs have so many attempts that only damage lets them fail. */
+/** Jobs never use up their attempts, so only damage lets them fail. */
 const OPTIONS = { visibilityTimeoutMs: 1_000, maxAttempts: 1_000 };
 const BACKLOGS = [10, 25, 50];
 const MAX_BULK = 4;
