@@ -173,8 +173,7 @@ export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReser
 export interface Usage {
   /** Returns the size of the whole state. Caches do not count, because they can be evicted. */
   usedBytes(): number;
-  /** Returns that size together with the payloads. */
-  diskBytes(): number;
+  payloadBytes(): number;
   timers(): DeferredSizes;
   attachments(): DeferredSizes;
 }
@@ -242,12 +241,14 @@ export class ReplicaQuota implements Quota {
   }
 
   get room(): Room {
-    const freeBytes = Math.max(0, this.#bytes - this.#usage.usedBytes());
+    const usedBytes = this.#usage.usedBytes();
+    const freeBytes = Math.max(0, this.#bytes - usedBytes);
+    const freeDiskBytes = this.disk.bytes - usedBytes - this.#usage.payloadBytes();
     return {
       historyBytes: historyShareOf(this.#bytes, freeBytes),
       historyPayloadBytes: historyShareOf(
         Math.max(this.disk.bytes, MIN_QUOTA_BYTES),
-        this.disk.bytes - this.#usage.diskBytes(),
+        freeDiskBytes,
       ),
       cacheBytes: freeBytes * LARGE_SHARE,
     };
@@ -283,7 +284,7 @@ export class ReplicaQuota implements Quota {
     if (disk === undefined) return;
     const growth = usesReserve ? disk.payloadGrowth : disk.payloadGrowth + memoryGrowth;
     if (growth <= 0) return;
-    const neededBytes = this.#usage.diskBytes() + growth + disk.spareBytes;
+    const neededBytes = this.#usage.usedBytes() + this.#usage.payloadBytes() + growth + disk.spareBytes;
     if (neededBytes <= (usesReserve ? this.disk.reserveEnd : LARGE_SHARE * this.disk.bytes)) return;
     const { name = "", bytes = 0 } = share?.(true) ?? {};
     const nameBytes = bytes + growth + disk.spareBytes;

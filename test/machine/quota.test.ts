@@ -19,7 +19,7 @@ class Fixture {
   readonly sizes = new Map<string, number>();
   readonly quota = new ReplicaQuota({
     usedBytes: () => this.#sum(""),
-    diskBytes: () => this.#sum(""),
+    payloadBytes: () => 0,
     timers: () => NONE,
     attachments: () => NONE,
   });

@@ -8,7 +8,7 @@ import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
-import type { Quota } from "../quota.ts";
+import type { Quota, Room } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 
@@ -47,6 +47,7 @@ export class CommandEffects implements CommandContext {
   serial: number;
   readonly #definition: AnyMachine;
   readonly #quota: Quota;
+  #room: Room | undefined;
   readonly #hasLease: boolean;
   /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_ANSWER_BYTES;
@@ -65,11 +66,11 @@ export class CommandEffects implements CommandContext {
   }
 
   get historyBytes(): number {
-    return this.#quota.room.historyBytes;
+    return this.#getRoom().historyBytes;
   }
 
   get historyPayloadBytes(): number {
-    return this.#quota.room.historyPayloadBytes;
+    return this.#getRoom().historyPayloadBytes;
   }
 
   toPayload<T>(value: T): T | PayloadHandle {
@@ -132,6 +133,12 @@ export class CommandEffects implements CommandContext {
 
   detach(id: string): void {
     this.attachments.set(id, null);
+  }
+
+  /** The room does not change during a command, and computing it visits all machines. */
+  #getRoom(): Room {
+    this.#room ??= this.#quota.room;
+    return this.#room;
   }
 
   /** Encodes a call of a command that is applied later. */

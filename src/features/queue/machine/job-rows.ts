@@ -144,6 +144,7 @@ const OPTIONAL_FIELDS = Object.keys({
   parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledTaker: 0, hasSuccessor: 0,
   state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
+const FIELD_NUMBERS = new Map<string, number>(OPTIONAL_FIELDS.map((field, i) => [field, i]));
 
 /**
  * Returns the snapshot format of jobs. Each distinct text of options is written once, and later jobs refer to it by
@@ -153,6 +154,7 @@ export function newJobFormat<Job extends OpenJob | FinishedJob>(payloads: Payloa
   const writing = writingRows(payloads);
   const numbers = new Map<string, number>();
   const known: StoredOptions[] = [];
+  const values: unknown[] = OPTIONAL_FIELDS.map(() => undefined);
   return {
     write(writer, row) {
       const job = row as AnyJob;
@@ -164,13 +166,19 @@ export function newJobFormat<Job extends OpenJob | FinishedJob>(payloads: Payloa
         writer.shortText(text);
       }
       writer.shortText(job.id);
-      for (const value of [job.data, job.serial, job.createdMs, job.dueMs, job.dueAfterMs])
+      for (const value of [job.data, job.serial, job.createdMs, job.dueMs, job.dueAfterMs]) {
         writeValue(writer, value, writing);
+      }
+      // Visits only the fields that the job has, because a lookup of a missing field is slow.
       let mask = 0;
-      for (const [i, field] of OPTIONAL_FIELDS.entries()) if (job[field] !== undefined) mask |= 1 << i;
+      for (const field in job) {
+        const [i, value] = [FIELD_NUMBERS.get(field), job[field as OptionalField]];
+        if (i === undefined || value === undefined) continue;
+        values[i] = value;
+        mask |= 1 << i;
+      }
       writer.count(mask);
-      if (mask === 0) return;
-      for (const field of OPTIONAL_FIELDS) if (job[field] !== undefined) writeValue(writer, job[field], writing);
+      for (let i = 0; mask !== 0; mask >>>= 1, i++) if ((mask & 1) === 1) writeValue(writer, values[i], writing);
     },
 
     read(reader) {
