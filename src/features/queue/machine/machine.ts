@@ -47,7 +47,8 @@ export const queues = defineMachine({
     "historyExpired",
     "historyFull",
   ],
-  changes: defineChanges<QueueChange>({ maxCount: 65_536 }),
+  // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
+  changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
   args: QUEUE_ARGS,
   commands: settling({
