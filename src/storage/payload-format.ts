@@ -22,7 +22,7 @@ export const RECORD_HEADER_BYTES = 8;
 const MAX_CONTENT_BYTES = 16 * 1024 * 1024;
 /** The size of one read or write of a whole file. */
 export const BUFFER_BYTES = 1024 * 1024;
-/** The most bytes that one payload takes in a chunk of places. */
+/** The largest size of one payload's place in a chunk of places. */
 export const MAX_PLACE_BYTES = 32;
 
 /** A payload file, as a snapshot lists it. */

@@ -21,7 +21,7 @@ import {
 /** The name of a payload file while it is written or flushed. The next start deletes it. */
 export const PAYLOAD_DRAFT = "payloads.new";
 
-/** What a writer needs from its `PayloadStore`. */
+/** The parts that a writer gets from its `PayloadStore`. */
 export interface PayloadWriterParts {
   readonly disk: Disk;
   readonly folder: string;

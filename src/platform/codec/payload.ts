@@ -46,7 +46,7 @@ export interface Hole {
 export const bytesInHoles = (holes: readonly Hole[] | undefined): number =>
   holes?.reduce((sum, { payload }) => sum + payload.byteLength, 0) ?? 0;
 
-/** What a client gets in place of a payload that is damaged on the node's disk. */
+/** The value that a client gets in place of a payload that is damaged on the node's disk. */
 export interface DamagedPayload {
   /** True if no member has an intact copy. Otherwise the node still looks for one. */
   readonly isLost: boolean;

@@ -22,7 +22,7 @@ const MIN_TIMEOUT_MS = 5_000;
 const STATE_BYTES_PER_MS = 10_000;
 
 type Copies = Extract<NodeAnswer, { type: "payloads" }>;
-/** What the members have answered about a damaged payload. */
+/** The answers of the members about a damaged payload. */
 interface Refusals {
   /** The members that have had no copy in any round. */
   readonly asked: Set<string>;

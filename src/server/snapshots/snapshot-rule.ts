@@ -1,7 +1,7 @@
 /**
  * Decides when a node writes a snapshot. One rule weighs what a snapshot saves against what it costs: it is due once
- * replaying the log would take longer than writing the snapshot. A node that is busy puts it off until the replay would
- * take several times as long. A snapshot that only frees disk space has to wait longer still.
+ * replaying the log would take longer than writing the snapshot. It is also due if it frees disk space. Unless the
+ * node is idle, such snapshots take at most a thirtieth of its time.
  *
  * Two bounds come before that rule: the size of the log, and the size of the payloads that are still in memory.
  */
@@ -17,14 +17,12 @@ const DATABASE_BYTES_PER_MS = 30_000;
 const STATE_BYTES_PER_MS = 1_000_000;
 /** The least cost of a snapshot, for its flushes. */
 const MIN_COST_MS = 25;
-/** While entries keep coming, the replay has to take this many times the cost. */
-const BUSY_FACTOR = 4;
 /** A shorter replay is never worth a snapshot, because the rest of a start takes longer. */
 const MIN_REPLAY_MS = 100;
 /** A node is idle once it has applied no entry for this time. */
 const IDLE_MS = 50;
-/** A snapshot that only frees space follows the previous one after this many times its cost. */
-const SPACE_FACTOR = 20;
+/** The pause after a snapshot, as a multiple of its cost. */
+const PAUSE_PER_COST = 30;
 /** The first and the longest pause after a snapshot has failed. */
 const MIN_RETRY_MS = 500;
 const MAX_RETRY_MS = 8_000;
@@ -105,9 +103,9 @@ export class SnapshotRule {
     if (store.payloads.needsRewrite || this.hasManyUnwritten || this.#isLogFull) return 0;
     // A snapshot of a node that is catching up would be outdated at once.
     if (state.replica === "replaying" || replica.appliedIndex < raft.snapshot.index) return Number.POSITIVE_INFINITY;
-    const forSpaceMs = this.#freesSpace ? this.#endedMs + SPACE_FACTOR * this.#costMs : Number.POSITIVE_INFINITY;
-    if (!this.isReplaySlow) return forSpaceMs;
-    return this.#replayMs >= BUSY_FACTOR * this.#costMs ? 0 : Math.min(forSpaceMs, this.#workedMs + IDLE_MS);
+    const pausedMs = this.#endedMs + PAUSE_PER_COST * this.#costMs;
+    if (this.isReplaySlow) return Math.min(pausedMs, this.#workedMs + IDLE_MS);
+    return this.#freesSpace ? pausedMs : Number.POSITIVE_INFINITY;
   }
 
   /** True if a restart would spend more time on the entries after the newest snapshot than a new snapshot takes. */
@@ -131,8 +129,9 @@ export class SnapshotRule {
     return this.#unwrittenBytes + pendingBytes >= Steps.reject * this.#payloadStepBytes;
   }
 
-  /** True if the payloads in memory are about to hold up commands. */
-  get isHoldingUp(): boolean {
+  /** True if a snapshot needs no pauses: the node is idle, or the payloads in memory will soon hold commands up. */
+  get isUrgent(): boolean {
+    if (this.#context.clock.nowMs() >= this.#workedMs + IDLE_MS) return true;
     return this.#unwrittenBytes >= ((Steps.snapshot + Steps.reject) / 2) * this.#payloadStepBytes;
   }
 

@@ -157,16 +157,16 @@ test("a node that catches up counts only the entries that it has applied, and so
   assert.equal(one.written, [75, 150]);
 });
 
-test("a busy node writes a snapshot when the replay would take four times as long", async () => {
+test("a busy node whose replay would be slow spends a thirtieth of its time on snapshots", async () => {
   const one = setUp(1_000_000);
   one.entryMs = 10;
-  await one.append(35);
-  assert.equal(one.written, [10, 20, 30], "a small state costs 25 ms");
+  await one.append(165);
+  assert.equal(one.written, [10, 85, 160], "a small state costs 25 ms");
   const large = setUp(1_000_000);
   large.entryMs = 100;
   large.snapshotBytes = 150_000_000;
-  await large.append(50);
-  assert.equal(large.written, [1, 21, 41], "this state costs 500 ms");
+  await large.append(160);
+  assert.equal(large.written, [1, 151], "this state costs 500 ms");
 });
 
 test("an idle node writes a snapshot if the replay would take longer than that", async () => {
