@@ -157,7 +157,9 @@ export interface DiskQuota {
   readonly reserveEnd: number;
 }
 
-/** Returns a new disk quota. If it is below the size of the state, the reserve begins there, so that flows can finish. */
+/**
+ * Returns a new disk quota. If it is below the size of the state, the reserve begins there, so that flows can finish.
+ */
 export const newDiskQuota = (bytes: number, usedBytes: number): DiskQuota => ({
   bytes,
   reserveEnd: Math.ceil((1 + RESERVE_SHARE) * Math.max(bytes, usedBytes)),
@@ -246,10 +248,7 @@ export class ReplicaQuota implements Quota {
     const freeDiskBytes = this.disk.bytes - usedBytes - this.#usage.payloadBytes();
     return {
       historyBytes: historyShareOf(this.#bytes, freeBytes),
-      historyPayloadBytes: historyShareOf(
-        Math.max(this.disk.bytes, MIN_QUOTA_BYTES),
-        freeDiskBytes,
-      ),
+      historyPayloadBytes: historyShareOf(Math.max(this.disk.bytes, MIN_QUOTA_BYTES), freeDiskBytes),
       cacheBytes: freeBytes * LARGE_SHARE,
     };
   }
@@ -277,8 +276,8 @@ export class ReplicaQuota implements Quota {
   }
 
   /**
-   * A command that uses the reserve always passes unless it adds payloads. So workers drain a queue even if the quota has
-   * fallen below its size. @throws OverQuota
+   * A command that uses the reserve always passes unless it adds payloads. So workers drain a queue even if the quota
+   * has fallen below its size. @throws OverQuota
    */
   #admitToDisk(memoryGrowth: number, { machine, share, usesReserve, disk }: Claim): void {
     if (disk === undefined) return;

@@ -1,8 +1,8 @@
 /**
  * Keeps the quota of the replicated state (`machine/quota.ts`) at the size that fits the smallest member, and warns
- * before that quota or the disk quota is reached. When a node connects, it names the largest quota that it can hold, and the leader proposes the
- * lowest of these values. As long as the value of any member is unknown, the leader can lower the quota, but does not
- * raise it.
+ * before that quota or the disk quota is reached. When a node connects, it names the largest quota that it can hold,
+ * and the leader proposes the lowest of these values. As long as the value of any member is unknown, the leader can
+ * lower the quota, but does not raise it.
  */
 
 import { WARNING_SHARE } from "../machine/index.ts";

@@ -39,7 +39,9 @@ export function damageIn(error: unknown): FileDamage {
 export const isDeleted = (error: unknown): boolean =>
   isNotFoundError(error) || (error instanceof Error && isNotFoundError(error.cause));
 
-/** Returns a report for each file, the oldest first. @param snapshots oldest first @throws ConclaveError `DISK_FAILED` */
+/**
+ * Returns a report for each file, the oldest first. @param snapshots oldest first @throws ConclaveError `DISK_FAILED`
+ */
 export async function inspectPayloadFiles(
   disk: Disk,
   folder: string,

@@ -159,8 +159,8 @@ export class PayloadStore {
   /**
    * Reads whole records for another process: as many as fit in `maxBytes`, and at least one.
    *
-   * @throws ConclaveError `DATA_CORRUPT` if the file is damaged, `INVALID_ARGUMENT` if it is intact and no record starts
-   * at `offset`, `DISK_FAILED`
+   * @throws ConclaveError `DATA_CORRUPT` if the file is damaged, `INVALID_ARGUMENT` if it is intact and no record
+   * starts at `offset`, `DISK_FAILED`
    */
   async readRecords(info: PayloadFileInfo, offset: number, maxBytes: number): Promise<Uint8Array> {
     const { name, bytes: end } = info;

@@ -1,6 +1,7 @@
 /**
- * Writes the payload file of one snapshot. The file gets the payloads that are still in memory, and the live payloads of
- * the files that are being replaced. The writer also counts the live bytes of every file, so nothing counts references.
+ * Writes the payload file of one snapshot. The file gets the payloads that are still in memory, and the live payloads
+ * of the files that are being replaced. The writer also counts the live bytes of every file, so nothing counts
+ * references.
  */
 
 import { crc32 } from "node:zlib";

@@ -1,7 +1,7 @@
 /**
- * Receives a snapshot from another node, and then those of its payload files that this node lacks. Every chunk is written
- * to the disk as it arrives, so that an interrupted transfer is resumed after the last complete chunk, even after a
- * restart.
+ * Receives a snapshot from another node, and then those of its payload files that this node lacks. Every chunk is
+ * written to the disk as it arrives, so that an interrupted transfer is resumed after the last complete chunk, even
+ * after a restart.
  */
 
 import { crc32 } from "node:zlib";
@@ -175,7 +175,9 @@ export class SnapshotReceiver {
     });
   }
 
-  /** Closes the receiver and deletes the received snapshot. Its payload files stay, because a newer one lists them too. */
+  /**
+   * Closes the receiver and deletes the received snapshot. Its payload files stay, because a newer one lists them too.
+   */
   async abandon(): Promise<void> {
     const wasClosed = this.#isClosed;
     await this.close();

@@ -85,9 +85,14 @@ export interface QueueOptions {
    * Default 5.
    */
   readonly maxAttempts?: number;
-  /** `push` fails with `BUSY` if the queue would have more unfinished jobs than this. Default: only the quotas limit it. */
+  /**
+   * `push` fails with `BUSY` if the queue would have more unfinished jobs than this. Default: only the quotas limit it.
+   */
   readonly maxItems?: number;
-  /** `push` fails with `BUSY` if the data of all unfinished jobs would be larger than this. Default: only the quotas limit it. */
+  /**
+   * `push` fails with `BUSY` if the data of all unfinished jobs would be larger than this. Default: only the quotas
+   * limit it.
+   */
   readonly maxBytes?: number;
   /** Defaults for the jobs and schedules that this client adds. */
   readonly defaultJobOptions?: JobOptions;

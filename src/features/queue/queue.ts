@@ -54,10 +54,9 @@ export interface Queue<T> {
    * `onDuplicate`, and returns the id of the existing job. With `transaction`, always returns the new job's id, because
    * duplicates are found only after the commit.
    *
-   * @throws ConclaveError `QUOTA_EXCEEDED` if the memory quota or the disk quota has no room, `BUSY` beyond `maxItems` or
-   * `maxBytes`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`.
-   * With `transaction`: `TOO_LARGE`, `INVALID_ARGUMENT`, `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the
-   * database driver
+   * @throws ConclaveError `QUOTA_EXCEEDED` if the memory quota or the disk quota has no room, `BUSY` beyond `maxItems`
+   * or `maxBytes`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`. With `transaction`: `TOO_LARGE`, `INVALID_ARGUMENT`,
+   * `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the database driver
    */
   push(data: T, options?: PushOptions): Promise<string>;
   /**

@@ -105,8 +105,8 @@ export type WaitingFor =
 export type JobData = string | Uint8Array;
 
 /**
- * A value in the cluster, where large bytes are a payload on the disk. A client never gets the handle: it gets the bytes
- * in its place, or a `DamagedPayload`.
+ * A value in the cluster, where large bytes are a payload on the disk. A client never gets the handle: it gets the
+ * bytes in its place, or a `DamagedPayload`.
  */
 export type Stored<Value> = Value | PayloadHandle;
 

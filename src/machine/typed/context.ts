@@ -57,8 +57,9 @@ export interface CommandContext<Change = unknown> {
   /** The same limit for the payloads in such a history, which count toward the disk quota. */
   readonly historyPayloadBytes: number;
   /**
-   * Returns a handle for bytes from `MIN_PAYLOAD_BYTES` on, and any other value as it is. The state can store the handle,
-   * but no command can read the bytes again. If a result has the handle, the client gets the bytes in its place.
+   * Returns a handle for bytes from `MIN_PAYLOAD_BYTES` on, and any other value as it is. The state can store the
+   * handle, but no command can read the bytes again. If a result has the handle, the client gets the bytes in its
+   * place.
    */
   toPayload<T>(value: T): T | PayloadHandle;
   /** With `useReserve`: raises the reserve for this command to half of the quota. */

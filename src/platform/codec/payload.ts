@@ -38,7 +38,9 @@ export type SnapshotPiece = Uint8Array | readonly PayloadHandle[];
 /** The position in an encoded answer at which the node has to insert a payload before it sends the answer. */
 export interface Hole {
   readonly payload: PayloadHandle;
-  /** The number of bytes after the hole. Unlike an offset, it stays right if a lease puts its status before the answer. */
+  /**
+   * The number of bytes after the hole. Unlike an offset, it stays right if a lease puts its status before the answer.
+   */
   readonly bytesAfter: number;
 }
 

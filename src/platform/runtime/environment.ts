@@ -281,7 +281,9 @@ export interface Disk {
   remove(path: string): Promise<void>;
   /** Makes the creation, renaming and removal of files in a folder durable. */
   syncFolder(path: string): Promise<void>;
-  /** Returns the size of the file system that has this folder. Without this method, the disk quota has a fixed default. */
+  /**
+   * Returns the size of the file system that has this folder. Without this method, the disk quota has a fixed default.
+   */
   space?(path: string): Promise<DiskSpace>;
   /**
    * Locks a folder for this process until it ends or releases the lock.

@@ -1,7 +1,7 @@
 /**
  * Replaces damaged payloads by the copies of other members, and answers their requests for copies. A payload is *lost*
- * once every other member has said, in the same round of requests, that it has no intact copy. An earlier answer does not
- * count, because that member might have repaired its own copy since. On a single node, that is at once.
+ * once every other member has said, in the same round of requests, that it has no intact copy. An earlier answer does
+ * not count, because that member might have repaired its own copy since. On a single node, that is at once.
  */
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";

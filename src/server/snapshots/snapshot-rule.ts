@@ -135,7 +135,9 @@ export class SnapshotRule {
     return this.#unwrittenBytes >= ((Steps.snapshot + Steps.reject) / 2) * this.#payloadStepBytes;
   }
 
-  /** False if the next entry has to wait for a snapshot. After a failure, the commands that were under way still fit. */
+  /**
+   * False if the next entry has to wait for a snapshot. After a failure, the commands that were under way still fit.
+   */
   get canApply(): boolean {
     const extraBytes = this.isStuck ? this.#context.limits.maxProposalBytes : 0;
     return this.#unwrittenBytes < Steps.pause * this.#payloadStepBytes + extraBytes;
@@ -164,7 +166,9 @@ export class SnapshotRule {
     return this.#workMs - this.#last.workMs;
   }
 
-  /** The time to encode and to store a snapshot. The wait for the disk is estimated, because a load would distort it. */
+  /**
+   * The time to encode and to store a snapshot. The wait for the disk is estimated, because a load would distort it.
+   */
   get #costMs(): number {
     const { replica, shared, store } = this.#context;
     const encodingMs = Math.max(this.#encodingMs, replica.stateBytes / STATE_BYTES_PER_MS);

@@ -42,7 +42,9 @@ export function* openDescendants(state: State, { children }: StoredJob): Generat
   }
 }
 
-/** Returns true while the stored results of children exceed the room of a history. Flows that have begun then go first. */
+/**
+ * Returns true while the stored results of children exceed the room of a history. Flows that have begun then go first.
+ */
 export const hasManyResults = (state: State, context: Context): boolean =>
   state.childResultBytes > context.historyBytes ||
   (state.childPayloadBytes > 0 && state.childPayloadBytes > context.historyPayloadBytes);
