@@ -16,7 +16,7 @@
  */
 
 import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
-import { DEFAULT_DISK_QUOTA_BYTES, MIN_QUOTA_BYTES } from "../platform/limits.ts";
+import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
 import type { QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
@@ -248,7 +248,7 @@ export class ReplicaQuota implements Quota {
     const freeDiskBytes = this.disk.bytes - usedBytes - this.#usage.payloadBytes();
     return {
       historyBytes: historyShareOf(this.#bytes, freeBytes),
-      historyPayloadBytes: historyShareOf(Math.max(this.disk.bytes, MIN_QUOTA_BYTES), freeDiskBytes),
+      historyPayloadBytes: historyShareOf(this.disk.reserveEnd, freeDiskBytes),
       cacheBytes: freeBytes * LARGE_SHARE,
     };
   }
