@@ -167,14 +167,18 @@ export class PayloadStore {
     const path = this.#pathOf(name);
     this.#scanned.push(name);
     try {
-      return await withFile(this.#disk, path, (file) =>
-        readRecords(file, { path, start: offset, end }, maxBytes).catch(async (error: unknown) => {
-          if (!hasCode(error, "DATA_CORRUPT")) throw error;
-          // Verifies the whole file, because the cause may be an invalid offset from the other process.
-          for await (const _ of scanRecords(file, { path, start: 0, end }));
-          throw invalidArgument(`No record starts at offset ${offset} of ${path}.`, error);
-        }),
-      );
+      return await withFile(this.#disk, path, async (file) => {
+        const read = (): Promise<Uint8Array | null> =>
+          readRecords(file, { path, start: offset, end }, maxBytes).catch((error: unknown) =>
+            hasCode(error, "DATA_CORRUPT") ? null : Promise.reject(error),
+          );
+        // Reads again, because a read can fail once.
+        const records = (await read()) ?? (await read());
+        if (records !== null) return records;
+        // Verifies the whole file, because the cause may be an invalid offset from the other process.
+        for await (const _ of scanRecords(file, { path, start: 0, end }));
+        throw invalidArgument(`No record starts at offset ${offset} of ${path}.`);
+      });
     } catch (error) {
       if (hasCode(error, "DATA_CORRUPT")) this.#report(name, error);
       throw error;

@@ -194,6 +194,8 @@ test("a read that fails once loses nothing, and a bad sector counts as damage", 
   const { bytes } = await save(1, payloads);
   disk.failNext("read", "EIO");
   assert.equal([await store.payloads.read(payloads), store.payloads.needsRewrite], [[1, 2].map(contentOf), false]);
+  disk.failNext("read", "EIO");
+  assert.ok((await store.readChunks(1, bytes, 1e6)).done);
   const badSector = Object.assign(new Error("bad sector"), { code: "EIO" });
   disk.delay = (operation) => (operation === "read" ? Promise.reject(badSector) : null);
   assert.equal(await store.payloads.read(payloads), [null, null]);

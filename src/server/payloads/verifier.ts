@@ -42,8 +42,8 @@ export class PayloadVerifier {
         store.payloads.has(file.name) && (await store.payloads.readRecords(file, this.#offset, READ_BYTES));
       this.#offset = records === false ? file.bytes : this.#offset + records.byteLength;
     } catch (error) {
-      if (!hasCode(error, "DATA_CORRUPT")) return fail(error);
-      this.#offset = file.bytes; // The store has reported the file, and the next snapshot replaces it.
+      if (!hasCode(error, "DATA_CORRUPT", "INVALID_ARGUMENT")) return fail(error);
+      this.#offset = file.bytes; // The store has either reported the file, or read all of it without an error.
     }
     if (this.#offset === file.bytes) {
       this.#files.pop();
