@@ -55,6 +55,10 @@ export class PayloadChecker {
   readonly #hosts: ReadonlyMap<string, Host>;
   readonly #raftChecker: RaftChecker;
   readonly #limits: Limits;
+  /** By node: the disk quota and the size of the state when a payload was last added. */
+  readonly #lastSizes = new Map<string, { readonly quotaBytes: number; readonly diskBytes: number }>();
+  /** By disk quota: the size from which its reserve counts. */
+  readonly #reserveStarts = new Map<number, number>();
   readonly #report: ReportViolation;
   /** By the id of the payload. */
   readonly #origins = new Map<number, Origin>();
@@ -85,7 +89,13 @@ export class PayloadChecker {
     observed.index = index;
     const quotaBytes = host.node?.status().diskQuotaBytes ?? Number.POSITIVE_INFINITY;
     const diskBytes = (machine.bytes ?? 0) + (machine.payloadBytes ?? 0);
-    if (growth > HISTORY_SHARE * quotaBytes + MAX_TIMER_BYTES && diskBytes > QUOTA_WITH_RESERVES * quotaBytes) {
+    // If the quota falls below the size of the state, the reserve of workers begins at that size.
+    const last = this.#lastSizes.get(host.id);
+    const beforeBytes = last?.quotaBytes === quotaBytes ? 0 : Math.max(last?.diskBytes ?? 0, diskBytes - growth);
+    const baseBytes = Math.max(this.#reserveStarts.get(quotaBytes) ?? quotaBytes, beforeBytes);
+    this.#reserveStarts.set(quotaBytes, baseBytes);
+    this.#lastSizes.set(host.id, { quotaBytes, diskBytes });
+    if (growth > HISTORY_SHARE * baseBytes + MAX_TIMER_BYTES && diskBytes > QUOTA_WITH_RESERVES * baseBytes) {
       this.#report("payloads-bounded", `${host.id} grows to ${diskBytes} bytes, with a disk quota of ${quotaBytes}`);
     }
   }
