@@ -241,6 +241,7 @@ export const queues: Feature = {
       await using _worker = b.queue<string>("work").work(
         async (job) => {
           await job.progress(50);
+          await job.extend(); // Waits for the cluster. Otherwise the end of the attempt might repeat the progress.
           if (job.attempt === 1) throw new Error("busy");
         },
         { backoffMs: 1 },
