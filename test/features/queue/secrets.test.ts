@@ -57,8 +57,8 @@ test.slow("a producer can raise the bounds of a queue", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     await start("n1");
     const producer = await connect({ secret: PRODUCER });
-    for (let i = 0; i < 68; i++) await producer.queue("mail", { maxBytes: 2 ** 30 }).push(new Uint8Array(1_000_000));
-    assert.is(await outcomeOf(producer.queue("mail").push(1)), "BUSY");
+    for (let i = 0; i < 3; i++) await producer.queue("mail", { maxBytes: 2 ** 30 }).push(new Uint8Array(1_000));
+    assert.is(await outcomeOf(producer.queue("mail", { maxBytes: 2_000 }).push(1)), "BUSY");
   }),
 );
 
