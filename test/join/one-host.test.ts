@@ -417,6 +417,8 @@ test.skipIf(NO_SIGNALS)("calls name a paused holder, and go on when it is killed
     await using node = await joinSeparately(dataDir);
     await node.client.put("count", "1", LONG_TIMEOUT);
     process.kill(holder.pid, "SIGSTOP");
+    // The node's thread can still answer for a moment, because a signal does not stop all threads at once.
+    while ((await node.client.get("count", { timeoutMs: 100 }).catch(() => null)) !== null);
     const counted = node.client.increment("count", 1, LONG_TIMEOUT);
     const error = await errorOf(node.client.get("count", { timeoutMs: 100 }));
     assert.match(error, new RegExp(`runs in process ${holder.pid} on .* paused`));
