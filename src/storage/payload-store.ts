@@ -213,7 +213,7 @@ export class PayloadStore {
    * Deletes the files that nothing needs.
    *
    * @param getSnapshots returns the snapshots that a restart might find
-   * @throws what the disk throws; it can be called again
+   * @throws what the disk throws. The files that are left then stay until the next start
    */
   removeUnused(getSnapshots: () => readonly PayloadList[]): Promise<void> {
     const done = this.#removing.then(async () => {

@@ -151,7 +151,7 @@ export class LogObserver {
       return machines.apply(command, this.#observeEffects(machines, context));
     } catch (error) {
       if (error instanceof OverQuota && error.owner.isDisk === true && describeCall(command).name === "take") {
-        this.#context.report("payloads-bounded", `the disk quota rejects a take in entry ${context.index}`);
+        this.#context.report("payloads-bounded", `entry ${context.index}: the disk quota rejects "take"`);
       }
       throw error;
     }
