@@ -25,9 +25,13 @@ const namesOf = (...names: Name[]): ReadonlySet<string> => new Set(names);
 const UNAFFECTED = namesOf(
   ...(["take", "extend", "leave", "progress", "ack", "ackBulk", "nack", "moveToDelayed", "children"] as const),
   ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueDrain"] as const),
+  ...(["claim", "awaitJob"] as const),
 );
-const PUSHES = namesOf("push", "pushBulk");
-const LOOKUPS = namesOf("job", "cancel", "remove", "changeDelay", "updateData");
+const PUSHES = namesOf("push", "pushBulk", "add");
+const LOOKUPS = namesOf(
+  ...(["job", "cancel", "remove", "changeDelay", "changePriority", "updateData", "updateProgress"] as const),
+  ...(["log", "logs", "record", "removeTree"] as const),
+);
 
 /** After this time, the message is rejected. Its client sends it again, until the timeouts of its calls have passed. */
 const MAX_WAIT_MS = 3_000;
@@ -110,8 +114,8 @@ function readCall(bytes: Uint8Array): Call | null {
     // A serial or a token names a job that is already in its queue.
     if (args.serial !== undefined || args.token !== undefined) return null;
     const queue = isName(args.queue) ? args.queue : "";
-    const jobs: readonly NewJob[] = PUSHES.has(name) ? (args.jobs ?? [args]) : [];
-    const ofChildren = jobs.flatMap(({ descendants = [] }) => descendants.map((child) => child.queue));
+    const jobs: readonly (NewJob & { readonly queue?: string })[] = PUSHES.has(name) ? (args.jobs ?? [args]) : [];
+    const ofChildren = jobs.flatMap((job) => [job, ...(job.descendants ?? [])].map((one) => one.queue ?? queue));
     const targets = jobs.length === 0 ? [] : [...new Set([queue, ...ofChildren])].filter((name) => isName(name));
     return { type: call.type, queue, targets, id: LOOKUPS.has(name) && isName(args.id) ? args.id : null };
   } catch {

@@ -42,6 +42,22 @@ export function encodeJobData(value: unknown): JobData {
   return typeof json === "string" && json.length <= MAX_TEXT_LENGTH ? json : toBytes("data", json, MAX_DATA_BYTES);
 }
 
+/** Like `encodeJobData` and `encodeData`, for a value that is JSON text already. */
+export const encodeJsonData = (json: string): JobData =>
+  json.length <= MAX_TEXT_LENGTH ? json : toBytes("data", json, MAX_DATA_BYTES);
+export const encodeJson = (name: string, json: string, maxBytes = MAX_DATA_BYTES): Uint8Array =>
+  toBytes(name, json, maxBytes);
+
+/**
+ * Like `decodeData`, but returns JSON text. A part that JSON can't express becomes what `JSON.stringify` makes of it.
+ *
+ * @throws like `decodeData`; TypeError for a bigint
+ */
+export function decodeJson(name: string, data: Stored<JobData> | undefined): string | undefined {
+  const text = data instanceof Uint8Array ? decodeUntrusted(data) : data;
+  return typeof text === "string" ? text : JSON.stringify(decodeData(name, data));
+}
+
 /** Returns the JSON text of a value. Returns bytes instead if the value has parts that JSON can't express. */
 const toJson = (name: string, value: unknown): JobData | undefined =>
   convertArgument(`The ${name} can't be stored: `, () => {

@@ -48,6 +48,8 @@ export interface SentOptions {
   readonly mayOverlap?: boolean | undefined;
   readonly removeOnComplete?: KeepJobs | undefined;
   readonly removeOnFail?: KeepJobs | undefined;
+  /** The options that only the library which has added the job understands. The cluster does not read them. */
+  readonly metadata?: string | undefined;
 }
 
 /** The options of a job as the cluster stores them. All jobs of a queue with equal options share one such object. */
@@ -124,7 +126,21 @@ export interface TakeOptions {
   readonly maxAttempts: number;
 }
 
-interface Attempt extends TakeOptions {
+/** The terms on which a taker has a job. */
+export interface AttemptOptions extends Pick<TakeOptions, "visibilityTimeoutMs"> {
+  /** Null if the taker counts the attempts itself. The job then fails for good only when a taker says so. */
+  readonly maxAttempts: number | null;
+  /** The taker's own name for the attempt. Another process that knows the name can look up the attempt, and end it. */
+  readonly label?: string | undefined;
+}
+
+/** The part of a command that lets the times of a job follow the clock of its sender. */
+export interface Dated {
+  /** The time of the change in milliseconds since 1970, only for display. Default: the time of the leader. */
+  readonly at?: number | undefined;
+}
+
+interface Attempt extends AttemptOptions {
   readonly taker: string;
   readonly token: number;
   /** True until the taker confirms that it starts the job, see `needsConfirmation`. */
@@ -150,6 +166,19 @@ export interface StallRisk {
   readonly isLast: boolean;
 }
 
+/**
+ * What a parent does when a child fails for good. A child with such a rule is a *dependency*: the cluster never lets its
+ * parent fail, and removing it only detaches it. See `dependencies.ts`.
+ *
+ * - `wait`: the parent keeps waiting, until the child is retried and completes, or is removed.
+ * - `ignore`: the child counts as finished.
+ * - `detach`: the child no longer belongs to the parent.
+ * - `continue`: the parent runs at once, although other children are unfinished.
+ * - `abort`: like `continue`, but the parent can't complete until the child is retried.
+ */
+export type OnFailure = (typeof ON_FAILURE)[number];
+export const ON_FAILURE = ["wait", "ignore", "detach", "continue", "abort"] as const;
+
 /** The link from a child job to its parent. `queue` and `id` are those of the parent. */
 export interface ParentLink extends OfJob {
   /** `Children.key` of the parent. */
@@ -157,12 +186,14 @@ export interface ParentLink extends OfJob {
   /** The position of the job in `Children.jobs`. */
   readonly index: number;
   readonly isOptional: boolean;
+  readonly onFailure?: OnFailure;
 }
 
 export interface ChildLink extends OfJob {
   readonly name: string | undefined;
-  /** The parent also runs if this child fails or is removed. */
+  /** The parent does not fail if this child fails or is removed. */
   readonly isOptional: boolean;
+  readonly onFailure?: OnFailure;
 }
 
 /** The children of a job. How each of them has ended is in a `ChildOutcome`. */
@@ -183,6 +214,14 @@ export interface Children {
   /** The size of the children's results, and how much of that is payloads. */
   readonly resultBytes: number;
   readonly payloadBytes: number;
+  /** The number of all descendants, once children were added later. Until then, `jobs.length` stands in for it. */
+  readonly descendants?: number;
+  /** Set if the parent does not wait for its pending children, because it has not asked for that. */
+  readonly runsAhead?: true | undefined;
+  /** The number of failed children with the rule `abort`. */
+  readonly aborts?: number;
+  /** The most recent such child. It is cleared when the parent is retried. */
+  readonly abortedBy?: OfJob | undefined;
 }
 
 /**
@@ -190,6 +229,15 @@ export interface Children {
  */
 export interface ChildOutcome extends Pick<JobResult, "state" | "result" | "resultError"> {
   readonly reason?: string | undefined;
+  /** Set for a dependency that no longer belongs to its parent. */
+  readonly isDetached?: true;
+}
+
+/** The lines that were logged for a job, the oldest first. */
+export interface JobLog {
+  readonly lines: readonly string[];
+  /** The memory of the lines. */
+  readonly bytes: number;
 }
 
 /**
@@ -206,7 +254,14 @@ export interface JobRecord {
   readonly position?: number | undefined;
   /** The number of attempts that have started. */
   readonly attempts?: number | undefined;
+  /** The number of starts, including those that `attempts` does not count. Default: `attempts`. */
+  readonly starts?: number | undefined;
+  /** How many of the `attempts` have stalled. */
+  readonly stalls?: number | undefined;
   readonly processedAt?: number | undefined;
+  /** The name of the worker that has most recently taken the job, if it has one. */
+  readonly processedBy?: string | undefined;
+  readonly log?: JobLog | undefined;
   readonly progress?: Uint8Array | undefined;
   /** The error message of the most recent failed attempt. */
   readonly reason?: string | undefined;
@@ -236,6 +291,8 @@ export interface OpenJob extends JobRecord {
    * The time from the job's creation to the end of its latest delay. Only used to show times to clients and in metrics.
    */
   readonly dueAfterMs?: number | undefined;
+  /** The length of the job's delay, unless the job was added with that delay. Only for display. */
+  readonly delayMs?: number | undefined;
   readonly taken?: Attempt | undefined;
   /** Set while the job has to wait for an earlier job, see `QueueState.hasEarlierJob`. */
   readonly isBehind?: true | undefined;
@@ -269,7 +326,7 @@ export type OpenState = Exclude<JobState, JobResult["state"]>;
 export function stateOf({ taken, dueMs, children }: OpenJob): OpenState {
   if (taken !== undefined) return "active";
   if (dueMs !== undefined) return "delayed";
-  return children !== undefined && children.pending > 0 ? "waiting-children" : "waiting";
+  return children !== undefined && children.pending > 0 && !children.runsAhead ? "waiting-children" : "waiting";
 }
 
 export type StoredJob = OpenJob | FinishedJob;
@@ -291,6 +348,9 @@ export function isKeptAsData(job: JobRecord, state: JobResult["state"]): boolean
 }
 
 export const createdAtOf = ({ options, createdMs }: JobRecord): number => options.epochMs + createdMs;
+
+/** Returns the time from which a job is due, in milliseconds since 1970. */
+export const dueAtOf = (job: OpenJob): number => createdAtOf(job) + (job.dueAfterMs ?? 0);
 
 /** Returns the group of a job. All jobs without a group form the group "". */
 export const groupOf = ({ options }: { readonly options: SentOptions }): string => options.group ?? "";
@@ -325,8 +385,12 @@ export interface OfTakenJob extends OfSerial, OfTaker {
 }
 
 /** The arguments of a command that a taker sends about its job. It can carry the job's latest progress. */
-export interface Report extends OfTakenJob {
+export interface Report extends OfTakenJob, Dated {
   readonly progress?: Uint8Array | undefined;
+  /** If the command finishes the job, this replaces its `removeOnComplete` or `removeOnFail`. */
+  readonly keep?: KeepJobs | undefined;
+  /** If the job waits again at once, it goes before the other jobs of its group and priority. */
+  readonly isFirst?: boolean | undefined;
 }
 
 /** The command that completes a job. */
@@ -415,12 +479,20 @@ export const MAX_BYTES = Number.MAX_SAFE_INTEGER;
 /** The largest size of a job's data, and of its result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
+/** The longest line in the log of a job, and the longest `metadata`, in UTF-16 code units. */
+export const MAX_LINE_LENGTH = 16 * 1024;
+export const MAX_METADATA_LENGTH = 16 * 1024;
+/** A worker can report the stacks of several attempts. They are joined by `STACK_SEPARATOR`, up to this length. */
+export const MAX_STACKS_LENGTH = 32 * 1024;
+export const STACK_SEPARATOR = "\n\f\n";
 /** An error message up to this length, without a stack, can be stored even if the memory quota is used up. */
 export const BRIEF_REASON_LENGTH = 80;
 /** JSON up to this length is stored as a string, and longer JSON as bytes, which become a payload. See `JobData`. */
 export const MAX_TEXT_LENGTH = MIN_PAYLOAD_BYTES - 1;
 /** The maximum number of jobs in a flow, and in all flows of one command together. */
 export const MAX_FLOW_SIZE = 1_000;
+/** The maximum number of jobs in a flow that has grown, because children were added to jobs that exist. */
+export const MAX_GROWN_FLOW_SIZE = 10_000;
 /**
  * The maximum depth of a flow. Commands walk a flow recursively, so its depth must not overflow the stack of any node.
  */

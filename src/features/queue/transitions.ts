@@ -11,23 +11,25 @@ interface Rule {
   readonly to: readonly (JobState | null)[] | "unchanged";
 }
 
+const ANY = ["waiting", "delayed", "waiting-children", "active", "completed", "failed"] as const;
+
 export const TRANSITIONS = {
   added: { from: [null], to: ["waiting", "delayed", "waiting-children"] },
   due: { from: ["delayed"], to: ["waiting"] },
-  "child-finished": { from: ["waiting-children"], to: ["waiting-children", "waiting", "delayed"] },
+  "child-finished": { from: ["waiting-children", "delayed"], to: ["waiting-children", "waiting", "delayed"] },
   started: { from: ["waiting"], to: ["active"] },
-  progress: { from: ["active"], to: "unchanged" },
+  progress: { from: ANY, to: "unchanged" },
   completed: { from: ["active"], to: ["completed"] },
   "attempt-failed": { from: ["active"], to: ["waiting", "delayed"] },
-  returned: { from: ["active"], to: ["waiting", "delayed"] },
+  returned: { from: ["active"], to: ["waiting", "delayed", "waiting-children"] },
   cancelling: { from: ["active"], to: "unchanged" },
   failed: { from: ["active", "waiting", "delayed", "waiting-children"], to: ["failed"] },
-  retried: { from: ["failed"], to: ["waiting", "waiting-children"] },
+  retried: { from: ["failed", "completed"], to: ["waiting", "waiting-children"] },
   rescheduled: { from: ["waiting", "delayed"], to: ["waiting", "delayed"] },
   replaced: { from: ["waiting", "delayed"], to: ["waiting", "delayed"] },
-  updated: { from: ["waiting", "delayed", "waiting-children", "active", "completed", "failed"], to: "unchanged" },
+  updated: { from: ANY, to: "unchanged" },
   skipped: { from: ["active", "waiting", "delayed"], to: [null] },
-  removed: { from: ["waiting", "delayed", "waiting-children", "completed", "failed"], to: [null] },
+  removed: { from: ANY, to: [null] },
 } as const satisfies Record<string, Rule>;
 
 export type TransitionType = keyof typeof TRANSITIONS;
@@ -57,7 +59,25 @@ export interface TransitionDetails {
   readonly resultError?: string | undefined;
   readonly reason?: string | undefined;
   readonly cause?: FailureCause | undefined;
+  /** For `failed`: how many attempts have stalled, and whether the option `attempts` would have allowed another. */
+  readonly stalls?: number;
+  readonly hasAttemptsLeft?: true;
+  /** The time at which the delay ends, if the job is now delayed. */
+  readonly dueAt?: number;
+  /** For `removed`: whether the job had a priority, and whether it went as a side effect, or together with many. */
+  readonly isPrioritized?: true;
+  readonly isIncidental?: true;
 }
+
+/** Something that has happened in a queue, and has not changed a job. */
+export type Notice =
+  | { readonly type: "paused" | "resumed" }
+  /** A job was not added, because a job with its id exists. */
+  | { readonly type: "duplicate"; readonly id: string }
+  /** Of two jobs with the deduplication id `key`, the queue has kept `id`, and dropped or held back `otherId`. */
+  | { readonly type: "deduplicated"; readonly key: string; readonly id: string; readonly otherId: string }
+  /** A text that a client has sent to the subscribers. */
+  | { readonly type: "announcement"; readonly text: string };
 
 /**
  * The largest value that a transition carries. All queues share one bounded history of changes, so large results of one
@@ -73,7 +93,11 @@ export type QueueChange =
       readonly queue: string;
       readonly at: number;
       readonly transitions: readonly Transition[];
+      /** Set if these transitions have finished a job, and no job waits or is active any more. */
+      readonly isDrained?: true;
     }
+  /** On the topic with the queue's name. */
+  | { readonly type: "notice"; readonly notice: Notice }
   /** On the topic of a taker that waits (see `OfTaker`): a job can be taken. */
   | { readonly type: "available" }
   /** On `CANCEL_TOPIC`: the attempt with this fencing token has to stop. */

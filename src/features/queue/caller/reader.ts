@@ -12,7 +12,7 @@ import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
-import type { FailureCause, JobState, WaitingFor } from "../records.ts";
+import { type FailureCause, type JobState, STACK_SEPARATOR, type WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
@@ -256,7 +256,7 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
     failedReason: job.reason ?? dataProblem,
     failureCause: job.cause ?? (hasFailed ? "error" : null),
   };
-  const stacktrace = job.stack === undefined ? [] : [toStack(id, job.stack)];
+  const stacktrace = job.stack === undefined ? [] : toStack(id, job.stack).split(STACK_SEPARATOR);
   const times = { createdAt, dueAt, processedAt, finishedAt };
   const parent = job.parent === undefined ? null : { queue: job.parent.queue, id: job.parent.id };
   const children = job.children === undefined ? null : { count: job.children.count, pending: job.children.pending };
@@ -277,7 +277,7 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
   };
 }
 
-function toStack(id: string, stack: NonNullable<JobView["stack"]>): string {
+export function toStack(id: string, stack: NonNullable<JobView["stack"]>): string {
   if (typeof stack === "string") return stack;
   return stack instanceof Uint8Array ? decodeText(stack) : damagedError(`stack of job "${id}"`).message;
 }
@@ -285,7 +285,7 @@ function toStack(id: string, stack: NonNullable<JobView["stack"]>): string {
 const formatCursor = ({ rank, position, group }: Cursor): string => `${rank}_${position}_${group}`;
 
 function parseCursor(text: string): Cursor {
-  const [, rank, position, group = ""] = /^(\d+)_(\d+)_(.*)$/s.exec(text) ?? [];
+  const [, rank, position, group = ""] = /^(\d+)_(-?\d+)_(.*)$/s.exec(text) ?? [];
   if (position === undefined)
     throw invalidArgument("`after` must be the `cursor` of a job that `getJobs` has returned.");
   return { group, rank: Number(rank), position: Number(position) };

@@ -2,7 +2,6 @@
 
 import * as v from "valibot";
 import { isObject, isPlainObject } from "../../../platform/codec/plain-value.ts";
-import { MAX_STACK_LENGTH } from "../../../platform/stack.ts";
 import { MISSED_RUNS } from "../../schedule/last-runs.ts";
 import {
   args,
@@ -28,10 +27,16 @@ import {
   jobIdOf,
   type KeepJobs,
   MAX_BYTES,
+  MAX_DATA_BYTES,
   MAX_FLOW_SIZE,
+  MAX_GROWN_FLOW_SIZE,
   MAX_ITEMS,
+  MAX_LINE_LENGTH,
+  MAX_METADATA_LENGTH,
   MAX_PRIORITY,
+  MAX_STACKS_LENGTH,
   MAX_TEXT_LENGTH,
+  ON_FAILURE,
   SCHEDULED,
   type SimilarJob,
 } from "../records.ts";
@@ -48,6 +53,10 @@ export const MAX_TAKE_COUNT = 100;
  * movers fail in between.
  */
 export const MAX_RECEIPTS = 5_000;
+/** The maximum number of lines in the log of a job. */
+export const MAX_LOG_LINES = 10_000;
+/** The maximum length of a text for the subscribers of a queue. All queues share one history of changes. */
+export const MAX_ANNOUNCEMENT_LENGTH = 16 * 1024;
 /** The period of a rate limit is at most a year. */
 const MAX_RATE_DURATION_MS = 366 * 24 * 3_600_000;
 /** The results of `jobIdOf` and `earlierIdOf` contain a name, so they can be longer than other names. */
@@ -99,31 +108,26 @@ const JOB_OPTIONS = {
   removeOnFail: v.optional(KEEP),
 };
 const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
+const OWN_ID = matching<string>(isOwnId, `${NAME_RULE}, and not begin with "${SCHEDULED}" or "${EARLIER}"`);
 const SENT_JOB = {
-  id: matching<string>(isOwnId, `${NAME_RULE}, and not begin with "${SCHEDULED}" or "${EARLIER}"`),
+  id: OWN_ID,
   data: DATA,
   delayMs: DURATION,
   ...JOB_OPTIONS,
 };
 const DESCENDANT = { ...SENT_JOB, ...BOUNDS, queue: NAME, parent: integer(-1, MAX_FLOW_SIZE), isOptional: BOOLEAN };
-const NEW_JOB = {
-  ...SENT_JOB,
-  deduplication: v.optional(
-    fields({
-      id: NAME,
-      ttlMs: v.exactOptional(DURATION),
-      extend: v.exactOptional(BOOLEAN),
-      replace: v.exactOptional(BOOLEAN),
-    }),
-  ),
-  descendants: v.optional(list(fields(DESCENDANT), MAX_FLOW_SIZE - 1)),
+const DESCENDANTS = v.optional(list(fields(DESCENDANT), MAX_FLOW_SIZE - 1));
+const DEDUPLICATION = {
+  id: NAME,
+  ttlMs: v.exactOptional(DURATION),
+  extend: v.exactOptional(BOOLEAN),
+  replace: v.exactOptional(BOOLEAN),
 };
+const NEW_JOB = { ...SENT_JOB, deduplication: v.optional(fields(DEDUPLICATION)), descendants: DESCENDANTS };
 const SIMILAR = list(matching<SimilarJob>(isSimilarJob, "the id, the data and the delay of a job"), MAX_BULK_SIZE);
 const TARGET = { queue: NAME, ...BOUNDS };
-const LIMITS = {
-  concurrency: v.nullish(COUNT),
-  rateLimit: v.nullish(fields({ max: POSITIVE, durationMs: integer(1, MAX_RATE_DURATION_MS) })),
-};
+const RATE_LIMIT = fields({ max: POSITIVE, durationMs: integer(1, MAX_RATE_DURATION_MS) });
+const LIMITS = { concurrency: v.nullish(COUNT), rateLimit: v.nullish(RATE_LIMIT) };
 const TRACEPARENT = text(55);
 const RECEIPT = text(36);
 const JOB = { queue: NAME, id: matching<string>(isJobId, NAME_RULE) };
@@ -135,14 +139,97 @@ const JOB_REQUEST = args({
 });
 const TAKER = { queue: NAME, taker: NAME };
 const TAKEN_JOB = { ...JOB, ...TAKER, serial: v.optional(COUNT), token: COUNT };
-const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES) };
+const FLAG = v.optional(BOOLEAN);
+/** A time in milliseconds since 1970, up to the end of the range of dates. */
+const TIME = integer(0, 8.64e15);
+const AT = v.optional(TIME);
+const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES), at: AT, keep: v.optional(KEEP), isFirst: FLAG };
 const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
 const { queue: _, ...ACK_OF_QUEUE } = ACK;
 const SCHEDULE = { queue: NAME, id: NAME };
-const CURSOR = fields({ group: PREFIX, rank: COUNT, position: COUNT });
+const CURSOR = fields({
+  group: PREFIX,
+  rank: COUNT,
+  position: integer(-Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER),
+});
 const GROUP = { queue: NAME, group: v.optional(PREFIX) };
 
+const { name, priority, attempts, backoff, removeOnComplete, removeOnFail } = JOB_OPTIONS;
+const ENTRY = {
+  ...{ name, priority, attempts, backoff, removeOnComplete, removeOnFail },
+  id: v.optional(OWN_ID),
+  data: DATA,
+  delayMs: DURATION,
+  metadata: v.optional(text(MAX_METADATA_LENGTH)),
+  createdAt: TIME,
+  at: AT,
+  isFirst: FLAG,
+};
+const LINKED_ENTRY = fields({
+  ...ENTRY,
+  queue: v.optional(NAME),
+  parent: v.optional(fields({ ...JOB, onFailure: oneOf(ON_FAILURE) })),
+  awaitsChildren: FLAG,
+  deduplication: v.optional(fields({ ...DEDUPLICATION, followsActive: FLAG, reschedules: FLAG })),
+});
+const SELECTION = {
+  queue: NAME,
+  state: oneOf(JOB_STATES),
+  isPrioritized: FLAG,
+  isReversed: FLAG,
+  until: AT,
+  dueUntil: AT,
+  cursor: v.nullable(CURSOR),
+  limit: POSITIVE,
+};
+
+/** See the folder `primitives`. */
+const PRIMITIVE_ARGS = {
+  add: args({ queue: NAME, jobs: list(LINKED_ENTRY, MAX_GROWN_FLOW_SIZE) }),
+  claim: args({
+    ...TAKER,
+    labels: v.pipe(list(PREFIX, MAX_TAKE_COUNT), v.minLength(1, "must not be empty")) as v.GenericSchema<
+      readonly string[]
+    >,
+    visibilityTimeoutMs: TTL,
+    processedBy: v.optional(PREFIX),
+    rateLimit: v.optional(RATE_LIMIT),
+    at: AT,
+  }),
+  awaitJob: args({ ...TAKER, client: NAME }),
+  throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
+  changeLimits: args({ queue: NAME, limits: plain(fields(LIMITS)) }),
+  announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
+  requeue: args({
+    ...JOB,
+    state: oneOf(["failed", "completed"]),
+    resetsAttempts: FLAG,
+    resetsStarts: FLAG,
+    isFirst: FLAG,
+  }),
+  detach: args({ ...JOB, parent: fields(JOB) }),
+  removeTree: args({ ...JOB, scope: oneOf(["job", "tree", "pending-children"]) }),
+  sweep: args({ ...SELECTION, action: oneOf(["remove", "enqueue"]) }),
+  obliterate: args({ queue: NAME, force: BOOLEAN }),
+  addToSeries: args({
+    ...SCHEDULE,
+    previous: v.nullable(fields({ job: NAME, isReplaced: BOOLEAN })),
+    template: v.optional(text(MAX_DATA_BYTES)),
+    timeMs: TIME,
+    job: fields({ ...ENTRY, id: OWN_ID }),
+  }),
+  removeSeries: args(SCHEDULE),
+  record: args(JOB),
+  ids: args({ ...SELECTION, skip: COUNT }),
+  tally: args({ queue: NAME, priorities: list(COUNT, MAX_BULK_SIZE) }),
+  dependencies: args({ ...JOB, first: COUNT, withResults: BOOLEAN }),
+  series: args(SCHEDULE),
+  seriesPage: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
+  ends: args({ queue: NAME }),
+};
+
 export const QUEUE_ARGS = {
+  ...PRIMITIVE_ARGS,
   push: args({ ...TARGET, ...NEW_JOB }),
   pushBulk: args({ ...TARGET, jobs: list(fields({ ...NEW_JOB, similar: v.optional(SIMILAR) }), MAX_BULK_SIZE) }),
   pushFromOutbox: args({
@@ -165,7 +252,7 @@ export const QUEUE_ARGS = {
     visibilityTimeoutMs: TTL,
     maxAttempts: POSITIVE,
   }),
-  extend: args(TAKEN_JOB),
+  extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
   leave: args(TAKER),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args(ACK),
@@ -174,13 +261,25 @@ export const QUEUE_ARGS = {
     ...REPORT,
     delayMs: DURATION,
     reason: REASON,
-    stack: v.optional(text(MAX_STACK_LENGTH)),
+    stack: v.optional(text(MAX_STACKS_LENGTH)),
     isUnrecoverable: v.optional(BOOLEAN),
     lacksRoom: v.optional(BOOLEAN),
     cause: v.optional(oneOf(["timeout"])),
   }),
   moveToDelayed: args({ ...REPORT, delayMs: DURATION }),
   updateData: args({ ...JOB, data: DATA, token: v.optional(COUNT) }),
+  waitForChildren: args({ ...REPORT, descendants: DESCENDANTS, child: v.optional(fields(JOB)) }),
+  updateProgress: args({ ...JOB, progress: BYTES }),
+  log: args({ ...JOB, line: text(MAX_LINE_LENGTH), keep: v.optional(COUNT), token: v.optional(COUNT) }),
+  trimLog: args({ ...JOB, keep: COUNT }),
+  logs: args({
+    ...JOB,
+    start: integer(-MAX_LOG_LINES, MAX_LOG_LINES),
+    end: integer(-MAX_LOG_LINES - 1, MAX_LOG_LINES),
+  }),
+  changePriority: args({ ...JOB, priority: PRIORITY, isFirst: FLAG }),
+  releaseDeduplication: args({ queue: NAME, id: NAME, job: v.optional(NAME) }),
+  deduplication: args({ queue: NAME, id: NAME }),
   retry: args(JOB),
   retryAll: args({
     ...GROUP,
@@ -188,7 +287,7 @@ export const QUEUE_ARGS = {
     range: v.nullable(fields({ after: COUNT, last: COUNT })),
   }),
   cancel: args(JOB),
-  changeDelay: args({ ...JOB, delayMs: DURATION }),
+  changeDelay: args({ ...JOB, delayMs: DURATION, onlyDelayed: FLAG, at: AT }),
   remove: args(JOB),
   drain: args({ ...GROUP, states: list(oneOf(JOB_STATES.filter((state) => state !== "active")), JOB_STATES.length) }),
   continueDrain: args({ queue: NAME, id: NAME }),

@@ -9,12 +9,16 @@ import { joinNames } from "../../shared/checks.ts";
 import {
   type Ack,
   type AssignedJob,
+  type AttemptOptions,
   BRIEF_REASON_LENGTH,
   createdAtOf,
+  type Dated,
   type Failure,
   isKeptAsData,
+  type JobResult,
   type JobState,
   jobIdOf,
+  type KeepJobs,
   MAX_PROGRESS_BYTES,
   MAX_TEXT_LENGTH,
   needsConfirmation,
@@ -26,15 +30,19 @@ import {
   type Report,
   type StallRisk,
   stateOf,
-  type TakeOptions,
 } from "../records.ts";
 import { SMALL_RESULT_BYTES, yieldsToOtherFlows } from "./flows.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { checkBytes, enqueued, finish, finishCancelled } from "./steps.ts";
+import { checkBytes, enqueued, finish, finishCancelled, newPosition } from "./steps.ts";
 import { jobTimer, transition } from "./transition.ts";
 
 type ActiveJob = OpenJob & { readonly taken: NonNullable<OpenJob["taken"]> };
+
+interface Extension extends OfTakenJob {
+  /** Default: `visibilityTimeoutMs` of the attempt. */
+  readonly durationMs?: number | undefined;
+}
 
 const STALLED = {
   delayMs: 0,
@@ -47,12 +55,12 @@ export const takerCommands = {
    * Restarts the visibility timeout of a job, and confirms its start. A cancelled job is not extended, so that it ends
    * even if its taker ignores the cancellation.
    */
-  extend(state: State, request: OfTakenJob, context: Context): "extended" | "cancelled" | "lost" {
+  extend(state: State, request: Extension, context: Context): "extended" | "cancelled" | "lost" {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job === undefined) return "lost";
     if (job.taken.isCancelled) return "cancelled";
     if (job.taken.isUnconfirmed) state.jobs.put(queue.name, { ...job, taken: { ...job.taken, isUnconfirmed: false } });
-    restartDeadline(queue, job, context);
+    restartDeadline(queue, job, context, request.durationMs);
     return "extended";
   },
 
@@ -70,7 +78,7 @@ export const takerCommands = {
     return findReported(state, request.queue, request, context)[1] !== undefined;
   },
 
-  /** Completes a job. Returns false if the taker has lost the job. */
+  /** Completes a job. Returns false if the taker has lost the job, or if its dependencies do not allow that yet. */
   ack: (state: State, { queue, ...ack }: Ack, context: Context): boolean =>
     ackAll(state, { queue, acks: [ack] }, context)[0] === true,
 
@@ -86,9 +94,10 @@ export const takerCommands = {
   moveToDelayed(state: State, request: Report & { readonly delayMs: number }, context: Context): boolean {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job === undefined) return false;
-    const next = enqueued(withoutAttempt(job), request.delayMs, context);
+    const next = enqueued(withUncountedStart(job), request.delayMs, context, request.at);
     // Without a delay, even a job of a flow goes to the end, or it could keep all other jobs from starting.
-    giveBack(queue, job, next.dueMs === undefined ? { ...next, position: context.fencingToken() } : next, context);
+    const position = next.dueMs === undefined ? newPosition(request.isFirst, context) : next.position;
+    giveBack(queue, job, { ...next, position }, context);
     return true;
   },
 
@@ -99,7 +108,11 @@ export const takerCommands = {
     if (job?.taken === undefined) return;
     const { taken } = job;
     if (taken.isUnconfirmed || isScheduleWaiting(queue, job, context)) removeTaker(queue, taken.taker, context);
-    else failAttempt(queue, { ...job, taken, hasStalled: true, stalledTaker: taken.taker }, STALLED, context);
+    else {
+      const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledTaker: taken.taker } as const;
+      // If only a taker can let the job fail, the next taker has to see it soon.
+      failAttempt(queue, { ...job, taken, ...stall }, { ...STALLED, isFirst: taken.maxAttempts === null }, context);
+    }
   },
 };
 
@@ -110,20 +123,22 @@ function ackAll(
 ): boolean[] {
   let isBounded = true;
   const answers = acks.map((ack) => {
-    const { id, serial, token, result, resultError } = ack;
+    const { id, serial, token, result, resultError, at } = ack;
     checkBytes("result", result);
-    const [queue, job] = findReported(state, name, ack, context);
-    if (job === undefined) {
+    const [queue, active] = findReported(state, name, ack, context);
+    if (active === undefined) {
       // If the answer to an acknowledgement was lost, the client repeats it. The repetition must succeed too.
       const finished = state.history.find({ queue: name, id, serial });
       return finished?.state === "completed" && finished.token === token;
     }
+    if (active.children?.pending || active.children?.aborts) return false;
+    const job = withRetention(queue, active, "completed", ack.keep);
     const bytes = (result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     const isSmall = bytes <= SMALL_RESULT_BYTES && (resultError?.length ?? 0) <= BRIEF_REASON_LENGTH;
     isBounded &&= isSmall || (job.parent === undefined && !isKeptAsData(job, "completed"));
     if (!isSmall && yieldsToOtherFlows(state, job, context))
       context.leaveRoom(state.childResultBytes, state.childPayloadBytes);
-    finish(queue, job, { state: "completed", token, result, resultError }, context);
+    finish(queue, job, { state: "completed", token, result, resultError, at }, context);
     return true;
   });
   // Completing jobs must work when the quota is used up, because it frees memory. Skipping the quota is safe for the
@@ -132,15 +147,22 @@ function ackAll(
   return answers;
 }
 
+function withRetention(queue: QueueState, job: OpenJob, end: JobResult["state"], keep: KeepJobs | undefined): OpenJob {
+  if (keep === undefined) return job;
+  const retention = end === "completed" ? { removeOnComplete: keep } : { removeOnFail: keep };
+  return { ...job, options: queue.optionsOf({ ...job.options, ...retention }, createdAtOf(job)) };
+}
+
 /** Returns the queue, and the job if the taker still has it. Stores the progress that the taker reports. */
-function findReported(
+export function findReported(
   state: State,
   name: string,
   { id, taker, token, progress }: Omit<Report, "queue">,
   context: Context,
+  usesReserve = true,
 ): readonly [QueueState, ActiveJob | undefined] {
   checkBytes("progress", progress, MAX_PROGRESS_BYTES);
-  context.useReserve();
+  if (usesReserve) context.useReserve();
   const queue = openQueue(state, name, context);
   const job = queue.job(id);
   if (job?.taken?.token !== token || job.taken.taker !== taker) return [queue, undefined];
@@ -149,33 +171,44 @@ function findReported(
 }
 
 /** Returns true if a job fails for good when the attempt with this number fails. */
-function isLastAttempt(job: OpenJob, attempt: number, { maxAttempts }: TakeOptions, isStalled: boolean): boolean {
+function isLastAttempt(job: OpenJob, attempt: number, { maxAttempts }: AttemptOptions, isStalled: boolean): boolean {
+  if (maxAttempts === null) return false;
   const own = job.options.attempts;
   if (own === undefined) return attempt >= maxAttempts;
   // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
   return attempt >= own + (isStalled ? 1 : 0);
 }
 
-const stallRiskOf = (job: OpenJob, attempt: number, options: TakeOptions): StallRisk => ({
+const stallRiskOf = (job: OpenJob, attempt: number, options: AttemptOptions): StallRisk => ({
   hasStalled: job.hasStalled === true,
   isLast: isLastAttempt(job, attempt, options, true),
 });
 
-const withoutAttempt = (job: OpenJob): OpenJob => ({ ...job, attempts: (job.attempts ?? 1) - 1 });
+/** Returns a job as if its most recent attempt had never started. */
+const withoutAttempt = (job: OpenJob): OpenJob => ({
+  ...job,
+  attempts: (job.attempts ?? 1) - 1,
+  starts: job.starts && job.starts - 1,
+});
+
+/** Returns a job whose most recent start does not count as an attempt. */
+export const withUncountedStart = (job: OpenJob): OpenJob => ({
+  ...withoutAttempt(job),
+  starts: job.starts ?? job.attempts,
+});
+
+/** What a taker says about an attempt that it starts. */
+export type Start = AttemptOptions & Dated & Pick<OpenJob, "processedBy">;
 
 /** Gives a waiting job to a taker, which must not have a job yet. Returns the job in its active state. */
-export function assign(
-  queue: QueueState,
-  job: OpenJob,
-  taker: string,
-  options: TakeOptions,
-  context: Context,
-): OpenJob {
-  const { visibilityTimeoutMs, maxAttempts } = options;
+export function assign(queue: QueueState, job: OpenJob, taker: string, options: Start, context: Context): OpenJob {
+  const { visibilityTimeoutMs, maxAttempts, label, processedBy = job.processedBy, at = context.loggedAt } = options;
   const [attempts, token] = [(job.attempts ?? 0) + 1, context.fencingToken()];
   const isUnconfirmed = needsConfirmation(stallRiskOf(job, attempts, options));
-  const taken = { taker, token, visibilityTimeoutMs, maxAttempts, isUnconfirmed };
-  const active = { ...job, taken, attempts, processedAt: context.loggedAt };
+  const taken = { taker, token, visibilityTimeoutMs, maxAttempts, isUnconfirmed, label };
+  const active = { ...job, taken, attempts, processedAt: at };
+  if (job.starts !== undefined) active.starts = job.starts + 1;
+  if (processedBy !== undefined) active.processedBy = processedBy;
   transition(queue, "started", active, context);
   return active;
 }
@@ -186,10 +219,16 @@ export function assign(
 const DEADLINE = { monotonic: true, endsWithProcess: true };
 
 /** Restarts the visibility timeout of an active job. Returns the job in the form that is sent to its taker. */
-export function restartDeadline(queue: QueueState, job: OpenJob, context: Context): AssignedJob {
+export function restartDeadline(queue: QueueState, job: OpenJob, context: Context, durationMs?: number): AssignedJob {
   const { id, serial, data, attempts: attempt = 1, options, traceparent, taken } = job as ActiveJob;
   const { name } = queue;
-  context.setTimer(jobTimer(name, id), taken.visibilityTimeoutMs, "jobExpired", { queue: name, id }, DEADLINE);
+  context.setTimer(
+    jobTimer(name, id),
+    durationMs ?? taken.visibilityTimeoutMs,
+    "jobExpired",
+    { queue: name, id },
+    DEADLINE,
+  );
   const schedule = pendingSchedule(queue, job, context);
   return {
     id,
@@ -241,7 +280,7 @@ function removeTaker(queue: QueueState, taker: string, context: Context): boolea
 }
 
 /** Ends an attempt that does not count. @param next the next version of the job, unless it was cancelled */
-function giveBack(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
+export function giveBack(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
   if (active.taken?.isCancelled) endCancelledAttempt(queue, active, context);
   else transition(queue, "returned", next, context);
 }
@@ -255,8 +294,9 @@ function endCancelledAttempt(queue: QueueState, job: OpenJob, context: Context):
 export function cancelStalledAttempt(queue: QueueState, taker: string): void {
   const job = queue.job(queue.stalled.get(taker) ?? "");
   if (job === undefined) return;
+  const stalls = job.stalls && job.stalls - 1;
   const failure = job.cause === "stalled" && { reason: undefined, cause: undefined };
-  queue.state.jobs.put(queue.name, { ...withoutAttempt(job), stalledTaker: undefined, ...failure });
+  queue.state.jobs.put(queue.name, { ...withoutAttempt(job), stalls, stalledTaker: undefined, ...failure });
 }
 
 const toStoredStack = (stack: string | undefined, context: Context): OpenJob["stack"] =>
@@ -273,20 +313,24 @@ function failAttempt(
     endCancelledAttempt(queue, active, context);
     return "failed";
   }
-  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, progress } = failure;
-  const job = { ...active, reason, stack: toStoredStack(stack, context), cause };
+  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, progress, keep, isFirst, at } = failure;
+  // A taker that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
+  const isStackKept = cause === "stalled" && active.taken.maxAttempts === null;
+  const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
   const isUncounted =
     isScheduleWaiting(queue, job, context) || (lacksRoom === true && yieldsToOtherFlows(queue.state, job, context));
   if (hasAttempt || isUncounted) {
-    const next = enqueued(isUncounted ? withoutAttempt(job) : job, delayMs, context);
-    transition(queue, isUncounted ? "returned" : "attempt-failed", next, context);
+    const next = enqueued(isUncounted ? withoutAttempt(job) : job, delayMs, context, at);
+    const position = isFirst ? newPosition(true, context) : next.position;
+    transition(queue, isUncounted ? "returned" : "attempt-failed", { ...next, position }, context);
     return stateOf(next);
   }
   // Finishing a job must work when the quota is used up, see `ackAll`.
   const isBrief = (stack ?? progress) === undefined && (reason?.length ?? 0) <= BRIEF_REASON_LENGTH;
-  if (isBrief || (job.parent === undefined && !isKeptAsData(job, "failed"))) context.skipQuota();
-  finish(queue, job, { state: "failed", token: job.taken.token }, context);
+  const failed = withRetention(queue, job, "failed", keep);
+  if (isBrief || (job.parent === undefined && !isKeptAsData(failed, "failed"))) context.skipQuota();
+  finish(queue, failed, { state: "failed", token: job.taken.token, at }, context);
   return "failed";
 }

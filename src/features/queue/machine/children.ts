@@ -1,6 +1,6 @@
 /**
  * The results and errors that a parent stores of its finished children, called their outcomes. Outcomes are deleted when
- * the parent completes or is deleted.
+ * the parent is deleted. They are already deleted when it completes, unless it has dependencies.
  */
 
 import { sizeOf } from "../../../machine/size.ts";
@@ -30,6 +30,14 @@ export function newChildren(key: number, jobs: readonly ChildLink[], delayMs: nu
   };
 }
 
+/** Returns the children of a job with more children, none of which has finished. */
+export const withMoreChildren = (children: Children, jobs: readonly ChildLink[]): Children => ({
+  ...children,
+  jobs: children.jobs.concat(jobs),
+  pending: children.pending + jobs.length,
+  bytes: children.bytes + sizeOf(jobs),
+});
+
 /** Returns how the child at an index has ended, or undefined if it has not. @param queue the queue of the parent */
 export const outcomeOf = (
   table: Outcomes,
@@ -52,8 +60,12 @@ export function setOutcome(
   else table.put(queue, after);
   const failuresOf = (row: ChildOutcome | undefined): number =>
     Number(row?.state === "failed" && children.jobs[index]?.isOptional === false);
+  const abortsOf = (row: ChildOutcome | undefined): number =>
+    Number(row?.state === "failed" && !row.isDetached && children.jobs[index]?.onFailure === "abort");
+  const aborts = abortsOf(after) - abortsOf(before);
   return {
     ...children,
+    ...(aborts !== 0 && { aborts: (children.aborts ?? 0) + aborts }),
     pending: children.pending + Number(after === undefined) - Number(before === undefined),
     failed: children.failed + failuresOf(after) - failuresOf(before),
     bytes: children.bytes + sizeOfOutcome(after) - sizeOfOutcome(before),

@@ -4,11 +4,11 @@
  */
 
 import { joinNames } from "../../shared/checks.ts";
-import { createdAtOf, type OfJob, type OpenJob } from "../records.ts";
+import { createdAtOf, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { type AddedJob, enqueued } from "./steps.ts";
-import { transition } from "./transition.ts";
+import { amend, transition } from "./transition.ts";
 
 /**
  * Keeps a job from being added while a similar job exists. Jobs are similar if they have the same `id` here. Similar
@@ -56,9 +56,7 @@ export function deduplicate(
   const isOver = latest?.taken !== undefined && (hasExpired || latest.taken.isCancelled === true);
   const duplicate = recent?.job ?? (isOver ? undefined : latest?.id);
   const id = replace ? replaceLatest(queue, latest, job, context) : duplicate;
-  if (ttlMs > 0 && (hasExpired || extend)) {
-    context.setTimer(timerOf(name, key), ttlMs, "deduplicationExpired", { queue: name, id: key });
-  }
+  if (ttlMs > 0 && (hasExpired || extend)) restartTtl(queue, key, ttlMs, context);
   if (ttlMs > 0 || recent !== undefined) state.deduplications.put(name, { id: key, job: id ?? job.id });
   return id === undefined ? undefined : { id, isDuplicate: !replace };
 }
@@ -81,6 +79,8 @@ function replaceLatest(queue: QueueState, latest: OpenJob | undefined, added: Ad
 
 const NOT_STARTED = {
   attempts: 0,
+  starts: undefined,
+  stalls: undefined,
   processedAt: undefined,
   progress: undefined,
   reason: undefined,
@@ -109,7 +109,7 @@ function replaceJob(queue: QueueState, old: OpenJob, added: AddedJob, context: C
 /** Ends the `ttlMs` of a job that will never run, so that it does not keep similar jobs from being added. */
 export function endDeduplication(
   { state, name }: QueueState,
-  { id, deduplicationId: key }: OpenJob,
+  { id, deduplicationId: key }: StoredJob,
   context: Context,
 ): void {
   if (key === undefined || state.deduplications.get(name, key)?.job !== id) return;
@@ -117,10 +117,55 @@ export function endDeduplication(
   context.clearTimer(timerOf(name, key));
 }
 
-/** Runs when the `ttlMs` of a deduplication has passed. */
-export function deduplicationExpired(state: State, { queue, id }: OfJob, context: Context): void {
-  openQueue(state, queue, context);
-  state.deduplications.delete(queue, id);
+export function restartTtl({ name }: QueueState, key: string, ttlMs: number, context: Context): void {
+  context.setTimer(timerOf(name, key), ttlMs, "deduplicationExpired", { queue: name, id: key });
 }
+
+/** Returns the oldest or the newest unfinished job with a deduplication id. */
+export const jobWithKey = (
+  queue: QueueState | undefined,
+  key: string,
+  which: "oldest" | "newest",
+): OpenJob | undefined => queue?.identified.ofIdentity({ deduplicationId: key, options: {} }, which);
+
+/** Returns the id of the job that holds a deduplication id: the job whose `ttlMs` runs, or the oldest unfinished job. */
+export const holderOf = ({ deduplications, queues }: State, { queue, id: key }: OfJob): string | null =>
+  deduplications.get(queue, key)?.job ?? jobWithKey(queues.get(queue), key, "oldest")?.id ?? null;
+
+/** Ends the `ttlMs` of a deduplication id, and takes the id from its unfinished jobs. */
+export function releaseKey(queue: QueueState, key: string, context: Context): void {
+  const { state, name } = queue;
+  if (state.deduplications.delete(name, key)) context.clearTimer(timerOf(name, key));
+  // An id has many jobs only with `mayOverlap` and `ttlMs`, and then the older jobs keep no job from being added.
+  for (let job = jobWithKey(queue, key, "newest"); job !== undefined; job = jobWithKey(queue, key, "newest")) {
+    const released = { ...job, deduplicationId: undefined, hasSuccessor: undefined };
+    amend(queue, { ...released, isBehind: queue.hasEarlierJob(released) || undefined }, context);
+    if (job.options.mayOverlap && state.isBatchFull) return;
+  }
+}
+
+export const deduplicationCommands = {
+  /**
+   * Lets the next job with a deduplication id be added. The jobs that have the id stay. Returns false if no job holds
+   * the id, or if `job` is given and does not hold it.
+   */
+  releaseDeduplication(
+    state: State,
+    request: OfJob & { readonly job?: string | undefined },
+    context: Context,
+  ): boolean {
+    const holder = holderOf(state, request);
+    if (holder === null || holder !== (request.job ?? holder)) return false;
+    releaseKey(openQueue(state, request.queue, context), request.id, context);
+    return true;
+  },
+
+  /** Runs when the `ttlMs` of a deduplication has passed. */
+  deduplicationExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
+    const queue = openQueue(state, name, context);
+    if (state.deduplications.get(name, id)?.releasesJob) releaseKey(queue, id, context);
+    else state.deduplications.delete(name, id);
+  },
+};
 
 const timerOf = (queue: string, key: string): string => `deduplication ${joinNames(queue, key)}`;

@@ -83,7 +83,7 @@ function removeBatch(state: State, queue: string, drain: DrainRow, context: Cont
     }
     for (const [job, isSelected] of jobsAfter(state, { queue, state: states[index] as JobState, cursor, group })) {
       const isOld = (isFinished(job) ? positionOf(job) : job.serial) <= lastSerial;
-      if (isSelected && isOld) removed += removeWithDescendants(state, queue, job, context);
+      if (isSelected && isOld) removed += removeWithDescendants(state, queue, job, context, true);
       const isFull = ++visits >= state.batchSize || state.isBatchFull;
       if (isFull) return { ...drain, index, cursor: cursorOf(job), removed, removedBefore };
     }

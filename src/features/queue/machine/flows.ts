@@ -19,12 +19,14 @@ export const SMALL_RESULT_BYTES = 64;
 /** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
 export type Parent = (OpenJob | (FinishedJob & { readonly data: Stored<JobData> })) & { readonly children: Children };
 
-/** Returns the parent of a job. Returns undefined if the parent has completed, or no longer exists. */
+/** Returns the parent of a job. Returns undefined if the parent no longer exists, or no longer stores outcomes. */
 export function findParent(state: State, link: ParentLink): Parent | undefined {
   const job = state.findJob(link);
   const isCompleted = job !== undefined && isFinished(job) && job.state === "completed";
-  return job?.children?.key === link.key && !isCompleted ? (job as Parent) : undefined;
+  return job?.children?.key === link.key && (!isCompleted || link.onFailure) ? (job as Parent) : undefined;
 }
+
+export const hasDependencies = ({ jobs }: Children): boolean => jobs.some(({ onFailure }) => onFailure !== undefined);
 
 /** Returns a child, unless the history has dropped it or another job has taken its id. */
 export function findChild(state: State, children: Children, link: OfJob): StoredJob | undefined {

@@ -118,6 +118,7 @@ export function waitingFor(queue: QueueState, job: OpenJob): WaitingFor | null {
   if (job.isBehind) return "earlier-job";
   const ofGroup = limitOfGroup(queue, group);
   if (ofGroup !== null) return `group-${ofGroup}`;
+  if (queue.row.throttle?.isFull) return "queue-rate-limit";
   const ofQueue = reachedLimit(limits, queue.lists.active.size, starts);
   return ofQueue === null ? "worker" : `queue-${ofQueue}`;
 }

@@ -77,6 +77,11 @@ export class JobHistory {
    * an index: `settle.ts` reports and clears it.
    */
   readonly evictions = new Map<string, number>();
+  /**
+   * The failed jobs that the running command has deleted while their parents still waited for them. This is not an
+   * index either: `dependencies.ts` tells the parents, and `settle.ts` clears it.
+   */
+  readonly awaited: (readonly [queue: string, FinishedJob])[] = [];
   /** The jobs in optional lists, and the jobs that count as data. */
   readonly #optional: Table<FinishedJob>;
   readonly #kept: Table<FinishedJob>;
@@ -131,8 +136,10 @@ export class JobHistory {
 
   /** Adds a job that has just finished, and removes the jobs that then exceed the limits of its list. */
   add(queue: string, job: FinishedJob, context: Context): void {
-    if (keepOf(job, job.state)?.count === 0) this.#keepOutcome(queue, job, context);
-    else {
+    if (keepOf(job, job.state)?.count === 0) {
+      if (isAwaited(job)) this.awaited.push([queue, job]);
+      this.#keepOutcome(queue, job, context);
+    } else {
       const options = this.#queues.get(queue)?.options.get(job.options.text) ?? job.options;
       this.#addToList(queue, options === job.options ? job : { ...job, options }, context);
     }
@@ -151,8 +158,8 @@ export class JobHistory {
   freeId(queue: string, id: string, isRetry: boolean, context: Context): void {
     const found = this.#get(queue, id);
     if (found === undefined) return;
-    // A parent that is retried still needs the outcomes of its children. They must not be deleted.
-    const job = isRetry ? { ...found, children: undefined } : found;
+    // A parent that is retried still needs the outcomes of its children, and a child that is retried its parent.
+    const job = isRetry ? { ...found, children: undefined, parent: undefined } : found;
     const earlier = { ...job, id: earlierIdOf(id, job.serial) };
     if (isOptional(job) || isRetry) {
       this.delete(queue, job, context);
@@ -166,6 +173,7 @@ export class JobHistory {
   /** Deletes a finished job entirely, without keeping its result in the list `removed`. */
   delete(queue: string, job: FinishedJob, context: Context): void {
     const list = listIdOf(job);
+    if (isAwaited(job)) this.awaited.push([queue, job]);
     this.#tableOf(job).delete(queue, job.id);
     if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
     if (this.#queues.get(queue)?.lists.has(list)) return;
@@ -254,7 +262,11 @@ export class JobHistory {
   #keepOutcome(queue: string, job: FinishedJob, context: Context): void {
     if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
     const [position, sinceMs] = [context.fencingToken(), context.elapsedMs];
-    this.#addToList(queue, { ...job, data: undefined, children: undefined, position, sinceMs }, context);
+    this.#addToList(
+      queue,
+      { ...job, data: undefined, children: undefined, log: undefined, position, sinceMs },
+      context,
+    );
   }
 
   /** Returns the bytes by which the shared options have grown or shrunk. */
@@ -336,6 +348,8 @@ function listIdOf(job: FinishedJob): string {
 /** Counts the options in full, so that removing any job of an optional list frees its whole size. */
 const sizeOfOptional = (job: FinishedJob): number => sizeOfFinished(job) + sizeOfOptions(job.options);
 const isOptional = (job: FinishedJob): boolean => job.data === undefined || keepOf(job, job.state) === undefined;
+const isAwaited = ({ state, data, parent }: FinishedJob): boolean =>
+  parent?.onFailure === "wait" && state === "failed" && data !== undefined;
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < OPTIONAL_LISTS.removed.ageMs;
 const timerOf = (queue: string, list: string): string => `history ${joinNames(queue, list)}`;

@@ -49,7 +49,8 @@ export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
 });
 
 /** Returns a key that sorts just before the jobs of a group whose priority number is at least `rank`. */
-export const startOf = (group: string, rank = 0): SortKey => sortKeyOf({ group, rank, position: 0 });
+export const startOf = (group: string, rank = 0): SortKey =>
+  sortKeyOf({ group, rank, position: -Number.MAX_SAFE_INTEGER });
 
 export const ORDERS = {
   /** By group, then by priority, then oldest first. The first job of each group is the job that it starts next. */

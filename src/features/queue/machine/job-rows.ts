@@ -30,14 +30,14 @@ const EPOCH_MS = 2 ** 30;
 /** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal texts. */
 export function toOptionsText(settings: JobSettings, createdAt: number): string {
   const { name, group, ordered, attempts, backoff, maxRunMs, removeOnComplete, removeOnFail } = settings;
-  const { schedule, mayOverlap } = settings;
+  const { schedule, mayOverlap, metadata } = settings;
   const priority = ordered === true ? undefined : settings.priority;
   const epochMs = createdAt - (createdAt % EPOCH_MS);
   // biome-ignore format: one line for each kind of option
   return JSON.stringify({
     name, group, ordered, priority,
     attempts, backoff, maxRunMs, removeOnComplete, removeOnFail,
-    schedule, mayOverlap, epochMs,
+    schedule, mayOverlap, metadata, epochMs,
   });
 }
 
@@ -105,7 +105,7 @@ export function sizeOfJob(job: OpenJob): number {
   if (job.options.ordered === true) bytes += ENTRY_BYTES;
   if (hasIdentity(job)) bytes += ENTRY_BYTES;
   if (isKeptAsData(job, "completed") || isKeptAsData(job, "failed")) bytes += END_BYTES;
-  if (taken !== undefined) bytes += ATTEMPT_BYTES + sizeOfText(taken.taker);
+  if (taken !== undefined) bytes += ATTEMPT_BYTES + sizeOfText(taken.taker) + shallowSizeOf(taken.label);
   return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
 }
 
@@ -127,11 +127,13 @@ export const payloadBytesOfJob = (job: OpenJob | FinishedJob): number =>
   (job.children?.payloadBytes ?? 0);
 
 function sizeOfDetails(job: OpenJob | FinishedJob): number {
-  const { attempts, progress, reason, stack, deduplicationId, traceparent, parent, children } = job;
-  if ((attempts ?? reason ?? deduplicationId ?? traceparent ?? parent ?? children) === undefined) return 0;
+  const { attempts, progress, reason, stack, deduplicationId, traceparent, parent, children, log } = job;
+  if ((attempts ?? reason ?? progress ?? deduplicationId ?? traceparent ?? parent ?? children ?? log) === undefined)
+    return 0;
   const flowBytes = (parent === undefined ? 0 : sizeOf(parent)) + (children?.bytes ?? 0);
   const textBytes = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
-  return DETAILS_BYTES + flowBytes + textBytes + shallowSizeOf(traceparent) + shallowSizeOf(progress);
+  const reportBytes = shallowSizeOf(progress) + shallowSizeOf(job.processedBy) + (log?.bytes ?? 0);
+  return DETAILS_BYTES + flowBytes + textBytes + reportBytes + shallowSizeOf(traceparent);
 }
 
 type AnyJob = OpenJob & FinishedJob;
@@ -143,6 +145,7 @@ const OPTIONAL_FIELDS = Object.keys({
   position: 0, attempts: 0, processedAt: 0, progress: 0, reason: 0, stack: 0, cause: 0, deduplicationId: 0, traceparent: 0,
   parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledTaker: 0, hasSuccessor: 0,
   state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
+  starts: 0, stalls: 0, processedBy: 0, log: 0, delayMs: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
 const FIELD_NUMBERS = new Map<string, number>(OPTIONAL_FIELDS.map((field, i) => [field, i]));
 

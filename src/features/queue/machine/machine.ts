@@ -12,12 +12,16 @@ import type { OfTaker } from "../records.ts";
 import type { QueueChange } from "../transitions.ts";
 import { QUEUE_ARGS } from "./arguments.ts";
 import { takerCommands } from "./attempts.ts";
-import { deduplicationExpired } from "./deduplication.ts";
+import { deduplicationCommands } from "./deduplication.ts";
+import { releaseWaitingParents } from "./dependencies.ts";
 import { drainCommands } from "./drain.ts";
 import { availableJobs } from "./groups.ts";
+import { waitForChildren } from "./late-children.ts";
+import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
 import { overview } from "./overview.ts";
+import { primitiveCommands, primitiveQueries } from "./primitives/index.ts";
 import { producerCommands } from "./producers.ts";
 import { queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
@@ -51,33 +55,39 @@ export const queues = defineMachine({
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
   args: QUEUE_ARGS,
-  commands: settling({
-    ...producerCommands,
-    ...outboxCommands,
-    take,
-    ...takerCommands,
-    ...manageCommands,
-    ...retryCommands,
-    ...drainCommands,
-    ...scheduleCommands,
-    wake,
-    deduplicationExpired,
+  commands: settling(
+    {
+      ...producerCommands,
+      ...outboxCommands,
+      take,
+      ...takerCommands,
+      ...manageCommands,
+      ...retryCommands,
+      ...drainCommands,
+      ...scheduleCommands,
+      ...deduplicationCommands,
+      ...logCommands,
+      ...primitiveCommands,
+      waitForChildren,
+      wake,
 
-    /**
-     * Runs when a notified taker, which is a client's waiting request for jobs, has not asked for a job in time.
-     * `IdleTakers.notify` sets the timer for this.
-     */
-    takerLate(state: State, { queue: name, taker }: OfTaker, context: Context): void {
-      const queue = openQueue(state, name, context);
-      queue.idle.passOver(taker, availableJobs(queue, context), context);
+      /**
+       * Runs when a notified taker, which is a client's waiting request for jobs, has not asked for a job in time.
+       * `IdleTakers.notify` sets the timer for this.
+       */
+      takerLate(state: State, { queue: name, taker }: OfTaker, context: Context): void {
+        const queue = openQueue(state, name, context);
+        queue.idle.passOver(taker, availableJobs(queue, context), context);
+      },
+
+      historyExpired(state: State, { queue, list }: { queue: string; list: string }, context: Context): void {
+        state.history.expire(queue, list, context);
+      },
+
+      /** Needs no code of its own, because `settling` makes room in the history after every command. */
+      historyFull(): void {},
     },
-
-    historyExpired(state: State, { queue, list }: { queue: string; list: string }, context: Context): void {
-      state.history.expire(queue, list, context);
-    },
-
-    /** Needs no code of its own, because `settling` makes room in the history after every command. */
-    historyFull(): void {},
-  }),
-  queries: { ...queueQueries, overview, refuseQuery: refuse },
+    releaseWaitingParents,
+  ),
+  queries: { ...queueQueries, ...logQueries, ...primitiveQueries, overview, refuseQuery: refuse },
 });

@@ -1,6 +1,9 @@
 /** The commands of operators: they delay, cancel and remove jobs, and pause and limit queues. */
 
+import { invalid } from "../../shared/checks.ts";
 import {
+  createdAtOf,
+  type Dated,
   isFinished,
   type JobLimits,
   type OfJob,
@@ -9,17 +12,18 @@ import {
   type QueueLimits,
   type StoredJob,
   stateOf,
+  stateOfAny,
 } from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
 import { pendingSchedule } from "./attempts.ts";
 import { dropOutcomes } from "./children.ts";
 import { endDeduplication } from "./deduplication.ts";
-import { openDescendants } from "./flows.ts";
+import { findParent, openDescendants } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
-import { openQueue } from "./settle.ts";
+import { notify, openQueue } from "./settle.ts";
 import type { Context, Pause, QueueState, State } from "./state.ts";
-import { enqueued, finishCancelled, reportToParent, toDueMs } from "./steps.ts";
+import { enqueued, finishCancelled, newPosition, reportRemoval, toDueMs } from "./steps.ts";
 import { transition } from "./transition.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
@@ -29,14 +33,41 @@ export interface OfGroup extends OfQueue {
   readonly group?: string | undefined;
 }
 
+export interface DelayChange extends OfJob, Dated {
+  readonly delayMs: number;
+  /** If true, the command does not apply to a waiting job. */
+  readonly onlyDelayed?: boolean | undefined;
+}
+
+export interface PriorityChange extends OfJob {
+  readonly priority: number;
+  /** If true, a waiting job goes before the other jobs of its group with that priority, instead of after them. */
+  readonly isFirst?: boolean | undefined;
+}
+
 export const manageCommands = {
   /** Sets the delay of a waiting or delayed job. Returns false if no such job has this id. */
-  changeDelay(state: State, { queue: name, id, delayMs }: OfJob & { readonly delayMs: number }, context: Context) {
+  changeDelay(state: State, { queue: name, id, delayMs, onlyDelayed, at }: DelayChange, context: Context) {
     const queue = openQueue(state, name, context);
     const job = queue.job(id);
     if (job === undefined || stateOf(job) === "active" || stateOf(job) === "waiting-children") return false;
+    if (onlyDelayed && job.dueMs === undefined) return false;
     if (job.dueMs !== undefined || delayMs > 0)
-      transition(queue, "rescheduled", enqueued(job, delayMs, context), context);
+      transition(queue, "rescheduled", enqueued(job, delayMs, context, at), context);
+    return true;
+  },
+
+  /** Sets the priority of a job in any state. Returns false if no job has this id. */
+  changePriority(state: State, request: PriorityChange, context: Context): boolean {
+    const job = state.findJob(request);
+    if (job?.data === undefined) return false;
+    if (job.options.ordered)
+      throw invalid("An `ordered` job has no priority. Remove it, and add it without `ordered`.");
+    const queue = openQueue(state, request.queue, context);
+    const options = queue.optionsOf({ ...job.options, priority: request.priority || undefined }, createdAtOf(job));
+    const isWaiting = !isFinished(job) && stateOf(job) === "waiting";
+    const position = isWaiting ? newPosition(request.isFirst, context) : job.position;
+    transition(queue, "updated", { ...job, options, position }, context);
     return true;
   },
 
@@ -51,6 +82,9 @@ export const manageCommands = {
     if (job === undefined) return false;
     const schedule = isFinished(job) ? null : pendingSchedule(openQueue(state, of.queue, context), job, context);
     if (schedule !== null) return schedule;
+    if (continuesSeries(state, of.queue, job)) {
+      throw invalid("This is the next job of a job scheduler, which would stop with it. Remove the scheduler instead.");
+    }
     const all = [...(isFinished(job) ? [] : [[of.queue, job] as const]), ...openDescendants(state, job)];
     context.skipQuota(); // Cancelling must work when the quota is used up. Its reason is brief.
     for (const [name, { id }] of all) cancelJob(openQueue(state, name, context), id, context);
@@ -114,9 +148,14 @@ function changePause(state: State, of: OfGroup, change: (old: Pause | null) => P
   context.useReserve();
   const queue = openQueue(state, of.queue, context);
   const group = of.group === undefined ? null : groupRow(queue, of.group);
-  if (group === null) queue.update({ pause: change(queue.row.pause) });
-  else updateGroup(queue, { ...group, pause: change(group.pause) }, context);
+  if (group !== null) return updateGroup(queue, { ...group, pause: change(group.pause) }, context);
+  queue.update({ pause: change(queue.row.pause) });
+  notify(queue, { type: queue.row.pause === null ? "resumed" : "paused" }, context);
 }
+
+/** Returns true if the worker of this job has to add the next job of a series. */
+export const continuesSeries = ({ queues }: State, queue: string, job: StoredJob): boolean =>
+  !isFinished(job) && queues.get(queue)?.seriesJobs.has(job.id) === true;
 
 /**
  * Lets a job fail. An active job stays active until its taker has stopped it, or its visibility timeout has passed, so
@@ -133,23 +172,57 @@ function cancelJob(queue: QueueState, id: string, context: Context): void {
   }
 }
 
-/** Deletes a job, and its descendants that neither run nor have finished. Returns the number of these jobs. */
-export function removeWithDescendants(state: State, name: string, job: StoredJob, context: Context): number {
-  context.skipQuota(); // Removing must work when the quota is used up.
-  if (!removeJob(openQueue(state, name, context), job, context)) return 0;
+/**
+ * Deletes a job, and its descendants that neither run nor have finished. Returns the number of these jobs.
+ *
+ * @param isIncidental true if the job is one of many that a command clears away
+ */
+export function removeWithDescendants(
+  state: State,
+  name: string,
+  job: StoredJob,
+  context: Context,
+  isIncidental = false,
+): number {
+  const queue = openQueue(state, name, context);
+  if (!isRemovable(queue, job, context)) return 0;
   let removed = 1;
-  for (const [of, descendant] of openDescendants(state, job)) {
-    if (removeJob(openQueue(state, of, context), descendant, context)) removed++;
+  if (isIncidental) removed = clearAway(queue, job, context);
+  else deleteJob(queue, job, context);
+  for (const [ofName, descendant] of openDescendants(state, job)) {
+    const of = openQueue(state, ofName, context);
+    if (!isRemovable(of, descendant, context)) continue;
+    deleteJob(of, descendant, context, isIncidental);
+    removed++;
   }
   return removed;
 }
 
-function removeJob(queue: QueueState, job: StoredJob, context: Context): boolean {
-  if (!isFinished(job) && (job.taken !== undefined || pendingSchedule(queue, job, context) !== null)) return false;
-  transition(queue, "removed", job, context);
-  if (isFinished(job)) return true;
+export const isRemovable = (queue: QueueState, job: StoredJob, context: Context): boolean =>
+  isFinished(job) ||
+  (job.taken === undefined && pendingSchedule(queue, job, context) === null && !queue.seriesJobs.has(job.id));
+
+/**
+ * Deletes a job as one of many. If it is the last dependency for which a parent in the same queue waits, deletes that
+ * parent too, because clearing a queue must not make jobs in it start. Returns the number of deleted jobs.
+ */
+export function clearAway(queue: QueueState, job: StoredJob, context: Context): number {
+  const link = job.parent;
+  const isPending =
+    link?.onFailure !== undefined && (!isFinished(job) || (job.state === "failed" && link.onFailure === "wait"));
+  const parent = isPending && link.queue === queue.name ? findParent(queue.state, link) : undefined;
+  const isLast = parent?.children.pending === 1 && stateOfAny(parent) === "waiting-children";
+  const parents = isLast ? clearAway(queue, parent, context) : 0;
+  deleteJob(queue, job, context, true);
+  return parents + 1;
+}
+
+/** Deletes one job in any state, and tells its parent. */
+export function deleteJob(queue: QueueState, job: StoredJob, context: Context, isIncidental = false): void {
+  context.skipQuota(); // Removing must work when the quota is used up.
+  transition(queue, "removed", job, context, isIncidental ? { isIncidental } : undefined);
+  if (isFinished(job)) return;
   endDeduplication(queue, job, context);
   if (job.children !== undefined) dropOutcomes(queue.state.childOutcomes, queue.name, job.children);
-  reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);
-  return true;
+  reportRemoval(queue, job, context);
 }

@@ -3,10 +3,12 @@
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { full, invalid } from "../../shared/checks.ts";
 import {
+  type ChildLink,
   depthOf,
   type JobData,
   MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
+  MAX_PROGRESS_BYTES,
   type OfJob,
   type OpenJob,
   type ParentLink,
@@ -86,6 +88,17 @@ export const producerCommands = {
     transition(openQueue(state, name, context), "updated", { ...job, data: context.toPayload(data) }, context);
     return true;
   },
+
+  /** Sets the progress of a job in any state. Returns false if there is no such job. */
+  updateProgress(state: State, request: OfJob & { readonly progress: Uint8Array }, context: Context): boolean {
+    const { queue: name, progress } = request;
+    checkBytes("progress", progress, MAX_PROGRESS_BYTES);
+    const job = state.findJob(request);
+    if (job?.data === undefined) return false;
+    context.useReserve();
+    transition(openQueue(state, name, context), "progress", { ...job, progress }, context);
+    return true;
+  },
 };
 
 /** Adds the jobs that are not duplicates. If this throws, the command is undone, and no job is added. */
@@ -147,33 +160,35 @@ function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context
   return { id, isDuplicate: false };
 }
 
+function addFlow(queue: QueueState, root: AddedJob, descendants: readonly Descendant[], context: Context): void {
+  if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
+  new FlowAdder(descendants, root.traceparent, context).add(queue, root, -1);
+}
+
 /**
  * Adds the jobs of a flow, each child before its parent. In an ordered group, the opposite order would deadlock: the
  * child would wait for its parent, and the parent for its child.
  */
-function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly Descendant[], context: Context): void {
-  if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
-  const byParent = new Map<number, (readonly [Descendant, position: number])[]>();
-  for (const [position, child] of descendants.entries()) {
-    if (child.parent >= position) throw invalid("Each job of a flow must come after its parent.");
-    if (!byParent.has(child.parent)) byParent.set(child.parent, []);
-    byParent.get(child.parent)?.push([child, position]);
+export class FlowAdder {
+  readonly #byParent = new Map<number, (readonly [Descendant, position: number])[]>();
+  readonly #traceparent: string | undefined;
+  readonly #context: Context;
+
+  constructor(descendants: readonly Descendant[], traceparent: string | undefined, context: Context) {
+    this.#traceparent = traceparent;
+    this.#context = context;
+    for (const [position, child] of descendants.entries()) {
+      if (child.parent >= position) throw invalid("Each job of a flow must come after its parent.");
+      if (!this.#byParent.has(child.parent)) this.#byParent.set(child.parent, []);
+      this.#byParent.get(child.parent)?.push([child, position]);
+    }
   }
-  const add = (queue: QueueState, job: AddedJob, position: number, parent?: ParentLink): void => {
-    const own = byParent.get(position) ?? [];
+
+  /** Adds a job with its descendants. @param position its position among the descendants; -1 for the root */
+  add(queue: QueueState, job: AddedJob, position: number, parent?: ParentLink): void {
+    const context = this.#context;
     const key = context.fencingToken();
-    const links = own.map(([child, at], index) => {
-      const { queue: name, id, isOptional } = child;
-      const of = openQueue(queue.state, name, context);
-      const link = { queue: queue.name, id: job.id, key, index, isOptional };
-      const added = toAddedJob(
-        { ...child, traceparent: root.traceparent },
-        of.optionsOf(child, context.loggedAt),
-        context,
-      );
-      withinBounds(of, child, () => add(of, added, at, link));
-      return { queue: name, id, name: child.name, isOptional };
-    });
+    const links = this.addChildren(queue, { id: job.id, key, index: 0 }, position);
     if (queue.job(job.id) !== undefined) {
       throw invalid(
         `The queue "${queue.name}" has another job with the id "${job.id}". Give each job of the flow an unused id.`,
@@ -182,6 +197,19 @@ function addFlow(rootQueue: QueueState, root: AddedJob, descendants: readonly De
     const children = links.length > 0 ? newChildren(key, links, job.delayMs) : undefined;
     // Looks the options up again, because a descendant might have just stored equal options that this job should share.
     addJob(queue, { ...job, options: queue.optionsOf(job.options, context.loggedAt), parent, children }, context);
-  };
-  add(rootQueue, root, -1);
+  }
+
+  /** Adds the descendants of a job, and returns the links to its children. @param first the link of the first child */
+  addChildren(queue: QueueState, first: Pick<ParentLink, "id" | "key" | "index">, position: number): ChildLink[] {
+    const context = this.#context;
+    return (this.#byParent.get(position) ?? []).map(([child, at], i) => {
+      const { queue: name, id, isOptional } = child;
+      const of = openQueue(queue.state, name, context);
+      const link = { queue: queue.name, id: first.id, key: first.key, index: first.index + i, isOptional };
+      const options = of.optionsOf(child, context.loggedAt);
+      const added = toAddedJob({ ...child, traceparent: this.#traceparent }, options, context);
+      withinBounds(of, child, () => this.add(of, added, at, link));
+      return { queue: name, id, name: child.name, isOptional };
+    });
+  }
 }

@@ -7,6 +7,7 @@ import {
   type ChildLink,
   type ChildOutcome,
   createdAtOf,
+  dueAtOf,
   type FinishedJob,
   groupOf,
   isFinished,
@@ -22,6 +23,7 @@ import {
   stateOfAny,
 } from "../records.ts";
 import { outcomeOf } from "./children.ts";
+import { holderOf } from "./deduplication.ts";
 import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
 import { type Cursor, cursorOf, type JobList, sortKeyOf, startOf } from "./job-list.ts";
 import { hasEnded } from "./schedules.ts";
@@ -186,6 +188,9 @@ export const queueQueries = {
 
   job: findJob,
 
+  /** The id of the job that holds a deduplication id, or null. */
+  deduplication: holderOf,
+
   /** The jobs in a state after a cursor. `next` is the cursor of the next page; null if there is none. */
   jobs(state: State, request: JobsRequest) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
@@ -234,7 +239,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     isCancelling: open?.taken?.isCancelled === true,
     maxAttempts: options.attempts ?? open?.taken?.maxAttempts,
     attemptsMade: open?.taken === undefined ? attempts : attempts - 1,
-    dueAt: open?.dueMs === undefined ? undefined : createdAt + (open.dueAfterMs ?? 0),
+    dueAt: open?.dueMs === undefined ? undefined : dueAtOf(open),
     ...{ createdAt, processedAt, finishedAt, parent },
     children: children && { key: children.key, count: children.jobs.length, pending: children.pending },
   };
@@ -337,7 +342,7 @@ export function oldestWaitingAt(queue: QueueState | undefined): number | null {
   let [oldestAt, visits] = [Number.POSITIVE_INFINITY, 0];
   for (const [group, { waiting: count }] of queue.counts) {
     for (let job = count > 0 ? waiting.firstOf(group) : undefined; job !== undefined; ) {
-      oldestAt = Math.min(oldestAt, createdAtOf(job) + (job.dueAfterMs ?? 0));
+      oldestAt = Math.min(oldestAt, dueAtOf(job));
       if (++visits === MAX_METRIC_VISITS) return oldestAt;
       job = waiting.firstOf(group, cursorOf(job).rank + 1);
     }

@@ -5,6 +5,7 @@
  * worker sees. The code of the commands therefore does none of this.
  */
 
+import type { Notice } from "../transitions.ts";
 import { availableJobs } from "./groups.ts";
 import { NO_STARTS, nextRoomMs } from "./limits.ts";
 import type { Context, QueueRow, QueueState, State } from "./state.ts";
@@ -20,6 +21,7 @@ const NEW_QUEUE: QueueRow = {
   timerMs: NEVER,
   staleAfter: null,
   waking: null,
+  throttle: null,
 };
 
 /** Returns a queue that the running command may change. Creates it if it does not exist. */
@@ -32,8 +34,15 @@ export function openQueue(state: State, name: string, context: Context): QueueSt
 
 type Command = (state: State, args: never, context: Context) => unknown;
 
-/** Wraps each command, so that it calls `settle` for the queues that it has opened. */
-export function settling<Commands extends Readonly<Record<string, Command>>>(commands: Commands): Commands {
+/**
+ * Wraps each command, so that it calls `settle` for the queues that it has opened.
+ *
+ * @param afterDeletions runs when the history has deleted all jobs that it deletes in this command
+ */
+export function settling<Commands extends Readonly<Record<string, Command>>>(
+  commands: Commands,
+  afterDeletions: (state: State, context: Context) => void,
+): Commands {
   const wrap =
     (run: Command): Command =>
     (state, args, context) => {
@@ -41,24 +50,43 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(com
         const { bytes, payloadBytes } = state.history;
         const result = run(state, args, context);
         state.history.makeRoom({ bytes, payloadBytes }, context);
+        afterDeletions(state, context);
         for (const [queue, availableBefore] of state.opened) settle(queue, availableBefore, context);
         reportEvictions(state, context);
         return result;
       } finally {
-        for (const queue of state.opened.keys()) queue.transitions.length = 0;
+        for (const queue of state.opened.keys()) queue.transitions.length = queue.emitted = 0;
         state.opened.clear();
         state.history.evictions.clear();
+        state.history.awaited.length = 0;
       }
     };
   return Object.fromEntries(Object.entries(commands).map(([name, run]) => [name, wrap(run)])) as Commands;
 }
 
+/** Tells the subscribers of an open queue about something, after the transitions that came before it. */
+export function notify(queue: QueueState, notice: Notice, context: Context): void {
+  emitTransitions(queue, false, context);
+  context.emit({ type: "notice", notice }, queue.name);
+}
+
+function emitTransitions(queue: QueueState, isDrained: boolean, context: Context): void {
+  const { name } = queue;
+  while (queue.emitted < queue.transitions.length) {
+    const transitions = queue.transitions.slice(queue.emitted, queue.emitted + MAX_TRANSITIONS);
+    queue.emitted += transitions.length;
+    const change = { type: "transitions", queue: name, at: context.loggedAt, transitions } as const;
+    context.emit(isDrained && queue.emitted === queue.transitions.length ? { ...change, isDrained } : change, name);
+  }
+}
+
+const isDrained = ({ lists, transitions }: QueueState): boolean =>
+  lists.waiting.size + lists.active.size === 0 &&
+  transitions.some(([type]) => type === "completed" || type === "failed");
+
 function settle(queue: QueueState, availableBefore: number, context: Context): void {
   const { state, name } = queue;
-  for (let i = 0; i < queue.transitions.length; i += MAX_TRANSITIONS) {
-    const transitions = queue.transitions.slice(i, i + MAX_TRANSITIONS);
-    context.emit({ type: "transitions", queue: name, at: context.loggedAt, transitions }, name);
-  }
+  emitTransitions(queue, isDrained(queue), context);
   warnOfFailures(queue, context);
   const available = availableJobs(queue, context);
   // Notifies only if there are new jobs, or more jobs than the notified takers want. Otherwise a taker that has just
@@ -106,12 +134,13 @@ function nextWakeMs({ row, lists, sleeping }: QueueState): number {
     sleeping.minKey()?.wakeMs ?? NEVER,
     roomMs,
     row.pause?.untilMs ?? NEVER,
+    row.throttle?.untilMs ?? NEVER,
   );
 }
 
 function isEmpty({ state, name, row }: QueueState): boolean {
   // The table `jobs` needs no check, because each job keeps a row in `groups`. Jobs without a group keep the row "".
-  const tables = [state.groups, state.idleTakers, state.deduplications, state.schedules, state.drains];
+  const tables = [state.groups, state.idleTakers, state.deduplications, state.schedules, state.series, state.drains];
   if (row.pause !== null || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
   return Object.values(row.limits).every((limit) => limit === undefined);
 }

@@ -67,6 +67,17 @@ export interface QueueRow {
    * reserved by the first command, so that no job that is added in between can overtake it.
    */
   readonly waking: { readonly untilMs: number; readonly position: number } | null;
+  readonly throttle: Throttle | null;
+}
+
+/** The current period of a rate limit that workers bring with them, see `primitives/claim.ts`. */
+export interface Throttle {
+  /** The cluster's `elapsedMs` at which the period ends. */
+  readonly untilMs: number;
+  /** The number of starts in the period. Infinity if a client has closed it for all starts. */
+  readonly starts: number;
+  /** True if the most recent worker's limit is reached. Only for display. */
+  readonly isFull: boolean;
 }
 
 /** Exists while a group has jobs, a pause, limits of its own, or starts that count for its rate limit. See `groups.ts`. */
@@ -104,10 +115,23 @@ export interface ScheduleRow extends Row {
   readonly isAdded: boolean;
 }
 
+/** A sequence of jobs, in which clients add each next job. See `primitives/series.ts`. */
+export interface SeriesRow extends Row {
+  /** The id and the time of the most recently added job. */
+  readonly job: string;
+  readonly timeMs: number;
+  /** The number of jobs so far. A job that was replaced does not count. */
+  readonly count: number;
+  /** What the clients need to compute the next job. The cluster does not read it. */
+  readonly template: string;
+}
+
 /** Exists while the `ttlMs` of a deduplication id runs. */
 interface DeduplicationRow extends Row {
   /** The most recent job that was added with the id. */
   readonly job: string;
+  /** Set if that job loses its deduplication id when the row expires, even if it has not started. */
+  readonly releasesJob?: true;
 }
 
 /** A call of `drain` that takes several commands, see `drain.ts`. */
@@ -226,6 +250,12 @@ export class State extends Tables {
   readonly receipts: Table<Row> = this.addTable({ isExempt: true });
   readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isExempt: true });
 
+  readonly series: Table<SeriesRow> = this.addTable({
+    onChange: (name, before, after) => this.#queue(name).indexSeries(before, after),
+  });
+  /** The most recent number that a queue has used as a job id. It outlasts the queue's jobs, so that no id repeats. */
+  readonly numbers: Table<Row & { readonly last: number }> = this.addTable();
+
   constructor(batchSize: number) {
     super();
     this.batchSize = batchSize;
@@ -267,6 +297,14 @@ export class QueueState {
   readonly identified = new JobList<OpenJob>(ORDERS.identity);
   /** The transitions of the running command. This is not an index: `settle.ts` emits and clears it. */
   readonly transitions: Transition[] = [];
+  /** How many of them were emitted already. */
+  emitted = 0;
+  /** The number of waiting jobs for each priority above 0, and their sum. */
+  readonly priorities = new Map<number, number>();
+  prioritized = 0;
+  /** The series by their times, and the ids of their most recent jobs. */
+  readonly seriesByTime = emptyTree<SeriesRow, undefined>((a, b) => a.timeMs - b.timeMs || compareTexts(a.id, b.id));
+  readonly seriesJobs = new Set<string>();
   /** The number of drains during which no job may start. */
   drains = 0;
   /** Job ids by taker. `takers` has the active jobs, and `stalled` has the jobs with a `stalledTaker`. */
@@ -361,6 +399,17 @@ export class QueueState {
     if (after !== undefined && Number.isFinite(after.wakeMs)) this.sleeping.set(after, undefined);
   }
 
+  indexSeries(before: SeriesRow | undefined, after: SeriesRow | undefined): void {
+    if (before !== undefined) {
+      this.seriesByTime.delete(before);
+      this.seriesJobs.delete(before.job);
+    }
+    if (after !== undefined) {
+      this.seriesByTime.set(after, undefined);
+      this.seriesJobs.add(after.job);
+    }
+  }
+
   #listJob(job: OpenJob, sign: 1 | -1): void {
     const [state, group] = [stateOf(job), groupOf(job)];
     this.lists[state].update(job, sign);
@@ -373,6 +422,12 @@ export class QueueState {
     }
     if (job.taken !== undefined) updateMap(this.takers, job.taken.taker, job.id, sign);
     if (job.stalledTaker !== undefined) updateMap(this.stalled, job.stalledTaker, job.id, sign);
+    const { priority } = job.options;
+    if (state === "waiting" && priority) {
+      const count = (this.priorities.get(priority) ?? 0) + sign;
+      updateMap(this.priorities, priority, count, count > 0 ? 1 : -1);
+      this.prioritized += sign;
+    }
     const counts = this.counts.get(group) ?? newCounts();
     counts.all += sign;
     counts[state] += sign;
@@ -393,7 +448,7 @@ function moveInTree(tree: Tree<number, string>, id: string, from: number | null,
   if (to !== null) tree.set(to, id);
 }
 
-function updateMap<Value>(map: Map<string, Value>, key: string, value: Value, sign: 1 | -1): void {
+function updateMap<Key, Value>(map: Map<Key, Value>, key: Key, value: Value, sign: 1 | -1): void {
   if (sign === 1) map.set(key, value);
   else map.delete(key);
 }

@@ -6,6 +6,7 @@ import {
   byteLengthOf,
   type ChildOutcome,
   createdAtOf,
+  type Dated,
   type FinishedJob,
   isFinished,
   isInFlow,
@@ -16,22 +17,27 @@ import {
   type OfJob,
   type OpenJob,
   type Stored,
+  type StoredJob,
   stateOf,
 } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
-import { dropOutcomes, setOutcome } from "./children.ts";
-import { findParent } from "./flows.ts";
+import { dropOutcomes, outcomeOf, setOutcome } from "./children.ts";
+import { findParent, hasDependencies } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
 import { newJob } from "./job-rows.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState } from "./state.ts";
-import { transition } from "./transition.ts";
+import { amend, transition } from "./transition.ts";
 
 /** A job that is about to be added. */
 export interface AddedJob
-  extends Pick<JobRecord, "id" | "options" | "deduplicationId" | "traceparent" | "parent" | "children"> {
+  extends Pick<JobRecord, "id" | "options" | "deduplicationId" | "traceparent" | "parent" | "children">,
+    Dated {
   readonly data: Stored<JobData>;
   readonly delayMs: number;
+  /** Default: `at`. */
+  readonly createdAt?: number | undefined;
+  readonly isFirst?: boolean | undefined;
 }
 
 export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA_BYTES): void {
@@ -47,10 +53,11 @@ export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA
  */
 export function addJob(queue: QueueState, added: AddedJob, context: Context, failed?: FinishedJob): void {
   const { id, data, options, delayMs, deduplicationId, traceparent, parent, children } = added;
-  const { loggedAt, elapsedMs } = context;
-  const createdAt = failed === undefined ? loggedAt : createdAtOf(failed);
+  const { elapsedMs } = context;
+  const { at = context.loggedAt } = added;
+  const createdAt = failed === undefined ? (added.createdAt ?? at) : createdAtOf(failed);
   const wholeMs = children === undefined ? Math.ceil(delayMs) : 0;
-  const dueAfterMs = wholeMs + loggedAt - createdAt || undefined;
+  const dueAfterMs = wholeMs + at - createdAt || undefined;
   // `Math.floor` makes V8 store a small integer. Without it, V8 allocates a heap number.
   const createdMs = Math.floor(createdAt - options.epochMs);
   const dueMs = wholeMs > 0 ? toDueMs(elapsedMs, wholeMs) : undefined;
@@ -59,6 +66,8 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context, fai
   if (traceparent !== undefined) job.traceparent = traceparent;
   if (parent !== undefined) job.parent = parent;
   if (children !== undefined) job.children = children;
+  if (failed?.log !== undefined) job.log = failed.log;
+  if (added.isFirst) job.position = -job.serial;
   if (queue.hasEarlierJob(job)) job.isBehind = true;
   transition(queue, failed === undefined ? "added" : "retried", job, context);
 }
@@ -69,36 +78,41 @@ export const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowM
  * Returns a job as waiting or as delayed, at the end of its group. A job of a flow keeps its position instead, so that a
  * flow that has begun finishes before later flows.
  */
-export function enqueued(job: OpenJob, delayMs: number, context: Context): OpenJob {
+export function enqueued(job: OpenJob, delayMs: number, context: Context, at = context.loggedAt): OpenJob {
   const wholeMs = Math.ceil(delayMs);
-  const dueAfterMs = context.loggedAt + wholeMs - createdAtOf(job);
+  const dueAfterMs = at + wholeMs - createdAtOf(job);
   const position = isInFlow(job) ? positionOf(job) : context.fencingToken();
   const dueMs = wholeMs > 0 ? toDueMs(context.elapsedMs, wholeMs) : undefined;
-  return { ...job, taken: undefined, dueMs, dueAfterMs, position };
+  return { ...job, taken: undefined, dueMs, dueAfterMs, delayMs: wholeMs, position };
 }
+
+/** Returns a position before or after all other jobs of a group and priority. */
+export const newPosition = (isFirst: boolean | undefined, context: Context): number =>
+  isFirst ? -context.fencingToken() : context.fencingToken();
 
 /** Completes a job, or lets it fail for good. Moves it to the history, and tells its parent. */
 export function finish(
   queue: QueueState,
   job: OpenJob,
-  outcome: JobResult & Pick<Ack, "result">,
+  outcome: JobResult & Pick<Ack, "result" | "at">,
   context: Context,
 ): void {
   const { state, name } = queue;
   const { id, data, options, serial, createdMs, attempts, processedAt, progress, reason, stack, cause } = job;
-  const { parent, deduplicationId, hasSuccessor, traceparent } = job;
-  const { token, resultError } = outcome;
+  const { parent, deduplicationId, hasSuccessor, traceparent, starts, stalls, processedBy, log } = job;
+  const { token, resultError, at = context.loggedAt } = outcome;
   const result = context.toPayload(outcome.result);
   const isCompleted = outcome.state === "completed";
-  const children = isCompleted ? job.children && dropOutcomes(state.childOutcomes, name, job.children) : job.children;
+  const keepsOutcomes = !isCompleted || (job.children !== undefined && hasDependencies(job.children));
+  const children = keepsOutcomes ? job.children : job.children && dropOutcomes(state.childOutcomes, name, job.children);
   // biome-ignore format: one line for each kind of field
   const finished: FinishedJob = {
     id, data, options, serial, createdMs, parent, children, deduplicationId, hasSuccessor,
-    attempts, processedAt, progress, reason, stack, cause, traceparent,
+    attempts, starts, stalls, processedAt, processedBy, progress, log, reason, stack, cause, traceparent,
     state: outcome.state, token, result, resultError,
-    position: context.fencingToken(), finishedAt: context.loggedAt, sinceMs: context.elapsedMs,
+    position: context.fencingToken(), finishedAt: at, sinceMs: context.elapsedMs,
   };
-  transition(queue, outcome.state, finished, context, outcome.result);
+  transition(queue, outcome.state, finished, context, outcome);
   if (parent === undefined) return;
   const ofChild = isCompleted ? { result, resultError } : { reason };
   reportToParent(queue, job, { state: outcome.state, ...ofChild }, context);
@@ -126,27 +140,36 @@ const CHILD_FAILED = "the child job ";
  * Stores the outcome of a child in its parent. The parent fails if a required child has failed. It becomes ready to run
  * if this was its last unfinished child.
  */
-export function reportToParent(of: QueueState, child: OpenJob, outcome: ChildOutcome, context: Context): void {
+export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildOutcome, context: Context): void {
   const { state } = of;
   const link = child.parent;
   const parent = link && findParent(state, link);
   if (link === undefined || parent === undefined) return;
-  const children = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, outcome);
+  const rule = outcome.state === "failed" && !outcome.isDetached ? link.onFailure : undefined;
+  if (rule === "wait" || outcomeOf(state.childOutcomes, link.queue, parent.children, link.index)?.isDetached) return;
+  const stored: ChildOutcome = rule === "detach" ? { ...outcome, isDetached: true } : outcome;
+  let children = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, stored);
   if (isFinished(parent)) {
     state.history.replace(link.queue, { ...parent, children });
     return;
   }
+  if (rule === "continue") children = { ...children, runsAhead: true };
+  if (rule === "abort") children = { ...children, runsAhead: true, abortedBy: { queue: of.name, id: child.id } };
   const queue = openQueue(state, link.queue, context);
   if (children.failed > 0) {
     const reason = toParentReason({ queue: of.name, id: child.id }, outcome.reason);
     finish(queue, { ...parent, children, reason, cause: "child" }, { state: "failed", token: 0 }, context);
   } else if (stateOf(parent) === "waiting-children") {
     const next = { ...parent, children };
-    transition(
-      queue,
-      "child-finished",
-      children.pending > 0 ? next : enqueued(next, children.delayMs, context),
-      context,
-    );
-  } else state.jobs.put(link.queue, { ...parent, children }); // An optional child was retried, and has ended again.
+    const waits = stateOf(next) === "waiting-children";
+    transition(queue, "child-finished", waits ? next : enqueued(next, children.delayMs, context), context);
+  } else if (rule === "abort" && stateOf(parent) === "delayed") {
+    transition(queue, "child-finished", enqueued({ ...parent, children }, 0, context), context);
+  } else amend(queue, { ...parent, children }, context);
+}
+
+/** Tells the parent of a job that the job was removed. A dependency is detached, and any other child has failed. */
+export function reportRemoval(of: QueueState, child: StoredJob, context: Context): void {
+  const outcome = { state: "failed", reason: "it was removed" } as const;
+  reportToParent(of, child, child.parent?.onFailure ? { ...outcome, isDetached: true } : outcome, context);
 }

@@ -1,8 +1,8 @@
 /** The command with which clients take jobs, or begin to wait for them. */
 
 import { full, joinNames } from "../../shared/checks.ts";
-import { type AssignedJob, byteLengthOf, type OfTaker, type OpenJob, type TakeOptions, takerOf } from "../records.ts";
-import { assign, cancelStalledAttempt, restartDeadline } from "./attempts.ts";
+import { type AssignedJob, byteLengthOf, type OfTaker, type OpenJob, takerOf } from "../records.ts";
+import { assign, cancelStalledAttempt, restartDeadline, type Start } from "./attempts.ts";
 import { availableJobs, nextJob } from "./groups.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -13,7 +13,9 @@ const MAX_IDLE = 10_000;
 /** The maximum size of the job data in one answer. A larger job is sent in an answer of its own. */
 const MAX_ANSWER_BYTES = 256 * 1024;
 
-export interface TakeRequest extends OfTaker, TakeOptions {
+export interface TakeRequest extends OfTaker, Omit<Start, "label"> {
+  /** The `label` for each of the jobs. */
+  readonly labels?: readonly string[] | undefined;
   /** The maximum number of jobs to take. Default 1. */
   readonly count?: number | undefined;
   /**
@@ -37,7 +39,11 @@ export interface TakeAnswer {
  * Takes the next jobs, in the order that `groups.ts` decides. If there are too few jobs and `wait` is true, records the
  * taker as idle until the caller's lease ends. The client sends this command again when it is notified.
  */
-export function take(state: State, request: TakeRequest, context: Context): TakeAnswer {
+export const take = (state: State, request: TakeRequest, context: Context): TakeAnswer =>
+  takeUpTo(state, request, Number.POSITIVE_INFINITY, context);
+
+/** Like `take`. @param maxStarts limits the jobs that start, but not those that a repeated request already holds */
+export function takeUpTo(state: State, request: TakeRequest, maxStarts: number, context: Context): TakeAnswer {
   const { queue: name, taker, client = taker, count = 1, wait } = request;
   const queue = openQueue(state, name, context);
   const { idle } = queue;
@@ -45,18 +51,23 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   // When the memory quota is used up, one job at a time may still start, even beyond the reserve of the quota.
   // Otherwise the queue would be stuck, because only finishing jobs frees memory.
   const isOnlyJob = count === 1 && queue.takers.size === 0;
-  const share = idle.shareOf(taker, availableJobs(queue, context));
+  const share = Math.min(maxStarts, idle.shareOf(taker, availableJobs(queue, context)));
   idle.remove(taker, context);
   const { jobs, isFull } = takeJobs(queue, request, share, context);
   if (isOnlyJob && jobs.length > 0) context.overdraw();
   const isIdle = wait && !isFull && idle.size < MAX_IDLE;
-  // Asks for a long pause before a retry, because each retry is a log entry, and thousands of clients are waiting.
-  if (wait && !isIdle && jobs.length === 0) throw full("waiting takers", { waiting: MAX_IDLE, retryAfterMs: 2_000 });
-  if (isIdle) {
-    idle.add(taker, client, count - jobs.length, context);
-    context.attach(joinNames(name, taker), "leave", { queue: name, taker });
-  } else context.detach(joinNames(name, taker));
+  if (isIdle || (wait && jobs.length === 0)) addIdle(queue, taker, client, count - jobs.length, context);
+  else context.detach(joinNames(name, taker));
   return { jobs, isIdle, revision: context.revision };
+}
+
+/** Records a taker as idle, until the caller's lease ends. @throws Rejection `BUSY` if too many takers wait */
+export function addIdle(queue: QueueState, taker: string, client: string, count: number, context: Context): void {
+  const { name, idle } = queue;
+  // Asks for a long pause before a retry, because each retry is a log entry, and thousands of clients are waiting.
+  if (idle.size >= MAX_IDLE) throw full("waiting takers", { waiting: MAX_IDLE, retryAfterMs: 2_000 });
+  idle.add(taker, client, count, context);
+  context.attach(joinNames(name, taker), "leave", { queue: name, taker });
 }
 
 /**
@@ -83,7 +94,8 @@ function takeJobs(
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : byteLengthOf(job.data);
     if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
-    const active = held === undefined ? assign(queue, job, taker, request, context) : job;
+    const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
+    const active = held === undefined ? assign(queue, job, taker, start, context) : job;
     // Restarts the timeout also for a job that the taker already holds, because the client counts from this request.
     jobs.push(restartDeadline(queue, active, context));
     if (bytes > MAX_ANSWER_BYTES) break;

@@ -1,7 +1,7 @@
 /** The only function that changes the state of a job. `../transitions.ts` has the table that it follows. */
 
 import { joinNames } from "../../shared/checks.ts";
-import { groupOf, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
+import { dueAtOf, groupOf, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
 import { isAllowed, MAX_EVENT_VALUE_BYTES, type TransitionDetails, type TransitionType } from "../transitions.ts";
 import { countStart, groupRow, updateGroup } from "./groups.ts";
 import type { Context, QueueState } from "./state.ts";
@@ -9,19 +9,24 @@ import type { Context, QueueState } from "./state.ts";
 export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
 export const scheduleTimer = (queue: string, id: string): string => `schedule ${joinNames(queue, id)}`;
 
+interface Cause extends Pick<TransitionDetails, "isIncidental"> {
+  /** The bytes of a completed job's result, which the job itself might have only as a payload. */
+  readonly result?: Uint8Array | undefined;
+}
+
 /**
  * Stores the next version of a job, and records the event, which `settle.ts` emits at the end of the command. Also
  * updates the job's group, and the jobs that wait behind it. Does not update its parent: see `reportToParent`.
  *
  * @param job the next version. For a transition that deletes the job, its present version
- * @param result the bytes of a completed job's result, which the job itself might have only as a payload
+ * @param cause what the job itself does not tell
  */
 export function transition(
   queue: QueueState,
   type: TransitionType,
   job: StoredJob,
   context: Context,
-  result?: Uint8Array,
+  cause?: Cause,
 ): void {
   const { state, name } = queue;
   const before = (type === "added" ? queue.job(job.id) : state.findJob({ queue: name, id: job.id })) ?? null;
@@ -30,7 +35,7 @@ export function transition(
   if (!isAllowed(type, from, to)) throw new RangeError(`"${type}" can't move a job from ${from} to ${to}`);
   const attempt = (type === "returned" ? before : job)?.attempts ?? 0;
   const event = [type, job.id, job.serial, job.options.name ?? "", from, to, attempt] as const;
-  const details = detailsOf(type, job, result);
+  const details = detailsOf(type, job, cause);
   queue.transitions.push(details === null ? event : [...event, details]);
 
   if (from === "active" && to !== "active") context.clearTimer(jobTimer(name, job.id));
@@ -39,12 +44,35 @@ export function transition(
   updateGroup(queue, type === "started" ? countStart(queue, group, context) : group, context);
 }
 
-function detailsOf(type: TransitionType, job: StoredJob, result: Uint8Array | undefined): TransitionDetails | null {
-  if (type === "failed" || type === "attempt-failed") return { reason: job.reason, cause: job.cause };
-  if (type === "progress") return toValue(job.progress);
-  if (type !== "completed" || !isFinished(job)) return null;
-  return job.resultError === undefined ? toValue(result) : { resultError: job.resultError };
+/** Stores a change of a job that keeps its state, and has no event. */
+export function amend(queue: QueueState, job: StoredJob, context: Context): void {
+  if (isFinished(job)) {
+    queue.state.history.replace(queue.name, job);
+    return;
+  }
+  queue.state.jobs.put(queue.name, job);
+  updateGroup(queue, groupRow(queue, groupOf(job)), context);
 }
+
+function detailsOf(type: TransitionType, job: StoredJob, cause: Cause | undefined): TransitionDetails | null {
+  if (type === "progress") return toValue(job.progress);
+  if (type === "removed") return toRemoval(job, cause);
+  if (type === "failed") return toFailure(job);
+  if (isFinished(job)) {
+    if (type !== "completed") return null;
+    return job.resultError === undefined ? toValue(cause?.result) : { resultError: job.resultError };
+  }
+  const delay = job.dueMs === undefined ? null : { dueAt: dueAtOf(job) };
+  return type === "attempt-failed" ? { reason: job.reason, cause: job.cause, ...delay } : delay;
+}
+
+function toFailure({ reason, cause, attempts = 0, stalls = 0, options }: StoredJob): TransitionDetails {
+  const hasAttemptsLeft = options.attempts !== undefined && attempts - stalls < options.attempts;
+  return { reason, cause, ...(stalls > 0 && { stalls }), ...(hasAttemptsLeft && { hasAttemptsLeft }) };
+}
+
+const toRemoval = ({ options }: StoredJob, cause: Cause | undefined): TransitionDetails | null =>
+  cause?.isIncidental ? { isIncidental: true } : options.priority ? { isPrioritized: true } : null;
 
 function toValue(value: Uint8Array | undefined): TransitionDetails | null {
   if (value === undefined) return null;

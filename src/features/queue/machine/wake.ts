@@ -11,7 +11,7 @@ import { transition } from "./transition.ts";
 /** Ends the delays and pauses that are over, and updates the groups whose rate limits have room again. */
 export function wake(state: State, { queue: name }: Pick<OfJob, "queue">, context: Context): void {
   const queue = openQueue(state, name, context);
-  const { limits, starts, pause, timerMs, waking } = queue.row;
+  const { limits, starts, pause, throttle, timerMs, waking } = queue.row;
   const { elapsedMs } = context;
   // Subtracts 1 ms because the current millisecond is not over yet, and a delay must never end early.
   endDelays(queue, waking?.untilMs ?? Math.max(timerMs, elapsedMs - 1), context);
@@ -23,6 +23,7 @@ export function wake(state: State, { queue: name }: Pick<OfJob, "queue">, contex
   queue.update({
     starts: recentStarts(starts, limits, elapsedMs),
     pause: pause !== null && pause.untilMs > elapsedMs ? pause : null,
+    throttle: throttle !== null && throttle.untilMs > elapsedMs ? throttle : null,
     timerMs: Number.POSITIVE_INFINITY,
   });
 }

@@ -17,7 +17,7 @@ interface OpenAck {
 }
 
 /** Returns a function that collects small items, and sends them together at the end of the current tick. */
-function collect<T>(send: (items: readonly T[]) => void): (item: T, bytes: number) => void {
+export function collect<T>(send: (items: readonly T[]) => void): (item: T, bytes: number) => void {
   const items: T[] = [];
   const flush = (): void => {
     while (items.length > 0) send(items.splice(0, MAX_TAKE_COUNT));

@@ -9,8 +9,8 @@ import { toContinuation } from "../repetition.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { takeJob } from "./taker.ts";
 
-const RETURNED_MS = 1_000;
-const WAITS_FOR_COPY =
+export const RETURNED_MS = 1_000;
+export const WAITS_FOR_COPY =
   "waits, because its data is damaged on the disk of the leader. The leader asks the other members for their copies, " +
   "so start those that are down.";
 

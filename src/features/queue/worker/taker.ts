@@ -25,13 +25,13 @@ import { TakenJob } from "./taken-job.ts";
  * The `ttlMs` of the lease of a waiting taker. It can be short, because a taker that loses the lease only loses its
  * position among the waiting takers.
  */
-const WAITING_TTL_MS = 5_000;
+export const WAITING_TTL_MS = 5_000;
 /** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
 const CONFIRMATION_SHARE = 0.8;
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
-const NO_MEMORY =
+export const NO_MEMORY =
   "A worker gets no job, because the memory quota is used up. Jobs that `removeOnComplete` or `removeOnFail` keeps " +
   `count toward the quota, and \`queue.drain({ states: ["completed", "failed"] })\` removes them. ${QUOTA_REMEDY}`;
 

@@ -1,0 +1,107 @@
+/**
+ * The commands for workers that separate taking a job from waiting for one, count attempts themselves, and bring their
+ * own rate limit.
+ *
+ * Such a rate limit is a *throttle*. It has fixed periods, and applies only to the workers that send it, so it ends with
+ * the last of them. The limits of `setLimits` are stored, and apply to all workers.
+ */
+
+import type { AssignedJob, Dated, JobLimits, JobRateLimit, OfJob, OfTaker, OpenJob } from "../../records.ts";
+import { availableJobs } from "../groups.ts";
+import { manageCommands } from "../manage.ts";
+import { notify, openQueue } from "../settle.ts";
+import type { Context, QueueState, State, Throttle } from "../state.ts";
+import { addIdle, takeUpTo } from "../take.ts";
+import { type JobRecordView, recordOf } from "./read.ts";
+
+type OfQueue = Pick<OfJob, "queue">;
+
+export interface ClaimRequest extends OfTaker, Dated {
+  /** Asks for one job for each label, see `AttemptOptions.label`. */
+  readonly labels: readonly string[];
+  readonly visibilityTimeoutMs: number;
+  readonly processedBy?: string | undefined;
+  /** The worker's throttle. The rate limit of the queue replaces it, if the queue has one. */
+  readonly rateLimit?: JobRateLimit | undefined;
+}
+
+export type ClaimedJob = JobRecordView & Pick<AssignedJob, "hasStalled" | "schedule">;
+
+export interface Claimed {
+  readonly jobs: readonly ClaimedJob[];
+  /** True if further jobs could start. */
+  readonly hasMore: boolean;
+  /** The time for which the throttle lets no further job start; 0 if it has room. */
+  readonly throttledMs: number;
+}
+
+export const claimCommands = {
+  /** Like `take` without `wait`, but returns whole records. A repeated request gets the same jobs again. */
+  claim(state: State, { rateLimit: given, ...request }: ClaimRequest, context: Context): Claimed {
+    const queue = openQueue(state, request.queue, context);
+    const rateLimit = queue.row.limits.rateLimit ? undefined : given;
+    const max = rateLimit?.max ?? Number.MAX_SAFE_INTEGER;
+    const before = currentThrottle(queue, context);
+    const asked = { ...request, count: request.labels.length, wait: false, maxAttempts: null };
+    const { jobs } = takeUpTo(state, asked, max - (before?.starts ?? 0), context);
+    const started = queue.transitions.filter(([type]) => type === "started").length;
+    if (rateLimit !== undefined && started > 0) {
+      const { starts = 0, untilMs = context.elapsedMs + rateLimit.durationMs } = before ?? {};
+      queue.update({ throttle: { untilMs, starts: starts + started, isFull: starts + started >= max } });
+    }
+    const throttle = currentThrottle(queue, context);
+    const throttledMs = throttle !== null && throttle.starts >= max ? throttle.untilMs - context.elapsedMs : 0;
+    const claimed = jobs.map(({ id, hasStalled, schedule }) => ({
+      ...recordOf(queue.job(id) as OpenJob),
+      hasStalled,
+      ...(schedule && { schedule }),
+    }));
+    return { jobs: claimed, hasMore: throttledMs === 0 && availableJobs(queue, context) > 0, throttledMs };
+  },
+
+  /**
+   * Records a taker as idle, unless a job is available. Returns the revision after which its notification comes, or null
+   * if it need not wait. The taker answers the notification with `claim`.
+   */
+  awaitJob(state: State, request: OfTaker & { readonly client: string }, context: Context): number | null {
+    const queue = openQueue(state, request.queue, context);
+    context.useReserve();
+    if (availableJobs(queue, context) > 0) return null;
+    queue.idle.remove(request.taker, context);
+    addIdle(queue, request.taker, request.client, 1, context);
+    return context.revision;
+  },
+
+  /**
+   * Lets `claim` start no job for a time. With 0, ends the current period of the throttle. Returns whether there was
+   * such a period.
+   */
+  throttle(state: State, request: OfQueue & { readonly durationMs: number }, context: Context): boolean {
+    const queue = openQueue(state, request.queue, context);
+    const before = currentThrottle(queue, context);
+    const closed = {
+      untilMs: context.elapsedMs + Math.ceil(request.durationMs),
+      starts: Number.POSITIVE_INFINITY,
+      isFull: true,
+    };
+    context.useReserve();
+    queue.update({ throttle: request.durationMs > 0 ? closed : null });
+    return before !== null;
+  },
+
+  /** Like `setLimits`, but keeps the limits that the request leaves out. */
+  changeLimits(state: State, { queue, limits }: OfQueue & { readonly limits: JobLimits }, context: Context): void {
+    const old = openQueue(state, queue, context).row.limits;
+    const { concurrency = old.concurrency, rateLimit = old.rateLimit } = limits;
+    manageCommands.setLimits(state, { queue, limits: { concurrency, rateLimit, group: old.group } }, context);
+  },
+
+  /** Sends a text to the subscribers of a queue. Returns the revision of that change. */
+  announce(state: State, { queue, text }: OfQueue & { readonly text: string }, context: Context): number {
+    notify(openQueue(state, queue, context), { type: "announcement", text }, context);
+    return context.revision + 1;
+  },
+};
+
+const currentThrottle = ({ row: { throttle } }: QueueState, { elapsedMs }: Context): Throttle | null =>
+  throttle !== null && throttle.untilMs > elapsedMs ? throttle : null;

@@ -1,0 +1,123 @@
+/** The queries for libraries that show jobs in their own way. */
+
+import type { QueryContext } from "../../../../machine/typed/definition.ts";
+import {
+  byteLengthOf,
+  type ChildLink,
+  type ChildOutcome,
+  createdAtOf,
+  type FinishedJob,
+  type OfJob,
+  type OpenJob,
+  type StoredJob,
+  stateOfAny,
+} from "../../records.ts";
+import { outcomeOf } from "../children.ts";
+import { type Cursor, cursorOf } from "../job-list.ts";
+import { nextRoomMs } from "../limits.ts";
+import { countsOf } from "../queries.ts";
+import type { State } from "../state.ts";
+import { seriesOf } from "../statistics.ts";
+import { type Selection, select } from "./selection.ts";
+
+type OfQueue = Pick<OfJob, "queue">;
+
+export type JobRecordView = ReturnType<typeof recordOf>;
+export type DependencyView = ChildLink & { readonly outcome: ChildOutcome | undefined };
+
+const MAX_PAGE_BYTES = 512 * 1024;
+const MAX_PAGE_VISITS = 5_000;
+const MAX_PAGE_IDS = 1_000;
+
+export const readQueries = {
+  /** All that is stored about a job, except for its log and its children. A recently removed job has no data. */
+  record(state: State, of: OfJob): JobRecordView | null {
+    const job = state.findJob(of);
+    return job === undefined ? null : recordOf(job);
+  },
+
+  /** The ids of selected jobs after the first `skip` of them. With `next`, the client asks for more. */
+  ids(state: State, request: Selection & { readonly skip: number }) {
+    const ids: string[] = [];
+    const page = (next: Cursor | null) => ({ ids, skipped, next });
+    let [skipped, visits] = [0, 0];
+    for (const [job, isSelected] of select(state, request)) {
+      if (isSelected && skipped < request.skip) skipped++;
+      else if (isSelected) ids.push(job.id);
+      if (ids.length === Math.min(request.limit, MAX_PAGE_IDS) || ++visits === MAX_PAGE_VISITS)
+        return page(cursorOf(job));
+    }
+    return page(null);
+  },
+
+  /** The counts and the limits of a queue. `byPriority` counts the waiting jobs for each of the given priorities. */
+  tally(state: State, request: OfQueue & { readonly priorities: readonly number[] }, { nowMs }: QueryContext) {
+    const queue = state.queues.get(request.queue);
+    const counts = countsOf(state, request.queue);
+    const prioritized = queue?.prioritized ?? 0;
+    const { pause = null, limits = {}, starts = [], throttle = null } = queue?.row ?? {};
+    const roomMs = nextRoomMs(limits, starts);
+    return {
+      counts,
+      prioritized,
+      byPriority: request.priorities.map((one) =>
+        one === 0 ? counts.waiting - prioritized : (queue?.priorities.get(one) ?? 0),
+      ),
+      isPaused: pause !== null,
+      limits,
+      /** The time until the rate limit of the queue has room again. */
+      limitedMs: Number.isFinite(roomMs) ? Math.max(0, roomMs - nowMs) : 0,
+      throttle:
+        throttle !== null && throttle.untilMs > nowMs
+          ? { starts: throttle.starts, leftMs: throttle.untilMs - nowMs }
+          : null,
+    };
+  },
+
+  /** A page of a job's children from the index `first` on, each with its outcome, and the number of all its children. */
+  dependencies(state: State, request: OfJob & { readonly first: number; readonly withResults: boolean }) {
+    const children = state.findJob(request)?.children;
+    const page: DependencyView[] = [];
+    if (children === undefined) return { page, count: 0 };
+    for (let bytes = 0, index = request.first; index < children.jobs.length && bytes < MAX_PAGE_BYTES; index++) {
+      const link = children.jobs[index] as ChildLink;
+      const stored = outcomeOf(state.childOutcomes, request.queue, children, index);
+      const outcome = request.withResults ? stored : stored && { ...stored, result: undefined };
+      page.push({ ...link, outcome });
+      bytes += [link.queue, link.id, link.name, outcome?.result, outcome?.reason].reduce(
+        (sum, part) => sum + byteLengthOf(part ?? ""),
+        100,
+      );
+    }
+    return { page, count: children.jobs.length };
+  },
+
+  /**
+   * The numbers of jobs that have ever completed and failed in a queue, and those for each minute of the last hour, the
+   * oldest first. Null if the queue has no statistics of its own.
+   */
+  ends({ statistics }: State, { queue }: OfQueue, { nowMs }: QueryContext) {
+    const row = statistics.get(queue);
+    if (row === undefined) return null;
+    const failed = row.error + row.timeout + row.stalled + row.child;
+    return { completed: row.completed, failed, minutes: seriesOf(row, "hour", nowMs) };
+  },
+};
+
+export function recordOf(job: StoredJob) {
+  const { id, serial, data, options, attempts = 0, starts = attempts, stalls = 0, children } = job;
+  const { processedAt, processedBy, progress, reason, cause, stack, parent } = job;
+  const { taken, delayMs } = job as Partial<OpenJob>;
+  const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
+  const { name, priority, metadata } = options;
+  return {
+    ...{ id, serial, name, priority, metadata, data, attempts, starts, stalls, delayMs, progress, result, resultError },
+    ...{ reason, cause, stack, parent, processedAt, processedBy, finishedAt },
+    state: stateOfAny(job),
+    createdAt: createdAtOf(job),
+    /** The options of a job that was added without metadata. */
+    options: metadata === undefined ? { ...options, text: undefined } : undefined,
+    taken: taken && { taker: taken.taker, token: taken.token, label: taken.label },
+    children: children && { pending: children.pending, aborts: children.aborts, abortedBy: children.abortedBy },
+  };
+}
