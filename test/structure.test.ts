@@ -43,6 +43,7 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "backup.ts": ["node:path"],
   "join/": ["node:*"],
   "adapters/postgres/driver.ts": ["pg"],
+  "adapters/bullmq": ["bullmq", "node:events"],
   "adapters/": ["node:events", "valibot"],
   "tools/cli/": ["chalk", "commander", "valibot", "node:*"],
 };

@@ -1,0 +1,130 @@
+/** `npm run test:bullmq -- CHECKOUT`: runs BullMQ's own tests, unchanged, on Conclave's backend. */
+
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import * as path from "node:path";
+import { fileURLToPath } from "node:url";
+import { join } from "../../src/index.ts";
+import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+
+/** The files that BullMQ shares between its backends. The others test Redis, its clients, or the SQL of PostgreSQL. */
+// biome-ignore format: a list
+const CORE = [
+  "bulk", "clean", "concurrency", "deduplication", "delay", "events", "flow", "getters", "job", "job_scheduler", "pause",
+  "queue", "rate_limiter", "stalled_jobs", "worker",
+];
+// biome-ignore format: a list
+const FURTHER = [
+  "job_cancellation", "job_cancellation_advanced", "job_scheduler_stress", "lock_manager", "metrics", "obliterate",
+  "sandboxed_process", "telemetry_interface",
+];
+
+const PREPARE = `Prepare it with these commands:
+
+  git clone --branch v6.2.0 --depth 1 https://github.com/taskforcesh/bullmq
+  cd bullmq
+  npm install --ignore-scripts --legacy-peer-deps
+  npm run generate:raw:scripts && npm run transform:commands && npm run tsc:all`;
+
+const command = createCommand("npm run test:bullmq --")
+  .description(`Runs the tests of a checkout of BullMQ on one node of Conclave. ${PREPARE}`)
+  .argument("<checkout>", "the folder of the checkout")
+  .option("--files <name...>", "only these files, such as flow")
+  .option("--name <pattern>", "only the tests whose names match")
+  .option("--parallel <n>", "the number of files that run at once", integer(1, 16), 2)
+  .option("--save <file>", "also write vitest's report to a file, as JSON")
+  .parse();
+const options = command.opts();
+const checkout = path.resolve(process.env["INIT_CWD"] ?? ".", command.processedArgs[0]);
+const vitest = path.join(checkout, "node_modules/vitest/vitest.mjs");
+if (![vitest, path.join(checkout, "dist/cjs")].every(existsSync)) {
+  command.error(`${checkout} is not a built checkout of BullMQ. ${PREPARE}`);
+}
+
+interface Report {
+  readonly testResults: readonly {
+    readonly name: string;
+    readonly message: string;
+    readonly assertionResults: readonly { status: string; fullName: string; failureMessages: readonly string[] }[];
+  }[];
+}
+
+const folder = mkdtempSync(path.join(tmpdir(), "conclave-bullmq-"));
+const dataDir = path.join(folder, "data");
+const reportFile = options.save === undefined ? path.join(folder, "report.json") : path.resolve(options.save);
+const node = await join({ oneHost: true, dataDir });
+try {
+  const env = { ...process.env, BULLMQ_TEST_BACKEND: "postgres" }; // Selects the paths of the tests that need no Redis.
+  const args = [vitest, "run", "--config", writeConfig(), ...(options.name === undefined ? [] : ["-t", options.name])];
+  await once(spawn(process.execPath, args, { cwd: checkout, env, stdio: "inherit" }), "exit");
+  printSummary(JSON.parse(readFileSync(reportFile, "utf8")));
+} finally {
+  await node.close();
+  rmSync(folder, { recursive: true, force: true });
+}
+
+/** Writes the files for vitest outside of the checkout. Returns the path of its configuration. */
+function writeConfig(): string {
+  const sources = fileURLToPath(new URL("../../src/", import.meta.url));
+  const from = (...parts: string[]): string => JSON.stringify(path.join(...parts));
+  const [setupFile, configFile] = [path.join(folder, "setup.mjs"), path.join(folder, "vitest.config.mjs")];
+  writeFileSync(
+    setupFile,
+    `import { EventEmitter } from "node:events";
+    import { createRequire } from "node:module";
+    import { setDefaultBackendFactory } from ${from(checkout, "src/utils/create-backend")};
+    import { setConnectionFactory } from ${from(checkout, "tests/utils/connection-factory")};
+
+    // Node loads these files itself, which is faster than vitest.
+    const require = createRequire(import.meta.url);
+    const { connect } = require(${from(sources, "index.ts")});
+    const { createBackend } = require(${from(sources, "adapters/bullmq.ts")});
+    setDefaultBackendFactory(createBackend(await connect({ dataDir: ${from(dataDir)} })));
+
+    // The tests pass this as the option "connection", and close it.
+    const unused = Object.assign(new EventEmitter(), { connect() {}, disconnect() {}, quit() {}, duplicate: () => unused });
+    setConnectionFactory(() => unused);`,
+  );
+  const test = {
+    include: (options.files ?? [...CORE, ...FURTHER]).map((name) => `tests/${name}.test.ts`),
+    setupFiles: [setupFile],
+    testTimeout: 10_000,
+    hookTimeout: 10_000,
+    maxWorkers: options.parallel,
+    reporters: ["dot", "json"],
+    outputFile: reportFile,
+  };
+  writeFileSync(
+    configFile,
+    `export default ${JSON.stringify({ root: checkout, server: { fs: { strict: false } }, test })};`,
+  );
+  return configFile;
+}
+
+function printSummary({ testResults }: Report): void {
+  const nameOf = (file: string): string => path.basename(file, ".test.ts");
+  const firstLine = (text = ""): string => text.split("\n")[0] ?? "";
+  console.log();
+  for (const { name, message, assertionResults } of testResults) {
+    if (assertionResults.length === 0) console.log(`failed: ${nameOf(name)}\n  ${firstLine(message)}`);
+    for (const { status, fullName, failureMessages } of assertionResults) {
+      if (status === "failed") console.log(`failed: ${nameOf(name)}: ${fullName}\n  ${firstLine(failureMessages[0])}`);
+    }
+  }
+  const { version } = JSON.parse(readFileSync(path.join(checkout, "package.json"), "utf8"));
+  for (const [label, isCore] of [
+    ["core", true],
+    ["further", false],
+  ] as const) {
+    const tests = testResults.flatMap((file) =>
+      CORE.includes(nameOf(file.name)) === isCore ? file.assertionResults : [],
+    );
+    const [passed = 0, failed = 0] = ["passed", "failed"].map(
+      (one) => tests.filter(({ status }) => status === one).length,
+    );
+    const counts = `${passed} passed, ${failed} failed, ${tests.length - passed - failed} skipped`;
+    if (tests.length > 0) console.log(`BullMQ ${version}, ${label} files: ${counts}`);
+  }
+}

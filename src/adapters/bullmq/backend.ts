@@ -1,0 +1,325 @@
+/**
+ * The last layer of the backend: the attempts of workers, and the events for `QueueEvents`.
+ *
+ * BullMQ names an attempt by a token of its own, which the cluster stores as the attempt's label. Commands name it by its
+ * fencing token, so a worker that has lost its job can't end the next attempt.
+ */
+
+import type {
+  IQueueBackend,
+  JobJson,
+  MinimalJob,
+  MoveToDelayedOpts,
+  MoveToWaitingChildrenOpts,
+  RetryJobOpts,
+  StreamReadRaw,
+} from "bullmq";
+import type { Client } from "../../features/client.ts";
+import { encodeJson } from "../../features/queue/data.ts";
+import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
+import type { ClaimedJob } from "../../features/queue/machine/primitives/claim.ts";
+import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
+import { BRIEF_REASON_LENGTH, type Failure, type OfTakenJob, type Report } from "../../features/queue/records.ts";
+import { Completions } from "../../features/queue/worker/completions.ts";
+import { hasCode, messageOf } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/abort.ts";
+import { programTimeMs } from "../../platform/runtime/clock.ts";
+import type { Options } from "./connection.ts";
+import { bullError } from "./errors.ts";
+import { EventStream } from "./events.ts";
+import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
+import { Schedulers } from "./schedulers.ts";
+import { cut, type Retention, toDelayMs, toFailure, toJobJson, toKeepJobs, toQueueName } from "./translate.ts";
+
+/** A job with its id, the time for which the rate limit lets none start, and the time of the next delayed job. */
+type NextJob = [job: JobJson | null, id: string | null, throttledMs: number, dueAt: 0];
+
+/** An attempt of this worker. The options are those that the cluster has stored. */
+interface Held extends Partial<Record<"removeOnComplete" | "removeOnFail", Retention>> {
+  readonly attempt: OfTakenJob;
+  readonly label: string;
+}
+
+/** The token with which BullMQ ends an attempt without having its lock. */
+const ANY_TOKEN = "0";
+/** Bounds what a worker remembers of jobs that other processes end. It looks up an attempt that it has forgotten. */
+const MAX_REMEMBERED = 10_000;
+/** The pause after a failed request for a job, because BullMQ asks again at once. */
+const ERROR_PAUSE_MS = 1_000;
+/** The cluster's statistics cover an hour. */
+const MAX_DATA_POINTS = 60;
+
+export class Backend extends Schedulers implements IQueueBackend {
+  readonly minimumBlockTimeout = 0.001;
+  readonly #fetcher = new Fetcher(this.link, this.options);
+  readonly #completions = new Completions(this.link.queues, this.queue);
+  readonly #held = new Map<string, Held>();
+  /** The ids of the jobs that this worker has taken after they had stalled, until BullMQ asks for them. */
+  readonly #stalled: string[] = [];
+  #events: EventStream | undefined;
+
+  constructor(client: Client, name: string, options: Options, isWorker: boolean) {
+    super(client, name, options);
+    if (!isWorker) return;
+    this.ready = this.appear(this.clientName(options.name ? `:w:${options.name}` : ""));
+    if ((options.metrics?.maxDataPoints ?? 0) > MAX_DATA_POINTS) {
+      this.link.warn(
+        "max-data-points",
+        "`getMetrics` covers only the last hour. For more, collect the cluster's metrics.",
+      );
+    }
+  }
+
+  /** In seconds. A wait that ends without a job costs nothing, so its length only matters to `getNextJob`. */
+  get maximumBlockTimeout(): number {
+    return this.options.drainDelay ?? 5;
+  }
+
+  forQueue(name: string, prefix = this.options.prefix): IQueueBackend {
+    return new Backend(this.conclave, name, { ...this.options, ...(prefix !== undefined && { prefix }) }, false);
+  }
+
+  async disconnect(): Promise<void> {
+    this.#fetcher.interrupt();
+    this.#events?.close();
+  }
+
+  async disconnectBlocking(): Promise<void> {
+    this.#fetcher.interrupt();
+  }
+
+  /** The next wait begins by itself. */
+  async reconnectBlocking(): Promise<void> {}
+
+  /** BullMQ asks for a job after the score 0. After Infinity, it only waits again, so an idle worker does not poll. */
+  async waitForJob(timeoutSeconds: number): Promise<{ member: string; score: number }> {
+    return { member: "0", score: (await this.#fetcher.wait(timeoutSeconds * 1_000)) ? 0 : Number.POSITIVE_INFINITY };
+  }
+
+  async moveToActive(token: string): Promise<NextJob> {
+    try {
+      return await this.#start(await this.#fetcher.fetch(token), token);
+    } catch (error) {
+      await sleep(this.link.queues.environment.clock, ERROR_PAUSE_MS, this.link.closed);
+      throw error;
+    }
+  }
+
+  async #start({ job: record, throttledMs }: Fetched, label: string): Promise<NextJob> {
+    if (record === undefined) return [null, null, throttledMs, 0];
+    const attempt = toAttempt(this.queue, record);
+    let job: JobJson;
+    try {
+      job = toJobJson(record);
+      if (record.hasStalled) JSON.parse(job.data); // With invalid JSON, BullMQ would drop the job, and it would stall again.
+    } catch (error) {
+      this.link.warn("job-invalid", `Job "${record.id}" can't start. ${messageOf(error)}`);
+      await this.#nack({
+        ...attempt,
+        delayMs: 0,
+        reason: cut(messageOf(error), MAX_REASON_LENGTH),
+        isUnrecoverable: true,
+      });
+      return this.#start(await this.#fetcher.fetch(label), label);
+    }
+    if (record.cause === "stalled") await this.#noteStall(record, job);
+    if (this.#held.size >= MAX_REMEMBERED) this.#held.delete(this.#held.keys().next().value as string);
+    this.#held.set(job.id, {
+      attempt,
+      label,
+      removeOnComplete: job.opts.removeOnComplete,
+      removeOnFail: job.opts.removeOnFail,
+    });
+    return [job, job.id, 0, 0];
+  }
+
+  /** Tells BullMQ to let a job fail instead of running it, if it has stalled too often. A scheduler's job has no limit. */
+  async #noteStall({ id, stalls }: ClaimedJob, job: JobJson): Promise<void> {
+    if (this.#stalled.length < MAX_REMEMBERED) this.#stalled.push(id);
+    if (stalls <= (this.options.maxStalledCount ?? 1)) return;
+    if (job.repeatJobKey !== undefined && (await this.isJobScheduler(job.repeatJobKey))) return;
+    job.deferredFailure ??= "job stalled more than allowable limit";
+  }
+
+  /** The cluster itself recovers a job as soon as its lock expires. This only reports such jobs. */
+  async moveStalledJobsToWait(): Promise<string[]> {
+    return this.#stalled.splice(0);
+  }
+
+  /**
+   * Sends a command that ends an attempt.
+   *
+   * @param send returns false if the cluster has refused
+   * @param check throws if the job's children explain a refusal
+   * @throws BullMQ's errors for a missing job or lock
+   */
+  async #end(
+    id: string,
+    label: string,
+    operation: string,
+    send: (held: Held) => Promise<boolean>,
+    check?: (record: JobRecordView) => void,
+  ): Promise<void> {
+    const known = this.#held.get(id);
+    let held = known?.label === label ? known : undefined;
+    while (held === undefined || !(await send(held))) {
+      const record = await this.link.insist(() => this.findJob(id));
+      if (record !== null) check?.(record);
+      held = this.#toHeld(record, label);
+      if (held !== undefined) continue;
+      if (known?.label === label && this.#held.get(id) === known) this.#held.delete(id);
+      const lock = record?.taken !== undefined ? "otherLock" : label === ANY_TOKEN ? "otherState" : "noLock";
+      throw bullError(record === null ? "noJob" : lock, id, operation);
+    }
+    if (this.#held.get(id)?.attempt.token === held.attempt.token) this.#held.delete(id);
+  }
+
+  #toHeld(record: JobRecordView | null, label: string): Held | undefined {
+    const isOwn = record?.taken !== undefined && (label === ANY_TOKEN || label === record.taken.label);
+    return isOwn ? { attempt: toAttempt(this.queue, record), label } : undefined;
+  }
+
+  /**
+   * Ends an attempt, and takes the next job if `fetchesNext` is set. Both commands leave at once, so they take one round
+   * trip, and share their batches with those of the worker's other jobs.
+   */
+  async #endAndFetch(
+    ending: Promise<void>,
+    label: string,
+    fetchesNext: boolean | undefined,
+  ): Promise<NextJob | undefined> {
+    if (!fetchesNext || this.closing !== undefined) return ending.then(() => undefined);
+    const fetching = this.#fetcher.fetch(label).catch((): Fetched => ({ throttledMs: 0 })); // `moveToActive` reports it.
+    try {
+      await ending;
+    } catch (error) {
+      const { job } = await fetching;
+      if (job !== undefined)
+        await this.link.queues.openJobs.leave({ queue: this.queue, taker: job.taken?.taker ?? "" });
+      throw error;
+    }
+    return this.#start(await fetching, label).catch(() => undefined);
+  }
+
+  /** Returns the retention for the end of a job, or undefined if the cluster has stored the right one. */
+  #keepOf(held: Held, option: "removeOnComplete" | "removeOnFail", ofJob: Retention): Report["keep"] {
+    const retention = ofJob ?? this.options[option];
+    return retention === held[option] ? undefined : toKeepJobs(retention);
+  }
+
+  async moveToCompleted<T, R, N extends string>(
+    { id = "" }: MinimalJob<T, R, N>,
+    value: R,
+    retention: Retention,
+    token: string,
+    fetchesNext: boolean,
+  ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
+    const json = JSON.stringify(value);
+    const end = { result: json === undefined ? undefined : encodeJson("result", json), at: programTimeMs() };
+    const ack = (held: Held): Promise<boolean> => {
+      const request = { ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnComplete", retention) };
+      return this.link.insist(() => this.#completions.ack(request, { ended: this.link.closed }));
+    };
+    const ending = this.#end(id, token, "moveToFinished", ack, ({ children }) => {
+      if (children?.pending) throw bullError("pendingChildren", id, "moveToFinished");
+      if (children?.aborts) throw bullError("failedChildren", id, "moveToFinished");
+    });
+    return { result: await this.#endAndFetch(ending, token, fetchesNext), finishedOn: end.at };
+  }
+
+  async moveToFailed<T, R, N extends string>(
+    { id = "" }: MinimalJob<T, R, N>,
+    failedReason: string,
+    retention: Retention,
+    token: string,
+    fetchesNext: boolean,
+    fields?: Record<string, string>,
+  ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
+    const end = { ...toFailure({ ...fields, failedReason }), delayMs: 0, isUnrecoverable: true, at: programTimeMs() };
+    const ending = this.#end(id, token, "moveToFinished", (held) =>
+      this.#nack({ ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) }),
+    );
+    return { result: await this.#endAndFetch(ending, token, fetchesNext), finishedOn: end.at };
+  }
+
+  /** Reports a failed attempt. If the quota has no room for its error, stores only the beginning of the message. */
+  async #nack(request: Report & Omit<Failure, "cause">): Promise<boolean> {
+    try {
+      return (await this.link.insist((machine) => machine.nack(request))) !== null;
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      const brief = { ...request, reason: cut(request.reason ?? "", BRIEF_REASON_LENGTH), stack: undefined };
+      return (await this.link.insist((machine) => machine.nack(brief))) !== null;
+    }
+  }
+
+  retryJob(id: string, lifo: boolean, token = ANY_TOKEN, options: RetryJobOpts = {}): Promise<void> {
+    const failure = { ...toFailure(options.fieldsToUpdate), delayMs: 0, isFirst: Boolean(lifo) };
+    return this.#end(id, token, "retryJob", ({ attempt }) => this.#nack({ ...attempt, ...failure }));
+  }
+
+  /** Ends an attempt that has failed and has a back-off, or one that the job has ended itself with `skipAttempt`. */
+  async moveToDelayed(id: string, at: number, delay: number, token = ANY_TOKEN, options: MoveToDelayedOpts = {}) {
+    const end = { delayMs: toDelayMs(delay), at: Math.floor(at) };
+    const ending = this.#end(id, token, "moveToDelayed", ({ attempt }) =>
+      options.skipAttempt
+        ? this.link.insist((machine) => machine.moveToDelayed({ ...attempt, ...end }))
+        : this.#nack({ ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
+    );
+    const next = await this.#endAndFetch(ending, token, options.fetchNext);
+    return next?.[0] ? next : [];
+  }
+
+  /** Returns the time for which the worker has to pause. */
+  async moveJobFromActiveToWait(id: string, token = ANY_TOKEN): Promise<number> {
+    await this.#end(id, token, "moveJobFromActiveToWait", ({ attempt }) =>
+      this.link.insist((machine) => machine.moveToDelayed({ ...attempt, delayMs: 0, isFirst: true })),
+    );
+    return Math.ceil((await this.tally()).throttle?.leftMs ?? 0);
+  }
+
+  async moveToWaitingChildren(id: string, token: string, options: MoveToWaitingChildrenOpts = {}): Promise<boolean> {
+    const operation = "moveToWaitingChildren";
+    const child = options.child && { queue: toQueueName(options.child.queue), id: options.child.id };
+    let isWaiting = false;
+    await this.#end(id, token ?? ANY_TOKEN, operation, async ({ attempt }) => {
+      const answer = await this.link.insist((machine) => machine.waitForChildren({ ...attempt, child }));
+      if (answer === "aborted") throw bullError("failedChildren", id, operation);
+      isWaiting = answer === "waiting";
+      return answer !== "lost";
+    });
+    return isWaiting;
+  }
+
+  async extendLock(id: string, token: string, duration: number): Promise<number> {
+    const known = this.#held.get(id);
+    const held = known?.label === token ? known : this.#toHeld(await this.link.insist(() => this.findJob(id)), token);
+    if (held === undefined) return 0;
+    const request = { ...held.attempt, durationMs: toLockMs(duration) };
+    return Number((await this.link.insist((machine) => machine.extend(request))) === "extended");
+  }
+
+  /** Returns the ids of the jobs that the worker has lost. */
+  async extendLocks(ids: string[], tokens: string[], duration: number): Promise<string[]> {
+    const extended = await Promise.all(ids.map((id, i) => this.extendLock(id, tokens[i] ?? "", duration)));
+    return ids.filter((_, i) => extended[i] === 0);
+  }
+
+  /** `QueueEvents` calls this when it begins to run, which is the time from which it wants events. */
+  async setName(name: string): Promise<void> {
+    this.ready = Promise.allSettled([this.#openEvents().opened, this.appear(name)]);
+  }
+
+  #openEvents(): EventStream {
+    this.#events ??= new EventStream(this.link, (error) => this.emit("error", error));
+    return this.#events;
+  }
+
+  async readEvents(afterId: string): Promise<StreamReadRaw> {
+    const entries = await this.#openEvents().read(afterId);
+    if (entries !== null) return [[this.toKey("events"), entries]];
+    // After `disconnect` without `close`, BullMQ reads again at once.
+    await sleep(this.link.queues.environment.clock, ERROR_PAUSE_MS, this.link.closed);
+    return null as never;
+  }
+}

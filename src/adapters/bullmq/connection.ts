@@ -1,0 +1,181 @@
+/** The first layer of the backend: the names of its queue, its life cycle, and its ways to call the cluster. */
+
+import { EventEmitter } from "node:events";
+import type { QueueBaseOptions, WorkerOptions } from "bullmq";
+import type { ClientOf } from "../../client/machine-client.ts";
+import { Client } from "../../features/client.ts";
+import { type QueueClientOptions, warnOfQueue } from "../../features/queue/context.ts";
+import { isJobId } from "../../features/queue/machine/arguments.ts";
+import type { queues } from "../../features/queue/machine/machine.ts";
+import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
+import { translateRejections } from "../../features/shared/rejections.ts";
+import { encodeText } from "../../platform/codec/bytes.ts";
+import { messageOf } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import { encodeBase64 } from "../../platform/runtime/http.ts";
+import { notSupported } from "./errors.ts";
+import { DEFAULT_PREFIX, toQueueName } from "./translate.ts";
+
+export type Machine = ClientOf<typeof queues>;
+export type Options = QueueBaseOptions & Partial<Omit<WorkerOptions, "connection">>;
+
+/** A queue of the cluster, for the parts of the backend that are not among its layers. */
+export class QueueLink {
+  readonly queues: QueueClientOptions;
+  /** The name of the queue in Conclave. */
+  readonly queue: string;
+  readonly #closed = new AbortController();
+  /** Resolves when the most recent command of this object has ended. */
+  #lastCommand: Promise<unknown> | undefined;
+
+  constructor(queues: QueueClientOptions, queue: string) {
+    this.queues = queues;
+    this.queue = queue;
+  }
+
+  get closed(): AbortSignal {
+    return this.#closed.signal;
+  }
+
+  /** Sends a command at once. Commands take effect in the order in which they are sent. */
+  send<T>(command: (machine: Machine) => Promise<T>): Promise<T> {
+    return this.#track(translateRejections(command(this.queues.machine())));
+  }
+
+  /**
+   * Like `send`, for work that can take several commands. It starts after the earlier work for this queue, and later work
+   * waits until it has ended, or has called `release`.
+   */
+  sendInTurn<T>(work: (machine: Machine, release: () => void) => Promise<T>): Promise<T> {
+    const { callOrder, machine } = this.queues;
+    return this.#track(
+      translateRejections(callOrder.startSeveral(this.queue, {}, (release) => work(machine(), release))),
+    );
+  }
+
+  /** Like `sendInTurn`, for one command. */
+  sendOneInTurn<T>(command: (machine: Machine) => Promise<T>): Promise<T> {
+    const { callOrder, machine } = this.queues;
+    return this.#track(translateRejections(callOrder.start(this.queue, {}, () => command(machine()))));
+  }
+
+  /** Sends a query. As on one connection to Redis, it sees the earlier commands, even if the program has not awaited them. */
+  async read<T>(query: (machine: Machine) => Promise<T>): Promise<T> {
+    await this.#lastCommand?.catch(() => {});
+    return translateRejections(query(this.queues.machine()));
+  }
+
+  /** Repeats a call of a worker until the cluster answers, or the signal is aborted. It must be safe to repeat. */
+  insist<T>(call: (machine: Machine) => Promise<T>, signal = this.closed): Promise<T> {
+    const { environment, machine } = this.queues;
+    return retryUntilAvailable(environment, () => translateRejections(call(machine())), signal);
+  }
+
+  /** Returns a job, even one that was removed a moment ago, and has no data any more. */
+  async record(id: string, queue = this.queue): Promise<JobRecordView | null> {
+    return isJobId(id) ? this.read((machine) => machine.record({ queue, id })) : null;
+  }
+
+  warn(kind: string, text: string): void {
+    warnOfQueue(this.queues.environment, kind, this.queue, text);
+  }
+
+  /** Ends the calls that `insist` repeats. Resolves when the commands that were sent have ended. */
+  async close(): Promise<void> {
+    this.#closed.abort();
+    await this.#lastCommand?.catch(() => {});
+  }
+
+  #track<T>(command: Promise<T>): Promise<T> {
+    this.#lastCommand = command;
+    return command;
+  }
+}
+
+export abstract class Connection extends EventEmitter {
+  readonly qualifiedName: string;
+  /** The keys in Redis. No job is addressed by a key here. */
+  readonly keys = {};
+  closing: Promise<void> | undefined;
+  protected readonly conclave: Client;
+  protected readonly options: Options;
+  protected readonly link: QueueLink;
+  /** The name of the queue in Conclave. */
+  protected readonly queue: string;
+  /** Resolves when other processes can list this worker or listener, or that has failed. */
+  protected ready: Promise<unknown> = Promise.resolve();
+  readonly #name: string;
+
+  constructor(client: Client, name: string, options: Options) {
+    super();
+    this.conclave = client;
+    this.options = options;
+    this.#name = name;
+    this.qualifiedName = `${options.prefix ?? DEFAULT_PREFIX}:${name}`;
+    this.queue = toQueueName(this.qualifiedName);
+    this.link = new QueueLink(Client.queuesOf(client) as QueueClientOptions, this.queue);
+  }
+
+  /** BullMQ's backend for Redis has its connection here. */
+  get client(): Promise<never> {
+    const refusal = Promise.reject(
+      notSupported("a client of Redis", "Call the methods of the queue, or use Conclave's client for keys and locks."),
+    );
+    refusal.catch(() => {}); // Some libraries only look whether the property exists.
+    return refusal;
+  }
+
+  async waitUntilReady(): Promise<void> {
+    await this.ready;
+  }
+
+  close(force = false): Promise<void> {
+    this.closing ??= (async () => {
+      await this.disconnect();
+      const ended = this.link.close();
+      if (!force) await ended;
+      this.emit("close");
+    })();
+    return this.closing;
+  }
+
+  abstract disconnect(): Promise<void>;
+
+  toKey(type: string): string {
+    return `${this.qualifiedName}:${type}`;
+  }
+
+  parseNodeKey(key: string): { prefix: string; queueName: string; id: string } {
+    // The id of a scheduled job has colons too.
+    const [, prefix = "", queueName = "", id = ""] =
+      /^(.*):([^:]*):(repeat:.*:\d+)$/s.exec(key) ?? /^(.*):([^:]*):([^:]*)$/s.exec(key) ?? [];
+    return { prefix, queueName, id };
+  }
+
+  clientName(suffix = ""): string {
+    return `${this.options.prefix ?? DEFAULT_PREFIX}:${encodeBase64(encodeText(this.#name))}${suffix}`;
+  }
+
+  /** Lists this worker or listener for `getWorkers` and `getQueueEvents`, until it closes or its process dies. */
+  protected async appear(name: string): Promise<void> {
+    const { closed } = this.link;
+    try {
+      await this.conclave.presence(this.#topic, { value: name, signal: closed });
+    } catch (error) {
+      if (!closed.aborted)
+        this.link.warn("not-listed", `getWorkers and getQueueEvents miss this process. ${messageOf(error)}`);
+    }
+  }
+
+  /** Returns the workers and listeners of the queue, in the format of Redis's `CLIENT LIST`. */
+  async getClientList(): Promise<string[]> {
+    const presence = await this.conclave.presence(this.#topic);
+    const lines = presence.members.map(({ id, value }) => `id=${id} name=${value}`);
+    await presence.close();
+    return [lines.join("\n")];
+  }
+
+  get #topic(): string {
+    return `bullmq/${this.queue}`;
+  }
+}

@@ -1,0 +1,295 @@
+/** The layer of the backend that reads jobs, counts and the settings of a queue. */
+
+import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from "bullmq";
+import { isJobId, MAX_BULK_SIZE, MAX_LOG_LINES } from "../../features/queue/machine/arguments.ts";
+import type { DependencyView, JobRecordView } from "../../features/queue/machine/primitives/read.ts";
+import type { Selection } from "../../features/queue/machine/primitives/selection.ts";
+import { JOB_STATES } from "../../features/queue/records.ts";
+import { isName } from "../../features/shared/checks.ts";
+import { programTimeMs } from "../../platform/runtime/clock.ts";
+import { Connection } from "./connection.ts";
+import { notSupported } from "./errors.ts";
+import { toJobJson, toJobKey, toRange, toReturnValue } from "./translate.ts";
+
+type Kind = Pick<Selection, "state" | "isPrioritized">;
+type Dependencies = Awaited<ReturnType<IQueueBackend["getDependencies"]>>;
+
+/** Returns the jobs that one of BullMQ's types stands for. Null for `paused` and `repeat`, which have no jobs. */
+export function toKind(type: string): Kind | null {
+  if (type === "wait" || type === "waiting") return { state: "waiting", isPrioritized: false };
+  if (type === "prioritized") return { state: "waiting", isPrioritized: true };
+  const state = JOB_STATES.find((one) => one === type);
+  return state === undefined ? null : { state };
+}
+
+const toState = ({ state, priority }: JobRecordView): JobState =>
+  state === "waiting" && priority ? "prioritized" : state;
+
+/** BullMQ's four kinds of children. Null for a child that no longer belongs to its parent. */
+function kindOfChild({ outcome, isOptional, onFailure }: DependencyView): keyof DependenciesOpts | null {
+  if (outcome === undefined) return "unprocessed";
+  if (outcome.isDetached) return null;
+  if (outcome.state === "completed") return "processed";
+  return onFailure === "abort" || !isOptional ? "failed" : "ignored";
+}
+
+const DEFAULT_PAGE_SIZE = 20;
+const CURSORS = {
+  processed: "nextProcessedCursor",
+  unprocessed: "nextUnprocessedCursor",
+  ignored: "nextIgnoredCursor",
+  failed: "nextFailedCursor",
+} as const;
+
+const resultOf = ({ id, outcome }: DependencyView): string => toReturnValue(id, outcome?.result);
+
+function toDependencies(kind: keyof DependenciesOpts, children: readonly DependencyView[]): Dependencies {
+  if (kind === "unprocessed" || kind === "failed") return { [kind]: children.map(toJobKey) };
+  const valueOf = (child: DependencyView) =>
+    kind === "ignored" ? (child.outcome?.reason ?? "") : JSON.parse(resultOf(child));
+  return { [kind]: Object.fromEntries(children.map((child) => [toJobKey(child), valueOf(child)])) };
+}
+
+export abstract class Getters extends Connection {
+  /** The fields of the queue's metadata that only describe this process: the version of BullMQ, and its `streams`. */
+  protected readonly ownMeta: Record<string, string> = {};
+
+  async getJobData(id: string): Promise<JobJson | undefined> {
+    const record = await this.findJob(id);
+    return record === null ? undefined : toJobJson(record);
+  }
+
+  protected async findJob(id: string, queue?: string): Promise<JobRecordView | null> {
+    const record = await this.link.record(String(id), queue);
+    return record?.data === undefined ? null : record;
+  }
+
+  async getState(id: string): Promise<JobState | "unknown"> {
+    const record = await this.findJob(id);
+    return record === null ? "unknown" : toState(record);
+  }
+
+  async isJobInState(state: string, id: string): Promise<boolean> {
+    if (toKind(state) === null && state !== "paused") throw new Error(`Unknown job state: ${state}`);
+    return (await this.getState(id)) === (state === "wait" ? "waiting" : state);
+  }
+
+  async isFinished(id: string, withValue = false): Promise<number | [number, string]> {
+    const [status, value] = this.#toEnd(id, await this.findJob(id));
+    return withValue ? [status, value] : status;
+  }
+
+  #toEnd(id: string, record: JobRecordView | null): [number, string] {
+    if (record === null) return [-1, `Missing key for job ${this.toKey(id)}. isFinished`];
+    if (record.state === "completed") return [1, toReturnValue(id, record.result)];
+    return record.state === "failed" ? [2, record.reason ?? ""] : [0, ""];
+  }
+
+  async getDeduplicationJobId(id: string): Promise<string | null> {
+    return isName(id) ? this.link.read((machine) => machine.deduplication({ queue: this.queue, id })) : null;
+  }
+
+  async getJobLogs(id: string, start: number, end: number, asc: boolean): Promise<{ logs: string[]; count: number }> {
+    const [first, last] = asc ? [start, end] : [-end - 1, -start - 1];
+    const within = (index: number, min: number): number => Math.min(Math.max(index, min), MAX_LOG_LINES);
+    const request = {
+      queue: this.queue,
+      id,
+      start: within(first, -MAX_LOG_LINES),
+      end: within(last, -MAX_LOG_LINES - 1),
+    };
+    const { lines = [], count = 0 } = (isJobId(id) && (await this.link.read((machine) => machine.logs(request)))) || {};
+    return { logs: asc ? [...lines] : lines.toReversed(), count };
+  }
+
+  protected tally(priorities: readonly number[] = []) {
+    return this.link.read((machine) => machine.tally({ queue: this.queue, priorities }));
+  }
+
+  /** @param dueBefore counts only the delayed jobs that are due before this time */
+  async getCounts(types: JobType[], dueBefore?: number): Promise<number[]> {
+    const { counts, prioritized } = await this.tally();
+    const countOf = async (type: JobType): Promise<number> => {
+      const { state, isPrioritized } = toKind(type) ?? {};
+      if (type === "repeat") return this.getJobSchedulersCount();
+      if (state === undefined) return 0;
+      if (state === "waiting") return isPrioritized ? prioritized : counts.waiting - prioritized;
+      if (state !== "delayed" || dueBefore === undefined) return counts[state];
+      if (dueBefore <= 0) return 0;
+      const dueUntil = Math.min(dueBefore - 1, 8.64e15);
+      return (await this.#select({ state, dueUntil }, Number.MAX_SAFE_INTEGER, 1)).skipped;
+    };
+    return Promise.all(types.map(countOf));
+  }
+
+  async getJobSchedulersCount(): Promise<number> {
+    const request = { queue: this.queue, skip: 0, limit: 0, isReversed: false };
+    return (await this.link.read((machine) => machine.seriesPage(request))).count;
+  }
+
+  async getCountsPerPriority(priorities: number[]): Promise<number[]> {
+    const counts: number[] = [];
+    while (counts.length < priorities.length) {
+      counts.push(...(await this.tally(priorities.slice(counts.length, counts.length + MAX_BULK_SIZE))).byPriority);
+    }
+    return counts;
+  }
+
+  async getRanges(types: JobType[], start = 0, end = 1, asc = false): Promise<[string][]> {
+    const counts = start < 0 || end < -1 ? await this.getCounts(types) : [];
+    const ranges = types.map(async (type, i) => {
+      const kind = toKind(type);
+      const { skip, limit } = toRange(start, end, counts[i] ?? Number.MAX_SAFE_INTEGER);
+      if (kind === null || limit === 0) return [];
+      const { ids } = await this.#select({ ...kind, isReversed: !asc }, skip, limit);
+      // BullMQ reverses these two lists again, because Redis stores them with the newest job first.
+      return asc && (kind.state === "active" || kind.isPrioritized === false) ? ids.reverse() : ids;
+    });
+    return (await Promise.all(ranges)) as [string][];
+  }
+
+  async #select(selection: Omit<Selection, "queue" | "cursor" | "limit">, skip: number, limit: number) {
+    const found = { ids: [] as string[], skipped: 0 };
+    let cursor: Selection["cursor"] = null;
+    do {
+      const rest: Selection & { skip: number } = {
+        ...selection,
+        queue: this.queue,
+        cursor,
+        skip: skip - found.skipped,
+        limit: limit - found.ids.length,
+      };
+      const { ids, skipped, next } = await this.link.read((machine) => machine.ids(rest));
+      found.ids.push(...ids);
+      found.skipped += skipped;
+      cursor = next;
+    } while (cursor !== null && found.ids.length < limit);
+    return found;
+  }
+
+  /** Returns the children of a job by their kind. */
+  async #children(id: string, withResults: boolean): Promise<Record<keyof DependenciesOpts, DependencyView[]>> {
+    const byKind: Record<keyof DependenciesOpts, DependencyView[]> = {
+      processed: [],
+      unprocessed: [],
+      ignored: [],
+      failed: [],
+    };
+    for (let first = 0, count = Number(isJobId(id)); first < count; ) {
+      const answer = await this.link.read((machine) =>
+        machine.dependencies({ queue: this.queue, id, first, withResults }),
+      );
+      for (const child of answer.page) {
+        const kind = kindOfChild(child);
+        if (kind !== null) byKind[kind].push(child);
+      }
+      [first, count] = [first + answer.page.length, answer.count];
+    }
+    return byKind;
+  }
+
+  async getDependencies(id: string, options: DependenciesOpts = {}): Promise<Dependencies> {
+    const kinds = Object.keys(CURSORS) as (keyof DependenciesOpts)[];
+    const asked = kinds.filter((kind) => options[kind]);
+    const children = await this.#children(id, asked.length === 0 || asked.includes("processed"));
+    if (asked.length === 0) return Object.assign({}, ...kinds.map((kind) => toDependencies(kind, children[kind])));
+    const pages = asked.map((kind) => {
+      const { cursor = 0, count = DEFAULT_PAGE_SIZE } = options[kind] ?? {};
+      const next = cursor + count < children[kind].length ? cursor + count : 0;
+      return { ...toDependencies(kind, children[kind].slice(cursor, cursor + count)), [CURSORS[kind]]: next };
+    });
+    return Object.assign({}, ...pages);
+  }
+
+  async getDependencyCounts(id: string, kinds: string[]): Promise<number[]> {
+    const children = await this.#children(id, false);
+    return kinds.map((kind) => children[kind as keyof DependenciesOpts]?.length ?? 0);
+  }
+
+  async getProcessedChildrenValues(id: string): Promise<Record<string, string>> {
+    const { processed } = await this.#children(id, true);
+    return Object.fromEntries(processed.map((child) => [toJobKey(child), resultOf(child)]));
+  }
+
+  async getIgnoredChildrenFailures(id: string): Promise<Record<string, string>> {
+    return toDependencies("ignored", (await this.#children(id, false)).ignored).ignored ?? {};
+  }
+
+  /** @param key `toKey` of a job's id with `:processed` or `:dependencies` */
+  async paginate(
+    key: string,
+    options: { start: number; end: number; fetchJobs?: boolean },
+  ): ReturnType<IQueueBackend["paginate"]> {
+    const [, id, list] = /^(.*):(processed|dependencies)$/s.exec(key.slice(this.toKey("").length)) ?? [];
+    if (id === undefined) throw notSupported(`paging through "${key}"`, "Use `getJobs` or `getDependencies`.");
+    const isProcessed = list === "processed";
+    const all = (await this.#children(id, isProcessed))[isProcessed ? "processed" : "unprocessed"];
+    const { skip, limit } = toRange(options.start, options.end, all.length);
+    const page = all.slice(skip, skip + limit);
+    const items = page.map((child) => ({
+      id: toJobKey(child),
+      ...(isProcessed && { v: JSON.parse(resultOf(child)) }),
+    }));
+    const records = await Promise.all(
+      options.fetchJobs ? page.map((child) => this.findJob(child.id, child.queue)) : [],
+    );
+    return {
+      cursor: "0",
+      items,
+      total: all.length,
+      jobs: records.flatMap((one) => (one === null ? [] : [toJobJson(one)])),
+    };
+  }
+
+  async getQueueMeta(): Promise<Record<string, string>> {
+    const { isPaused, limits } = await this.tally();
+    const { concurrency, rateLimit } = limits;
+    return {
+      ...this.ownMeta,
+      ...(isPaused && { paused: "1" }),
+      ...(typeof concurrency === "number" && { concurrency: `${concurrency}` }),
+      ...(rateLimit && { max: `${rateLimit.max}`, duration: `${rateLimit.durationMs}` }),
+    };
+  }
+
+  async getQueueMetaFields(fields: string[]): Promise<(string | null)[]> {
+    const meta = await this.getQueueMeta();
+    return fields.map((field) => meta[field] ?? null);
+  }
+
+  async getQueueMetaField(field: string): Promise<string | null> {
+    return (await this.getQueueMeta())[field] ?? null;
+  }
+
+  async hasQueueMetaField(field: string): Promise<boolean> {
+    return field in (await this.getQueueMeta());
+  }
+
+  async isMaxed(): Promise<boolean> {
+    const { counts, limits } = await this.tally();
+    return counts.active >= (limits.concurrency ?? Number.POSITIVE_INFINITY);
+  }
+
+  /** Returns the time until the rate limit has room. As in Redis, -2 means that no period of any limit runs. */
+  async getRateLimitTtl(maxJobs?: number): Promise<number> {
+    const { throttle, limits, limitedMs } = await this.tally();
+    const max = maxJobs || limits.rateLimit?.max;
+    if (max === undefined) return throttle === null ? -2 : Math.ceil(throttle.leftMs);
+    return Math.ceil(Math.max(limitedMs, throttle !== null && throttle.starts >= max ? throttle.leftMs : 0));
+  }
+
+  /** Returns the cluster's statistics, which cover the whole minutes of the last hour, the newest first. */
+  async getMetrics(type: "completed" | "failed", start = 0, end = -1): Promise<[string[], string[], number]> {
+    const ends = await this.link.read((machine) => machine.ends({ queue: this.queue }));
+    if (ends === null || ends[type] === 0) return [[], [], 0];
+    const [current = 0, ...minutes] = ends.minutes
+      .map(([completed, failed]) => (type === "completed" ? completed : failed))
+      .reverse();
+    // The series begins with the first job.
+    const isComplete = minutes.reduce((sum, count) => sum + count, current) === ends[type];
+    const points = isComplete ? minutes.slice(0, minutes.findLastIndex((count) => count > 0) + 1) : minutes;
+    const { skip, limit } = toRange(start, end, points.length);
+    const meta = [ends[type], programTimeMs(), ends[type] - current];
+    return [meta.map(String), points.slice(skip, skip + limit).map(String), points.length];
+  }
+}

@@ -1,0 +1,315 @@
+/** The layer of the backend that adds, changes and removes jobs, and controls a queue. */
+
+import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
+import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
+import { isJobId, MAX_BULK_SIZE } from "../../features/queue/machine/arguments.ts";
+import type { Added, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
+import type { SweepRequest } from "../../features/queue/machine/primitives/sweep.ts";
+import { LOG_IS_FULL } from "../../features/queue/options.ts";
+import {
+  byteLengthOf,
+  MAX_GROWN_FLOW_SIZE,
+  MAX_LINE_LENGTH,
+  MAX_PROGRESS_BYTES,
+} from "../../features/queue/records.ts";
+import { isName } from "../../features/shared/checks.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { programTimeMs } from "../../platform/runtime/clock.ts";
+import type { Machine } from "./connection.ts";
+import { bullError, CODES, notSupported } from "./errors.ts";
+import { Getters, toKind } from "./getters.ts";
+import { cut, toDelayMs, toLinkedEntry, toQueueName } from "./translate.ts";
+
+type FlowEntries = Parameters<IQueueBackend["addFlow"]>[0];
+
+/** The size of the jobs in one command of `addBulk`, and an estimate for a job without its data and metadata. */
+const MAX_BULK_BYTES = 500_000;
+const ENTRY_BYTES = 300;
+/** BullMQ's default for `streams.events.maxLen`. */
+const DEFAULT_MAX_EVENTS = 10_000;
+const EVENTS_ARE_BOUNDED = "The cluster itself keeps only the most recent events of all queues.";
+
+const kindOfProblem = ({ problem }: Exclude<Added, string>) => (problem === "no-parent" ? "noParent" : "otherParent");
+
+function toId(added: Added, { parentKey = "" }: JobJson): string {
+  if (typeof added !== "string") throw bullError(kindOfProblem(added), parentKey, "addJob");
+  return added;
+}
+
+function toBatches(entries: readonly LinkedEntry[]): LinkedEntry[][] {
+  const batches: LinkedEntry[][] = [];
+  let bytes = Number.POSITIVE_INFINITY;
+  for (const entry of entries) {
+    const size = ENTRY_BYTES + byteLengthOf(entry.data) + (entry.metadata?.length ?? 0);
+    bytes += size;
+    if (bytes > MAX_BULK_BYTES || batches.at(-1)?.length === MAX_BULK_SIZE) {
+      batches.push([]);
+      bytes = size;
+    }
+    batches.at(-1)?.push(entry);
+  }
+  return batches;
+}
+
+const toTime = (timeMs: number): number => Math.min(Math.max(0, Math.floor(timeMs)), 8.64e15);
+
+export abstract class Producer extends Getters {
+  async addJob(job: JobJson, id: string): Promise<string> {
+    const request = { queue: this.queue, jobs: [toLinkedEntry(job, id)] };
+    const [added] = await this.link.sendOneInTurn((machine) => machine.add(request));
+    return toId(added as Added, job);
+  }
+
+  /** As with Redis, a job that can't be added does not keep the others from being added. */
+  async addJobs(
+    jobs: { job: JobJson; jobId: string }[],
+    onAdded?: (index: number, id: string) => void,
+  ): Promise<string[]> {
+    const batches = toBatches(jobs.map(({ job, jobId }) => toLinkedEntry(job, jobId)));
+    const all: Added[] = [];
+    await this.link.sendInTurn(async (machine, release) => {
+      for (const batch of batches) {
+        const adding = machine.add({ queue: this.queue, jobs: batch });
+        if (batch === batches.at(-1)) release();
+        for (const added of await adding) {
+          if (typeof added === "string") onAdded?.(all.length, added);
+          all.push(added);
+        }
+      }
+    });
+    return jobs.map(({ job }, i) => toId(all[i] as Added, job));
+  }
+
+  async addFlow(entries: FlowEntries): Promise<[Error | null, string | number][]> {
+    if (entries.length > MAX_GROWN_FLOW_SIZE) {
+      const problem = `One call can add ${MAX_GROWN_FLOW_SIZE} jobs of flows, and this one has ${entries.length}.`;
+      throw new ConclaveError("TOO_LARGE", `${problem} Let each child do more work, or add several flows.`);
+    }
+    const jobs = entries.map(({ jobData, jobId, parentKeyOpts, prefix, queueName }) => ({
+      ...toLinkedEntry(jobData, jobId, parentKeyOpts.addToWaitingChildren),
+      queue: toQueueName(`${prefix}:${queueName}`),
+    }));
+    const [root] = jobs;
+    if (root === undefined) return [];
+    const { callOrder } = this.link.queues;
+    const all = await this.link.send((machine) =>
+      callOrder.start(root.queue, {}, () => machine.add({ queue: root.queue, jobs })),
+    );
+    return all.map((added) => [null, typeof added === "string" ? added : CODES[kindOfProblem(added)]]);
+  }
+
+  /** Sends a command for one job. If it answers false or null, throws the error that the job's state explains. */
+  async #edit<T>(id: string, operation: string, command: (machine: Machine) => Promise<T>, state?: string) {
+    const answer = isJobId(id) && (await this.link.send(command));
+    if (answer) return answer;
+    const exists = state !== undefined && (await this.findJob(id)) !== null;
+    throw bullError(exists ? "otherState" : "noJob", id, operation, state);
+  }
+
+  async updateData<T, R, N extends string>({ id = "" }: MinimalJob<T, R, N>, value: T): Promise<void> {
+    const data = encodeJsonData(JSON.stringify(value) ?? "{}");
+    await this.#edit(id, "updateData", (machine) => machine.updateData({ queue: this.queue, id, data }));
+  }
+
+  async updateProgress(id: string, value: JobProgress): Promise<void> {
+    const progress = encodeJson("progress", JSON.stringify(value) ?? "0", MAX_PROGRESS_BYTES);
+    await this.#edit(id, "updateProgress", (machine) => machine.updateProgress({ queue: this.queue, id, progress }));
+  }
+
+  async addLog(id: string, row: string, keepLogs?: number): Promise<number> {
+    const request = { queue: this.queue, id, line: cut(String(row), MAX_LINE_LENGTH), keep: keepLogs || undefined };
+    const { count, isFull } = await this.#edit(id, "addLog", (machine) => machine.log(request));
+    if (isFull) this.link.warn("log-full", `Job "${id}" ${LOG_IS_FULL}`);
+    return count;
+  }
+
+  async clearLogs(id: string, keepLogs = 0): Promise<void> {
+    await this.link.send((machine) => machine.trimLog({ queue: this.queue, id, keep: keepLogs }));
+  }
+
+  async changeDelay(id: string, delay: number): Promise<void> {
+    const request = { queue: this.queue, id, delayMs: toDelayMs(delay), onlyDelayed: true, at: programTimeMs() };
+    await this.#edit(id, "changeDelay", (machine) => machine.changeDelay(request), "delayed");
+  }
+
+  async promote(id: string): Promise<void> {
+    const request = { queue: this.queue, id, delayMs: 0, onlyDelayed: true };
+    if (!(await this.link.send((machine) => machine.changeDelay(request))))
+      throw bullError("otherState", id, "promote", "delayed");
+  }
+
+  async changePriority(id: string, priority = 0, lifo = false): Promise<void> {
+    const request = { queue: this.queue, id, priority, isFirst: lifo };
+    await this.#edit(id, "changePriority", (machine) => machine.changePriority(request));
+  }
+
+  async retryFinishedJob<T, R, N extends string>(
+    { id = "", opts }: MinimalJob<T, R, N>,
+    state: "failed" | "completed",
+    options: RetryOptions = {},
+  ): Promise<void> {
+    const resets = { resetsAttempts: options.resetAttemptsMade, resetsStarts: options.resetAttemptsStarted };
+    const request = { queue: this.queue, id, state, isFirst: Boolean(opts.lifo && !opts.priority), ...resets };
+    await this.#edit(id, "reprocessJob", (machine) => machine.requeue(request), state);
+  }
+
+  async remove(given: string, removeChildren: boolean): Promise<number> {
+    const id = String(given);
+    if (!isJobId(id)) return 1;
+    const request = { queue: this.queue, id, scope: removeChildren ? "tree" : "job" } as const;
+    const answer = await this.link.sendOneInTurn((machine) => machine.removeTree(request));
+    if (answer === "scheduled") throw bullError("scheduled", id, "removeJob");
+    return Number(answer === "removed");
+  }
+
+  async removeUnprocessedChildren(id: string): Promise<void> {
+    await this.link.send((machine) => machine.removeTree({ queue: this.queue, id, scope: "pending-children" }));
+  }
+
+  async removeChildDependency(id: string, parentKey: string | undefined): Promise<boolean> {
+    const operation = "removeChildDependency";
+    const link = (await this.findJob(id))?.parent;
+    // A key does not tell where the id begins if the id has colons, so the stored link is the better source.
+    const key = this.parseNodeKey(parentKey ?? "");
+    const parent = {
+      queue: link?.queue ?? toQueueName(`${key.prefix}:${key.queueName}`),
+      id: link?.id ?? (key.id || "?"),
+    };
+    const answer = await this.link.send((machine) => machine.detach({ queue: this.queue, id, parent }));
+    if (answer === "no-job") throw bullError("noJob", id, operation);
+    if (answer === "no-parent") throw bullError("noParent", `${parentKey}`, operation);
+    return answer === "detached";
+  }
+
+  async removeDeduplicationKey(id: string, job?: string): Promise<number> {
+    const request = { queue: this.queue, id, job };
+    return Number(isName(id) && (await this.link.sendOneInTurn((machine) => machine.releaseDeduplication(request))));
+  }
+
+  deleteDeduplicationKey(id: string): Promise<number> {
+    return this.removeDeduplicationKey(id);
+  }
+
+  async pause(isPaused: boolean): Promise<void> {
+    const request = { queue: this.queue };
+    await this.link.sendOneInTurn((machine) => (isPaused ? machine.pause(request) : machine.resume(request)));
+  }
+
+  async drain(withDelayed: boolean): Promise<void> {
+    await this.link.sendInTurn(async (machine) => {
+      const { queue } = this;
+      let drain = await machine.drain({ queue, states: withDelayed ? ["waiting", "delayed"] : ["waiting"] });
+      while (!drain.isDone)
+        drain = (await machine.continueDrain({ queue, id: drain.id })) ?? { ...drain, isDone: true };
+    });
+  }
+
+  /** Changes up to `limit` jobs of one type, the oldest first. Returns their ids. */
+  #sweep(type: string, request: Pick<SweepRequest, "action" | "until" | "limit">): Promise<string[]> {
+    const kind = toKind(type);
+    return this.link.sendInTurn(async (machine) => {
+      const all: string[] = [];
+      for (let cursor: SweepRequest["cursor"] = null; kind !== null && all.length < request.limit; ) {
+        const rest: SweepRequest = {
+          ...request,
+          ...kind,
+          queue: this.queue,
+          cursor,
+          limit: request.limit - all.length,
+        };
+        const { ids, next } = await machine.sweep(rest);
+        all.push(...ids);
+        if (next === null) break;
+        cursor = next;
+      }
+      return all;
+    });
+  }
+
+  async cleanJobsByState(state: string, timestamp: number, limit = 0): Promise<string[]> {
+    const ids = await this.#sweep(state, {
+      action: "remove",
+      until: toTime(timestamp),
+      limit: limit || Number.MAX_SAFE_INTEGER,
+    });
+    await this.publishEvent({ event: "cleaned", count: ids.length });
+    return ids;
+  }
+
+  /** Retries all jobs in one call, so that a job which fails again at once is not retried twice. */
+  async retryFinishedJobs(state = "failed", _count?: number, timestamp = programTimeMs()): Promise<number> {
+    const [limit = 0] = await this.getCounts([state as "failed"]);
+    await this.#sweep(state, { action: "enqueue", until: toTime(timestamp), limit });
+    return 0;
+  }
+
+  async promoteJobs(): Promise<number> {
+    const [limit = 0] = await this.getCounts(["delayed"]);
+    await this.#sweep("delayed", { action: "enqueue", limit });
+    return 0;
+  }
+
+  async obliterate({ force }: { force: boolean }): Promise<number> {
+    const answer = await this.link.sendOneInTurn((machine) =>
+      machine.obliterate({ queue: this.queue, force: Boolean(force) }),
+    );
+    if (answer === "not-paused") throw new Error("Cannot obliterate non-paused queue");
+    if (answer === "has-active") throw new Error("Cannot obliterate queue with active jobs");
+    return Number(answer === "more");
+  }
+
+  async setQueueMeta(values: Record<string, string | number>): Promise<number> {
+    const { concurrency, max, duration, ...others } = values;
+    for (const [field, value] of Object.entries(others)) {
+      if (field === "opts.maxLenEvents" && value !== DEFAULT_MAX_EVENTS) {
+        this.link.warn("max-events", `The option \`streams.events.maxLen\` has no effect. ${EVENTS_ARE_BOUNDED}`);
+      } else if (field !== "version" && field !== "opts.maxLenEvents") {
+        throw notSupported(`the field "${field}" in the metadata of a queue`, "Store it with `client.put`.");
+      }
+      this.ownMeta[field] = `${value}`;
+    }
+    const limits = {
+      ...(concurrency !== undefined && { concurrency: Number(concurrency) }),
+      ...(max !== undefined && { rateLimit: { max: Number(max), durationMs: Math.ceil(Number(duration)) } }),
+    };
+    if (Object.keys(limits).length > 0)
+      await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }));
+    return Object.keys(values).length;
+  }
+
+  async removeQueueMetaFields(fields: string[]): Promise<number> {
+    const limits = {
+      ...(fields.includes("concurrency") && { concurrency: null }),
+      ...(fields.includes("max") && { rateLimit: null }),
+    };
+    await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }));
+    for (const field of fields) delete this.ownMeta[field];
+    return fields.length;
+  }
+
+  async setRateLimit(durationMs: number): Promise<void> {
+    await this.link.send((machine) => machine.throttle({ queue: this.queue, durationMs }));
+  }
+
+  async removeRateLimitKey(): Promise<number> {
+    return Number(await this.link.send((machine) => machine.throttle({ queue: this.queue, durationMs: 0 })));
+  }
+
+  async publishEvent(fields: Record<string, string | number>): Promise<string> {
+    const text = JSON.stringify(Object.entries(fields).flat().map(String));
+    return `${await this.link.sendOneInTurn((machine) => machine.announce({ queue: this.queue, text }))}-0`;
+  }
+
+  async trimEvents(): Promise<number> {
+    throw notSupported("`trimEvents`", `Remove the call. ${EVENTS_ARE_BOUNDED}`);
+  }
+
+  /** These two remove leftovers in Redis. The cluster has none. */
+  async removeOrphanedJobs(): Promise<number> {
+    return 0;
+  }
+
+  async removeDeprecatedPriorityKey(): Promise<number> {
+    return 0;
+  }
+}

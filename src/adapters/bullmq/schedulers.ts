@@ -1,0 +1,147 @@
+/**
+ * The layer of the backend for job schedulers. Each is a series of the queue, see `machine/primitives/series.ts`. BullMQ
+ * computes the times of cron patterns, and leaves those of intervals to its backend.
+ */
+
+import type { JobsOptions, RepeatableOptions } from "bullmq";
+import type { SeriesRequest } from "../../features/queue/machine/primitives/series.ts";
+import { isName } from "../../features/shared/checks.ts";
+import { programTimeMs } from "../../platform/runtime/clock.ts";
+import { bullError } from "./errors.ts";
+import { Producer } from "./producer.ts";
+import { toEntry, toRange } from "./translate.ts";
+
+/** What a scheduler stores. `data` and `opts` are JSON. */
+interface Template extends RepeatableOptions {
+  readonly data: string;
+  readonly opts: string;
+}
+
+/** The number of following times that a new scheduler tries, while a kept job has the id of its first job. */
+const MAX_SKIPPED_TIMES = 32;
+
+/** Returns the first time after `nowMs` that is `offset` past a multiple of `every`. */
+const alignedAfter = (nowMs: number, every: number, offset: number): number => {
+  const timeMs = nowMs - (nowMs % every) + offset;
+  return timeMs > nowMs ? timeMs : timeMs + every;
+};
+
+/** Returns the time of an interval's next job. Times that have passed are skipped. */
+function nextTimeOf(
+  { every = 1, offset, startDate }: RepeatableOptions,
+  lastMs: number | undefined,
+  nowMs: number,
+): number {
+  if (lastMs !== undefined)
+    return Math.floor(lastMs + every < nowMs ? alignedAfter(nowMs, every, offset ?? 0) : lastMs + every);
+  if (startDate) return Math.max(startDate, nowMs);
+  return offset ? Math.floor(alignedAfter(nowMs, every, offset)) : nowMs;
+}
+
+export abstract class Schedulers extends Producer {
+  async addJobScheduler(
+    id: string,
+    patternMs: number,
+    data: string,
+    templateOptions: JobsOptions,
+    repetition: RepeatableOptions,
+    jobOptions: JobsOptions,
+  ): Promise<[string, number]> {
+    const { every } = repetition;
+    return this.link.sendInTurn(async (machine) => {
+      for (let skipped = 0; ; ) {
+        const series = await machine.series({ queue: this.queue, id });
+        const old: Template | undefined = series === null ? undefined : JSON.parse(series.template);
+        const nowMs = programTimeMs();
+        const lastMs = old?.every === every ? series?.timeMs : undefined;
+        const keepsTime = series?.isReplaceable && lastMs !== undefined;
+        const firstMs = every ? (keepsTime ? lastMs : nextTimeOf(repetition, lastMs, nowMs)) : patternMs;
+        const timeMs = firstMs + skipped * (every ?? 0);
+        const offset = repetition.offset || (series?.isReplaceable ? old?.offset : every ? firstMs % every : 0);
+        const template = { ...repetition, offset, data, opts: JSON.stringify(templateOptions) } as Template;
+        const previous = series && { job: series.job, isReplaced: series.isReplaceable };
+        const request = {
+          ...this.#toRequest(id, template, timeMs, jobOptions),
+          previous,
+          template: JSON.stringify(template),
+        };
+        const answer = await machine.addToSeries(request);
+        if (answer === "added") return [request.job.id, Math.max(0, timeMs - nowMs)];
+        if (answer === "changed") continue;
+        if (!every || ++skipped > MAX_SKIPPED_TIMES)
+          throw bullError(every ? "slotsTaken" : "idTaken", id, "addJobScheduler");
+      }
+    });
+  }
+
+  /** Adds the job after the one that a worker has taken. Returns null if that was not the scheduler's most recent job. */
+  updateJobSchedulerNextMillis(
+    id: string,
+    patternMs: number,
+    _data: string,
+    jobOptions: JobsOptions,
+    takenId?: string,
+  ): Promise<string | null> {
+    return this.link.insist(async (machine) => {
+      const series = await machine.series({ queue: this.queue, id });
+      if (series === null || series.job !== takenId) return null;
+      const template: Template = JSON.parse(series.template);
+      const timeMs = template.every ? nextTimeOf(template, series.timeMs, programTimeMs()) : patternMs;
+      const request = {
+        ...this.#toRequest(id, template, timeMs, jobOptions),
+        previous: { job: series.job, isReplaced: false },
+      };
+      return (await machine.addToSeries(request)) === "added" ? request.job.id : null;
+    });
+  }
+
+  #toRequest(
+    id: string,
+    { name, data }: Template,
+    timeMs: number,
+    options: JobsOptions,
+  ): Omit<SeriesRequest, "previous"> {
+    const [jobId, timestamp] = [`repeat:${id}:${timeMs}`, programTimeMs()];
+    const opts = { ...options, jobId, timestamp, delay: Math.max(0, timeMs - timestamp) };
+    const job = toEntry({ name, data, opts, timestamp, repeatJobKey: id }, jobId);
+    return { queue: this.queue, id, timeMs, job: { ...job, id: jobId } };
+  }
+
+  /** Returns 0 if the scheduler was removed, and 1 if there was none. */
+  async removeJobScheduler(id: string): Promise<number> {
+    return Number(
+      !(isName(id) && (await this.link.sendOneInTurn((machine) => machine.removeSeries({ queue: this.queue, id })))),
+    );
+  }
+
+  /** Returns the fields of a scheduler as a flat list of names and values, and the time of its next job. */
+  async getJobScheduler(id: string): Promise<[string[] | null, string | null]> {
+    const series = isName(id) ? await this.link.read((machine) => machine.series({ queue: this.queue, id })) : null;
+    if (series === null) return [null, null];
+    const fields = Object.entries({ ...JSON.parse(series.template), ic: series.count });
+    const given = fields.filter(([name, value]) => value !== null && (value !== "{}" || name === "name"));
+    return [given.flat().map(String), `${series.timeMs}`];
+  }
+
+  async getJobSchedulerData(id: string): Promise<Record<string, string>> {
+    const fields = (await this.getJobScheduler(id))[0] ?? [];
+    return Object.fromEntries(fields.flatMap((name, i) => (i % 2 === 0 ? [[name, fields[i + 1] ?? ""]] : [])));
+  }
+
+  async isJobScheduler(id: string): Promise<boolean> {
+    return (await this.getJobScheduler(id))[1] !== null;
+  }
+
+  /** Returns a flat list of ids and times. */
+  async getJobSchedulersRange(start: number, end: number, asc: boolean): Promise<string[]> {
+    const { skip, limit } = toRange(start, end, await this.getJobSchedulersCount());
+    const all: (readonly [string, number])[] = [];
+    while (all.length < limit) {
+      const request = { queue: this.queue, skip: skip + all.length, limit: limit - all.length, isReversed: !asc };
+      const { page } = await this.link.read((machine) => machine.seriesPage(request));
+      if (page.length === 0) break;
+      all.push(...page);
+    }
+    return all.flat().map(String);
+  }
+}
