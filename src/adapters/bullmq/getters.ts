@@ -45,9 +45,9 @@ const resultOf = ({ id, outcome }: DependencyView): string => toReturnValue(id, 
 
 function toDependencies(kind: keyof DependenciesOpts, children: readonly DependencyView[]): Dependencies {
   if (kind === "unprocessed" || kind === "failed") return { [kind]: children.map(toJobKey) };
-  const valueOf = (child: DependencyView) =>
+  const toValue = (child: DependencyView) =>
     kind === "ignored" ? (child.outcome?.reason ?? "") : JSON.parse(resultOf(child));
-  return { [kind]: Object.fromEntries(children.map((child) => [toJobKey(child), valueOf(child)])) };
+  return { [kind]: Object.fromEntries(children.map((child) => [toJobKey(child), toValue(child)])) };
 }
 
 export abstract class Getters extends Connection {

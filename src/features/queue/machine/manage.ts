@@ -148,7 +148,10 @@ function changePause(state: State, of: OfGroup, change: (old: Pause | null) => P
   context.useReserve();
   const queue = openQueue(state, of.queue, context);
   const group = of.group === undefined ? null : groupRow(queue, of.group);
-  if (group !== null) return updateGroup(queue, { ...group, pause: change(group.pause) }, context);
+  if (group !== null) {
+    updateGroup(queue, { ...group, pause: change(group.pause) }, context);
+    return;
+  }
   queue.update({ pause: change(queue.row.pause) });
   notify(queue, { type: queue.row.pause === null ? "resumed" : "paused" }, context);
 }
