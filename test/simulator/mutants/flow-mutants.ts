@@ -86,7 +86,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/manage.ts",
-        find: '  reportToParent(queue, job, { state: "failed", reason: "it was removed" }, context);\n',
+        find: "  reportRemoval(queue, job, context);\n",
         replace: "",
       },
     ],

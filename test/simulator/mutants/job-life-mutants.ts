@@ -29,8 +29,8 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/transition.ts",
-        find: "cause: job.cause }",
-        replace: 'cause: job.cause === "stalled" ? undefined : job.cause }',
+        find: "cause: job.cause,",
+        replace: 'cause: job.cause === "stalled" ? undefined : job.cause,',
       },
     ],
   },

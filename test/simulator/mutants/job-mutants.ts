@@ -40,8 +40,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "if (keepOf(job, job.state)?.count === 0) this.#keepOutcome(queue, job, context);",
-        replace: "if (keepOf(job, job.state)?.count === 0) return;",
+        find: "      this.#keepOutcome(queue, job, context);\n    } else {",
+        replace: "    } else {",
       },
     ],
   },
@@ -150,7 +150,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "withoutAttempt(job), request.delayMs",
+        find: "withUncountedStart(job), request.delayMs",
         replace: "job, request.delayMs",
       },
     ],

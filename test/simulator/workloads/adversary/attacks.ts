@@ -141,8 +141,21 @@ const ARGS: Readonly<Record<string, object>> = {
       nextMs: 2,
     },
     ...{ cron: "* * * * *", timeZone: "UTC", missed: "skip", priority: 0, timeMs: 1 },
+    ...{ line: VALUE, start: 0, end: -1, labels: ["a", "b"], text: VALUE, scope: "tree", action: "remove" },
+    ...{ force: true, previous: null, template: VALUE, skip: 0, priorities: [1], withResults: true, isReversed: false },
   },
   schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },
+};
+
+const ENTRY = { id: "b", data: BYTES, delayMs: 0, createdAt: 0 };
+
+/** The arguments of single commands, for fields that have another type in other commands of the machine. */
+const OWN_ARGS: Readonly<Record<string, object>> = {
+  "queues.add": { jobs: [{ ...ENTRY, parent: { queue: ADVERSARY, id: "a", onFailure: "wait" } }] },
+  "queues.addToSeries": { job: ENTRY },
+  "queues.detach": { id: "b", parent: { queue: ADVERSARY, id: "a" } },
+  "queues.requeue": { state: "failed" },
+  "queues.trimLog": { keep: 1 },
 };
 
 /**
@@ -155,7 +168,7 @@ function argsOf({ name: machine, key = "", args: schemas }: AnyMachine, name: st
     const result = schemas?.[name]?.["~standard"].validate(value) as { readonly issues?: readonly Issue[] } | undefined;
     return result?.issues?.[0];
   };
-  const args: Record<string, unknown> = { ...ARGS[machine], [key]: ADVERSARY };
+  const args: Record<string, unknown> = { ...ARGS[machine], ...OWN_ARGS[`${machine}.${name}`], [key]: ADVERSARY };
   for (let issue = findIssue(args); issue !== undefined; issue = findIssue(args)) {
     const field = issue.path?.[0]?.key;
     if (field === undefined && findIssue(undefined) === undefined) return undefined;

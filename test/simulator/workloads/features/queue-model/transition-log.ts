@@ -26,20 +26,20 @@ export interface LoggedTransition {
 const TABLE: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   null: { waiting: "added", delayed: "added", "waiting-children": "added" },
   waiting: {
-    waiting: "replaced updated",
+    waiting: "replaced updated progress",
     delayed: "replaced rescheduled",
     active: "started",
     failed: "failed",
     null: "removed skipped",
   },
   delayed: {
-    waiting: "due replaced rescheduled",
-    delayed: "replaced rescheduled updated",
+    waiting: "due replaced rescheduled child-finished",
+    delayed: "replaced rescheduled updated progress",
     failed: "failed",
     null: "removed skipped",
   },
   "waiting-children": {
-    "waiting-children": "child-finished updated",
+    "waiting-children": "child-finished updated progress",
     waiting: "child-finished",
     delayed: "child-finished",
     failed: "failed",
@@ -49,12 +49,13 @@ const TABLE: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     active: "progress cancelling updated",
     waiting: "attempt-failed returned",
     delayed: "attempt-failed returned",
+    "waiting-children": "returned",
     completed: "completed",
     failed: "failed",
     null: "skipped",
   },
-  completed: { completed: "updated", null: "removed" },
-  failed: { failed: "updated", waiting: "retried", "waiting-children": "retried", null: "removed" },
+  completed: { completed: "updated progress", waiting: "retried", null: "removed" },
+  failed: { failed: "updated progress", waiting: "retried", "waiting-children": "retried", null: "removed" },
 };
 
 type Context = Pick<WorkloadContext, "report"> & { readonly log: LogObserver };
