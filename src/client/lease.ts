@@ -390,7 +390,11 @@ export class LeaseHandle implements Lease {
 }
 
 /** Resolves when the promise does, or after `delayMs` at the latest. The promise must not reject. */
-export const waitAtMost = ({ clock }: ClientEnvironment, delayMs: number, promise: Promise<unknown>): Promise<void> =>
+export const waitAtMost = (
+  { clock }: Pick<ClientEnvironment, "clock">,
+  delayMs: number,
+  promise: Promise<unknown>,
+): Promise<void> =>
   new Promise((resolve) => {
     const timer = clock.setTimer(delayMs, resolve);
     void promise.then(() => {

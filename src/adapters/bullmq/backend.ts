@@ -286,7 +286,7 @@ export class Backend extends Schedulers implements IQueueBackend {
       const answer = await this.link.insist((machine) => machine.waitForChildren({ ...attempt, child }));
       if (answer === "aborted") throw bullError("failedChildren", id, operation);
       isWaiting = answer === "waiting";
-      return answer !== "lost";
+      return isWaiting || answer === "no-children";
     });
     return isWaiting;
   }

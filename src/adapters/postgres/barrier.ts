@@ -7,7 +7,7 @@
  */
 
 import { queues } from "../../features/queue/machine/machine.ts";
-import type { NewJob } from "../../features/queue/machine/producers.ts";
+import type { Descendant, NewJob } from "../../features/queue/machine/producers.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { busy, shorten } from "../../platform/errors.ts";
 import { linkAbort } from "../../platform/runtime/abort.ts";
@@ -111,9 +111,13 @@ function readCall(bytes: Uint8Array): Call | null {
     const call = decodeCall(bytes, queues);
     if (call.type !== "command" && call.type !== "query") return null;
     const args = Object(call.args);
+    const queue = isName(args.queue) ? args.queue : "";
+    if (name === "waitForChildren" && args.descendants !== undefined) {
+      const targets = new Set<string>(args.descendants.map((child: Descendant) => child.queue));
+      return { type: call.type, queue, targets: [...targets].filter((name) => isName(name)), id: null };
+    }
     // A serial or a token names a job that is already in its queue.
     if (args.serial !== undefined || args.token !== undefined) return null;
-    const queue = isName(args.queue) ? args.queue : "";
     const jobs: readonly (NewJob & { readonly queue?: string })[] = PUSHES.has(name) ? (args.jobs ?? [args]) : [];
     const ofChildren = jobs.flatMap((job) => [job, ...(job.descendants ?? [])].map((one) => one.queue ?? queue));
     const targets = jobs.length === 0 ? [] : [...new Set([queue, ...ofChildren])].filter((name) => isName(name));

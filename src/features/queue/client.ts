@@ -100,7 +100,7 @@ export class WorkQueue<T> implements Queue<T> {
 
   #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
     const { visibilityTimeoutMs, maxAttempts } = this.#options;
-    return takeNext<T>(this.#client, { queue: this.name, visibilityTimeoutMs, maxAttempts }, signal);
+    return takeNext<T>(this.#client, { queue: this.name, visibilityTimeoutMs, maxAttempts }, this.#pusher, signal);
   }
 
   jobs(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
@@ -122,6 +122,11 @@ export class WorkQueue<T> implements Queue<T> {
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {
     checkOptions("queue.getJob", options, READ_OPTIONS);
     return this.#reader.getJob(toId(id), options);
+  }
+
+  async getJobLogs(id: string | number, options: ReadOptions = {}): Promise<string[] | null> {
+    checkOptions("queue.getJobLogs", options, READ_OPTIONS);
+    return this.#reader.getJobLogs(toId(id), options);
   }
 
   async getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]> {
@@ -228,6 +233,23 @@ export class WorkQueue<T> implements Queue<T> {
   async promote(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.promote", options, CALL_OPTIONS);
     return this.changeDelay(id, 0, options);
+  }
+
+  async changePriority(id: string | number, priority: number, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.changePriority", options, CALL_OPTIONS);
+    const request = { queue: this.name, id: toId(id), priority };
+    return this.#inOrder(options, () => this.#machine.changePriority(request, options));
+  }
+
+  async getDeduplicationJobId(id: string, options: ReadOptions = {}): Promise<string | null> {
+    checkOptions("queue.getDeduplicationJobId", options, READ_OPTIONS);
+    return translateRejections(this.#machine.deduplication({ queue: this.name, id: toId(id) }, options));
+  }
+
+  async removeDeduplicationKey(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.removeDeduplicationKey", options, CALL_OPTIONS);
+    const request = { queue: this.name, id: toId(id) };
+    return this.#inOrder(options, () => this.#machine.releaseDeduplication(request, options));
   }
 
   async remove(id: string | number, options: CallOptions = {}): Promise<boolean> {

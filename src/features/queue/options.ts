@@ -412,6 +412,3 @@ function toKeepJobs(owner: string, remove: JobOptions["removeOnFail"]): KeepJobs
     ...(ageMs === undefined ? {} : { ageMs: toDuration(ageMs) }),
   };
 }
-
-export const LOG_IS_FULL =
-  "has filled its log, so its oldest lines are dropped. Log less, or use your logging library.";

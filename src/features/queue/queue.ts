@@ -95,6 +95,8 @@ export interface Queue<T> {
   work(run: ((job: Job<T>) => unknown) | URL, options?: WorkOptions<T>): QueueWorker;
   /** Returns a job in any state. Returns null if the queue has no job with this id, or this client may not read it. */
   getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
+  /** Returns the lines that `job.log` has stored for a job, the oldest first. Returns null as `getJob` does. */
+  getJobLogs(id: string | number, options?: ReadOptions): Promise<string[] | null>;
   /**
    * Lists the jobs in one state. Waiting jobs are sorted by group, and then in the order in which they will be taken.
    * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they have waited, and
@@ -186,6 +188,23 @@ export interface Queue<T> {
   changeDelay(id: string | number, delayMs: number, options?: CallOptions): Promise<boolean>;
   /** Ends the delay of a job, like `changeDelay(id, 0)`. */
   promote(id: string | number, options?: CallOptions): Promise<boolean>;
+  /**
+   * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that priority.
+   * The children that the job already has keep their priorities. Returns false if no job has this id.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, also for an `ordered` job; `QUOTA_EXCEEDED`
+   */
+  changePriority(id: string | number, priority: number, options?: CallOptions): Promise<boolean>;
+  /**
+   * Returns the id of the job that holds an `id` of the option `deduplication`, or null. That is the job whose `ttlMs`
+   * has not passed, even if it has finished, or else the oldest unfinished job with this deduplication id.
+   */
+  getDeduplicationJobId(id: string, options?: ReadOptions): Promise<string | null>;
+  /**
+   * Frees a deduplication id, so that the next job with that id is added. The jobs that had the id stay, and can run at
+   * the same time as the next job. Returns false if no job holds the id.
+   */
+  removeDeduplicationKey(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Deletes a job, and its descendants that are neither active nor finished. Removing an unfinished child makes its
    * parent fail, unless the child is optional.

@@ -416,6 +416,7 @@ export interface AssignedJob extends StallRisk {
   readonly serial: number;
   readonly name: string | undefined;
   readonly group?: string;
+  readonly priority?: number;
   readonly data: Stored<JobData>;
   readonly createdAt: number;
   readonly hasChildren?: true;

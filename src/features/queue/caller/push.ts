@@ -57,6 +57,9 @@ const MAX_FLOW_BYTES = 1_000_000;
  */
 const ID_LENGTH = 16;
 
+/** The options that children inherit from their parent. */
+type Inherited = Pick<SentOptions, "group" | "priority">;
+
 /** Maps each result of `client.queue` to its pusher, so that the option `queue` of a child can be such an object. */
 const pushers = new WeakMap<object, Pusher>();
 
@@ -109,6 +112,19 @@ export class Pusher {
     const pushing = callOrder.startSeveral(queue, options, send);
     callOrder.track(queue, pushing);
     return pushing;
+  }
+
+  /**
+   * Checks and encodes the children of a job in this queue, with their own descendants.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`
+   */
+  toDescendants(children: readonly ChildJob[], parent: Inherited): Descendant[] {
+    const descendants: Descendant[] = [];
+    this.#addChildren(descendants, children, -1, parent, "children");
+    if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
+    checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
+    return descendants;
   }
 
   /**
@@ -206,12 +222,7 @@ export class Pusher {
       throw invalidArgument("A job with `children` can't replace another. Leave `replace` of `deduplication` out.");
     }
     const job = toNewJob(owner, this.#toJobId(options.id), encodeJobData(data), options, this.#defaults);
-    if (children.length === 0) return job;
-    const descendants: Descendant[] = [];
-    this.#addChildren(descendants, children, -1, job, "children");
-    if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
-    checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
-    return { ...job, descendants };
+    return children.length === 0 ? job : { ...job, descendants: this.toDescendants(children, job) };
   }
 
   /**
@@ -223,7 +234,7 @@ export class Pusher {
     all: Descendant[],
     children: readonly ChildJob[],
     parent: number,
-    { group, priority }: SentOptions,
+    { group, priority }: Inherited,
     path: string,
   ): void {
     for (const [i, child] of children.entries()) {

@@ -98,6 +98,12 @@ export class JobReader<T> {
     return job?.data === undefined ? null : toJobInfo(job);
   }
 
+  async getJobLogs(id: string, options: ReadOptions): Promise<string[] | null> {
+    if (!isJobId(id)) return null;
+    const request = { queue: this.#queue, id, start: 0, end: -1 };
+    return (await translateRejections(this.#client.machine().logs(request, options)))?.lines ?? null;
+  }
+
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
     const { state, limit = 100, after, name, group, isBrief, ...options } = given;
     const filter = { name, group: toSelectedGroup(group), isBrief };

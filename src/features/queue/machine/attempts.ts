@@ -241,6 +241,7 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     token: taken.token,
     ...stallRiskOf(job, attempt, taken),
     ...(options.group !== undefined && { group: options.group }),
+    ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
     ...(job.parent !== undefined && { hasParent: true }),
     ...(options.attempts !== undefined && { maxAttempts: options.attempts }),

@@ -38,14 +38,14 @@ export function waitForChildren(
   state: State,
   request: WaitRequest,
   context: Context,
-): "waiting" | "no-children" | "aborted" | "lost" {
+): "waiting" | "no-children" | "aborted" | "cancelled" | "lost" {
   const { descendants = [], child } = request;
   // Unlike the end of an attempt, new jobs must not use the reserve of the quota.
   const [queue, job] = findReported(state, request.queue, request, context, descendants.length === 0);
   if (job === undefined) return "lost";
   if (job.taken.isCancelled) {
     giveBack(queue, job, job, context);
-    return "lost";
+    return "cancelled";
   }
   if (job.children?.aborts) return "aborted";
   const children = descendants.length > 0 ? addDescendants(queue, job, descendants, context) : job.children;

@@ -4,6 +4,7 @@
 
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import type { OptionTypes } from "../../../platform/options.ts";
+import type { ChildJob } from "../options.ts";
 import type { ChildResult } from "./child-results.ts";
 
 /** Options of `nack`. */
@@ -88,6 +89,14 @@ export interface Job<T> {
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`. It never fails because the cluster is unavailable
    */
   progress(value: unknown): Promise<void>;
+  /**
+   * Adds a line to the job's log, which `queue.getJobLogs` returns. The log stays through all attempts, and is deleted
+   * with the job. A line is cut at 16,384 characters. The log keeps its newest lines, up to 256 KiB.
+   *
+   * The call resolves when the line is stored, or after half a second. It never fails: if the cluster can't store the
+   * line, the process gets a warning. A call after the end of the attempt does nothing.
+   */
+  log(line: string): Promise<void>;
   /** Replaces `data`, also for later attempts. @throws ConclaveError `LOST`, `TOO_LARGE`, `QUOTA_EXCEEDED` */
   updateData(data: T, options?: CallOptions): Promise<void>;
   /**
@@ -98,13 +107,22 @@ export interface Job<T> {
   /** Gives the job back, to run again after a delay. This attempt does not count. @throws ConclaveError `LOST` */
   moveToDelayed(options: MoveToDelayedOptions): Promise<void>;
   /**
+   * Adds children to this job, and gives the job back until they have finished. This attempt does not count. The function
+   * then runs again from its start, and `getChildren` returns all children so far. The children are like those of `push`,
+   * but can't be `ordered`. They are added together with the end of the attempt, so a crash never adds them twice.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`, also for an empty array; `TOO_LARGE`, `QUOTA_EXCEEDED`, `BUSY`. After these
+   * errors no child was added, and the attempt continues. `LOST`; `ABORTED` if the job was cancelled
+   */
+  waitForChildren(children: readonly ChildJob[]): Promise<void>;
+  /**
    * Restarts `visibilityTimeoutMs`, so that this client keeps the job for longer.
    *
    * @throws ConclaveError `LOST`; `ABORTED` if the job was cancelled
    */
   extend(options?: CallOptions): Promise<void>;
   /**
-   * Returns the results of this job's children, in the order of the option `children`. The result of an optional child
+   * Returns the results of this job's children, in the order in which they were added. The result of an optional child
    * that has failed is undefined. A job without children gets an empty array.
    *
    * @throws ConclaveError `LOST`; `RESULT_NOT_STORED` if the result of a child could not be stored

@@ -54,7 +54,9 @@ export class Runner<T> {
   async run(job: TakenJob<T>): Promise<EncodedResult | null> {
     const called = this.#call(job);
     this.#options.environment.clock.test?.trackHandler(called);
-    const outcome = await called;
+    let outcome = await called;
+    // If the function has not awaited `waitForChildren`, the job must not complete without its children.
+    if (job.openWait !== null && !job.isAbandoned) outcome = (await job.openWait) ?? outcome;
     const interruption = job.finish();
     const thrown = "error" in outcome ? outcome : null;
     if (interruption !== null) await this.#endInterrupted(job, interruption, thrown);
@@ -132,11 +134,11 @@ export class Runner<T> {
       this.#reportGone(job, thrown === null ? interruption : thrown.error, job.signal);
   }
 
-  /** Ends a job whose function has called `ack`, `nack` or `moveToDelayed`. */
+  /** Ends a job whose function has called `ack`, `nack`, `moveToDelayed` or `waitForChildren`. */
   async #endAfterOwnCall(job: TakenJob<T>, thrown: Thrown | null): Promise<void> {
     if (job.isAbandoned) {
       const text = `The function of job "${job.id}" has ended its attempt, but is still running after \`maxRunMs\`.`;
-      this.#warnOfAbandoned(text, "Return after `ack`, `nack` or `moveToDelayed`.");
+      this.#warnOfAbandoned(text, "Return after `ack`, `nack`, `moveToDelayed` or `waitForChildren`.");
     }
     if ((await job.whenEnded()) || thrown === null || job.isAbandoned) return;
     const text = `Job "${job.id}" has thrown an error after its attempt had ended: ${thrown.reason}`;

@@ -3,6 +3,7 @@
 import { messageOf } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/abort.ts";
+import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeOptions } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
@@ -18,10 +19,12 @@ export const WAITS_FOR_COPY =
 export async function takeNext<T>(
   client: QueueClientOptions,
   request: TakeOptions & { readonly queue: string },
+  pusher: Pusher,
   signal: AbortSignal | undefined,
 ): Promise<TakenJob<T>> {
   for (;;) {
     const job = await takeJob<T>(client, request, signal);
+    job.pusher = pusher;
     if (job.schedule === undefined && job.dataProblem === null && !job.isCancelled) return job.startTrace();
     const problem = (await continueSchedule(client, request.queue, job)) ?? job.dataProblem;
     if (isAborted(signal) || job.interruption !== null) {

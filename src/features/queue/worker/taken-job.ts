@@ -11,12 +11,15 @@ import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { type DamagedPayload, isDamagedPayload } from "../../../platform/codec/payload.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/abort.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { translateRejections } from "../../shared/rejections.ts";
-import type { QueueClientOptions } from "../context.ts";
+import type { Pusher } from "../caller/push.ts";
+import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
-import { toDuration } from "../options.ts";
+import type { Descendant } from "../machine/producers.ts";
+import { type ChildJob, toDuration } from "../options.ts";
 import {
   type Ack,
   type AssignedJob,
@@ -28,7 +31,7 @@ import {
   type TakeOptions,
 } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
-import { Failures, type Thrown, toBriefReason, toReason } from "./failures.ts";
+import { Failures, type Thrown, toBriefReason, toReason, toThrown } from "./failures.ts";
 import { type Delivery, Hold } from "./hold.ts";
 import {
   ACK_OPTIONS,
@@ -41,11 +44,15 @@ import {
   type NackOptions,
 } from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
+import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
 import { JobSpan } from "./span.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 const NO_REASON = "`nack` was called without a reason";
+const NO_CHILDREN = "job.waitForChildren needs an array with at least one child. If there is none, skip the call.";
+const CHILD_HAS_FAILED =
+  "can't wait for more children, because a child that BullMQ has added has failed. Retry that child.";
 
 export class TakenJob<T> implements Job<T> {
   readonly id: string;
@@ -64,6 +71,8 @@ export class TakenJob<T> implements Job<T> {
   readonly schedule: PendingSchedule | undefined;
   /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
   readonly canRepeat: boolean;
+  /** Encodes children with the options of the queue object that has taken this job. `takeNext` sets it. */
+  pusher!: Pick<Pusher, "toDescendants">;
   readonly #client: QueueClientOptions;
   readonly #assigned: Omit<AssignedJob, "data">;
   readonly #hold: Hold;
@@ -74,6 +83,7 @@ export class TakenJob<T> implements Job<T> {
   #failures: Failures<T> | null = null;
   #span: JobSpan | null = null;
   #progress: ProgressSender | null = null;
+  #log: LogSender | null = null;
   #maxRunMs: number | undefined;
   #timeoutAtMs = NEVER;
   /** Fires at `maxRunMs`, or `MAX_STOP_MS` after an interruption. */
@@ -83,8 +93,9 @@ export class TakenJob<T> implements Job<T> {
   #hasReturnedInTime: (() => boolean) | undefined;
   #isAbandoned = false;
   #completion: EncodedResult | null = null;
-  /** The number of acknowledgements that the cluster has not answered yet. */
-  #openAcks = 0;
+  /** The number of unanswered commands that end the attempt only if they succeed. */
+  #openEnds = 0;
+  #openWait: Promise<Thrown | null> | null = null;
   /** Set by the first call that ends the attempt. See `whenEnded`. */
   #ending: Promise<boolean> | boolean | null = null;
 
@@ -126,6 +137,16 @@ export class TakenJob<T> implements Job<T> {
     return this.#signal.guard(this.#moveToDelayed(options));
   }
 
+  waitForChildren(children: readonly ChildJob[]): Promise<void> {
+    const waiting = this.#waitForChildren(children);
+    this.#openWait = waiting.then(() => null, toThrown);
+    return this.#signal.guard(
+      waiting.finally(() => {
+        this.#openWait = null;
+      }),
+    );
+  }
+
   extend(options: CallOptions = {}): Promise<void> {
     return this.#signal.guard(this.#extend(options));
   }
@@ -142,6 +163,18 @@ export class TakenJob<T> implements Job<T> {
       store: (progress) => this.#client.machine().progress({ ...this.#hold.job, progress }),
     });
     await this.#progress.set(bytes);
+  }
+
+  async log(line: string): Promise<void> {
+    if (this.hasEnded) return;
+    const { environment, machine } = this.#client;
+    const { queue, id, token } = this.#hold.job;
+    this.#log ??= new LogSender({
+      clock: environment.clock,
+      store: async (line) => (await machine().log({ queue, id, token, line }))?.isFull === true,
+      warn: (text, detail) => warnOfQueue(environment, "job-log", queue, `Job "${id}" ${text}`, detail),
+    });
+    await this.#log.add(line);
   }
 
   async getChildrenValues<R>(): Promise<R[]> {
@@ -185,6 +218,11 @@ export class TakenJob<T> implements Job<T> {
   /** The result that the cluster has stored. Null unless the job is completed. */
   get completion(): EncodedResult | null {
     return this.#completion;
+  }
+
+  /** Set while a call of `waitForChildren` is in progress. Resolves with the error of that call, or with null. */
+  get openWait(): Promise<Thrown | null> | null {
+    return this.#openWait;
   }
 
   get hasParent(): boolean {
@@ -265,7 +303,7 @@ export class TakenJob<T> implements Job<T> {
   /** Completes the job with an encoded result. `send` sends the acknowledgement, either alone or in a batch. */
   async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>): Promise<void> {
     this.#signal.suspend();
-    this.#openAcks++;
+    this.#openEnds++;
     let isDone = false;
     try {
       isDone = await this.#send((report) => send(Object.assign(report, outcome)));
@@ -275,7 +313,7 @@ export class TakenJob<T> implements Job<T> {
       this.#completion ??= outcome;
       this.#span?.end("completed");
     } finally {
-      this.#openAcks--;
+      this.#openEnds--;
       if (!isDone) {
         this.#signal.resume();
         this.#update();
@@ -363,6 +401,52 @@ export class TakenJob<T> implements Job<T> {
     if (!isMoved) throw this.#error("LOST");
   }
 
+  async #waitForChildren(children: readonly ChildJob[]): Promise<void> {
+    if (!Array.isArray(children) || children.length === 0) throw invalidArgument(NO_CHILDREN);
+    const descendants = this.pusher.toDescendants(children, this.#assigned);
+    const stopped = this.failIfStopped();
+    if (stopped !== null || this.#isAbandoned || this.hasEnded) {
+      await stopped;
+      throw this.interruption ?? this.#error("LOST");
+    }
+    this.#signal.suspend();
+    this.#openEnds++;
+    try {
+      const answer = await this.#sendChildren(descendants);
+      if (answer === "aborted") throw new ConclaveError("JOB_FAILED", `Job "${this.id}" ${CHILD_HAS_FAILED}`);
+      if (answer === "cancelled") this.#hold.cancel();
+      this.#hold.stop(answer === "waiting" ? "finished" : "lost");
+      if (answer !== "lost") {
+        this.#ending ??= false;
+        this.#endReturnedSpan();
+      }
+      if (answer !== "waiting") throw this.#error(this.isCancelled ? "ABORTED" : "LOST");
+    } catch (error) {
+      this.#signal.resume();
+      throw hasCode(error, "ABORTED") || hasCode(error, "UNKNOWN_OUTCOME") ? (this.interruption ?? error) : error;
+    } finally {
+      this.#openEnds--;
+      this.#update();
+    }
+  }
+
+  /**
+   * Sends the children until the cluster answers, or the job is lost. Repeating the command is safe, because the
+   * attempt's token is no longer valid once the children are added.
+   */
+  #sendChildren(descendants: readonly Descendant[]) {
+    const { environment, machine } = this.#client;
+    // A call that times out would lose its answer. This call outlasts the hold, so it gets the answer if the job can.
+    const options = { signal: this.ended, timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
+    return this.#send((report) =>
+      retryUntilAvailable(
+        environment,
+        () => machine().waitForChildren({ ...report, descendants }, options),
+        this.ended,
+      ),
+    );
+  }
+
   async #extend(options: CallOptions): Promise<void> {
     checkOptions("job.extend", options, CALL_OPTIONS);
     await this.#hold.extend(options);
@@ -397,7 +481,7 @@ export class TakenJob<T> implements Job<T> {
     if (this.#onAbandon === null) this.#timer?.cancel();
     else if (interruption === null && this.#timeoutAtMs === -NEVER) this.#setTimer(MAX_STOP_MS, () => this.#abandon());
     // An acknowledgement that is on its way might still complete the job.
-    if (end === "lost" && this.#openAcks === 0) this.#span?.end("lost", interruption ?? this.#error("LOST"));
+    if (end === "lost" && this.#openEnds === 0) this.#span?.end("lost", interruption ?? this.#error("LOST"));
   }
 
   #setTimer(delayMs: number, fire: () => void): void {

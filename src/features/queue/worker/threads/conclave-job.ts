@@ -3,20 +3,25 @@
 import { type MessagePort, parentPort } from "node:worker_threads";
 import { abortedError } from "../../../../client/errors.ts";
 import type { CallOptions } from "../../../../client/options.ts";
+import { invalidArgument } from "../../../../platform/errors.ts";
 import { isAborted } from "../../../../platform/runtime/abort.ts";
 import { standardClock as clock } from "../../../../platform/runtime/clock.ts";
 import type { Timer } from "../../../../platform/runtime/environment.ts";
 import { Bridge, encodeError } from "../../../../platform/runtime/thread/bridge.ts";
 import { trackExitOwner } from "../../../../platform/runtime/thread/exit-owner.ts";
+import { warn } from "../../../../platform/runtime/warning.ts";
 import { describeThrown, formatStack } from "../../../../platform/stack.ts";
 import { decodeData, encodeData, encodeResult } from "../../data.ts";
+import type { ChildJob } from "../../options.ts";
 import { MAX_PROGRESS_BYTES } from "../../records.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
 import { type AckOptions, DISPOSED, type Job } from "../job.ts";
 import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";
+import { LogSender } from "../log.ts";
 import {
   ABORTED,
   type JobMethod,
+  mapChildren,
   type SentJob,
   type SentThrown,
   Stage,
@@ -89,6 +94,11 @@ function encodeThrown(error: unknown): SentThrown {
   }
 }
 
+function encodeChild(child: ChildJob): ChildJob {
+  if (typeof child.queue !== "object") return { ...child, data: encodeData("data", child.data) };
+  throw invalidArgument("In a thread, the `queue` of a child must be a name, because the main thread adds the child.");
+}
+
 function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof createProgress>): Job<unknown> {
   const { id, name, group, createdAt, attempt, maxAttempts, fencingToken } = sent;
   let hasEnded = false;
@@ -98,10 +108,10 @@ function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof
     const encoded = result === undefined ? undefined : encodeData("result", result);
     await bridge.ask("call", fencingToken, method, options, encoded);
   };
-  const end = async (method: JobMethod, options: AckOptions | undefined): Promise<void> => {
+  const end = async (send: () => Promise<void>): Promise<void> => {
     signal.suspend();
     try {
-      await call(method, options);
+      await send();
       hasEnded = true;
     } catch (error) {
       signal.resume();
@@ -113,14 +123,25 @@ function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof
     await bridge.ask("updateData", fencingToken, encodeData("data", data), options);
     Object.assign(job, { data });
   };
+  const waitForChildren = (children: readonly ChildJob[]): Promise<void> => {
+    progress.flush();
+    return bridge.ask("waitForChildren", fencingToken, mapChildren(children, encodeChild));
+  };
+  const log = new LogSender({
+    clock,
+    store: (line) => bridge.ask("log", fencingToken, line).then(() => false), // The main thread warns of a full log.
+    warn: (text, detail) => warn("job-log", `Job "${id}" ${text}`, detail),
+  });
   const job: Job<unknown> = {
     ...{ id, name, group, createdAt, attempt, maxAttempts, fencingToken },
     signal: signal.signal,
     data: decodeData("data", sent.data),
     progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
-    ack: (options) => signal.guard(end("ack", options)),
-    nack: (options) => signal.guard(end("nack", options)),
-    moveToDelayed: (options) => signal.guard(end("moveToDelayed", options)),
+    log: (line) => log.add(line),
+    ack: (options) => signal.guard(end(() => call("ack", options))),
+    nack: (options) => signal.guard(end(() => call("nack", options))),
+    moveToDelayed: (options) => signal.guard(end(() => call("moveToDelayed", options))),
+    waitForChildren: (children) => signal.guard(end(() => waitForChildren(children))),
     extend: (options) => signal.guard(call("extend", options)),
     updateData: (data, options) => signal.guard(updateData(data, options)),
     getChildrenValues: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildValue<R>),

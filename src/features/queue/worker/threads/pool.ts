@@ -16,7 +16,15 @@ import type { MoveToDelayedOptions } from "../job.ts";
 import { type Interruption, MAX_STOP_MS } from "../job-signal.ts";
 import type { TakenJob } from "../taken-job.ts";
 import { UnrecoverableError } from "../unrecoverable.ts";
-import { ABORTED, NO_EXPIRY, type SentThrown, Stage, type ThreadFunctions, type WorkerFunctions } from "./protocol.ts";
+import {
+  ABORTED,
+  mapChildren,
+  NO_EXPIRY,
+  type SentThrown,
+  Stage,
+  type ThreadFunctions,
+  type WorkerFunctions,
+} from "./protocol.ts";
 
 const MAX_LOAD_MS = 60_000;
 /**
@@ -51,6 +59,16 @@ class JobThread {
     const functions: WorkerFunctions = {
       progress: (fencingToken, value) => {
         if (this.#job?.fencingToken === fencingToken) this.#job.progress(decodeData("progress", value)).catch(() => {});
+      },
+      log: async (fencingToken, line) => (this.#job?.fencingToken === fencingToken ? this.#job.log(line) : undefined),
+      waitForChildren: async (fencingToken, sent) => {
+        const children = mapChildren(sent, (child) => ({
+          ...child,
+          data: decodeData("data", child.data as Uint8Array),
+        }));
+        await this.#jobWith(fencingToken)
+          .waitForChildren(children)
+          .finally(() => this.#updateExpiry());
       },
       children: async (fencingToken) => this.#jobWith(fencingToken).fetchChildren(),
       updateData: async (fencingToken, data, options) =>

@@ -1,7 +1,9 @@
 /** The calls between a worker and a thread that runs its jobs. */
 
+import { isObject } from "../../../../platform/codec/plain-value.ts";
 import type { SentError } from "../../../../platform/runtime/thread/bridge.ts";
 import type { EncodedResult } from "../../data.ts";
+import type { ChildJob } from "../../options.ts";
 import type { SentChild } from "../child-results.ts";
 import type { Interruption } from "../job-signal.ts";
 
@@ -46,6 +48,29 @@ export interface SentThrown {
   readonly isUnrecoverable: boolean;
 }
 
+/**
+ * Copies a tree of children, and converts each child. Keeps cycles and invalid parts, so that the main thread rejects
+ * them with the same errors as without a thread.
+ */
+export function mapChildren(
+  children: readonly ChildJob[],
+  convert: (child: ChildJob) => ChildJob,
+): readonly ChildJob[] {
+  const copies = new Map<unknown, ChildJob[]>();
+  const copyAll = (all: readonly ChildJob[]): readonly ChildJob[] => {
+    if (!Array.isArray(all) || copies.has(all)) return copies.get(all) ?? all;
+    const copy: ChildJob[] = [];
+    copies.set(all, copy);
+    for (const child of all as readonly ChildJob[]) {
+      copy.push(
+        isObject(child) ? { ...convert(child), ...(child.children && { children: copyAll(child.children) }) } : child,
+      );
+    }
+    return copy;
+  };
+  return copyAll(children);
+}
+
 export type JobMethod = "ack" | "nack" | "moveToDelayed" | "extend";
 
 export type ThreadFunctions = {
@@ -61,6 +86,8 @@ export type ThreadFunctions = {
  */
 export type WorkerFunctions = {
   progress(fencingToken: number, value: Uint8Array): void;
+  log(fencingToken: number, line: string): Promise<void>;
+  waitForChildren(fencingToken: number, children: readonly ChildJob[]): Promise<void>;
   children(fencingToken: number): Promise<readonly SentChild[]>;
   updateData(fencingToken: number, data: Uint8Array, options: object): Promise<void>;
   call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
