@@ -21,14 +21,14 @@ import type { Context, QueueState, State } from "../state.ts";
 import { reportRemoval } from "../steps.ts";
 import { amend, transition } from "../transition.ts";
 
-interface RequeueOptions {
+export interface RequeueOptions {
   /** Unlike `retry`, the job keeps its counts of attempts and of starts, unless these are set. */
   readonly resetsAttempts?: boolean | undefined;
   readonly resetsStarts?: boolean | undefined;
   readonly isFirst?: boolean | undefined;
 }
 
-interface TreeRequest extends OfJob {
+export interface TreeRequest extends OfJob {
   /** `tree` is the job with all its descendants. `pending-children` leaves the job, and all that are active or finished. */
   readonly scope: "job" | "tree" | "pending-children";
 }
