@@ -13,11 +13,16 @@ import { rounded } from "./samples.ts";
 import { usageOf } from "./usage.ts";
 
 /** Creates a command with the options of all comparisons of speed. */
-export const createComparison = (typed: string, { rounds }: { readonly rounds: number }) =>
+export const createComparison = (typed: string, { rounds, warmUp = 25 }: { rounds: number; warmUp?: number }) =>
   createCommand(typed)
     .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), rounds)
     .option("--seconds <n>", "the duration of each measurement", duration({ canBeZero: false }), 1.5)
-    .option("--warm-up <n>", "the longest warm-up of each measurement, in seconds", duration({ canBeZero: false }), 25)
+    .option(
+      "--warm-up <n>",
+      "the longest warm-up of each measurement, in seconds",
+      duration({ canBeZero: false }),
+      warmUp,
+    )
     .option("--save <file>", "also write the results of all rounds to a file, as JSON");
 
 export const onProgress = (text: string): void => void process.stderr.write(`${text}\n`);
@@ -38,6 +43,10 @@ export interface Contender {
   readonly call: Call;
   /** The ids of the system's server processes, whose CPU time is measured. */
   readonly pids?: readonly number[];
+  /** Prepares a measurement of about `seconds`, and returns the number of its calls. It is not measured itself. */
+  readonly beforeRound?: (load: Load, seconds: number) => Promise<number>;
+  /** Cleans up after a measurement. It is not measured itself. */
+  readonly afterRound?: (load: Load, figures: Figures) => Promise<void>;
 }
 
 export interface Round extends Figures {
@@ -125,8 +134,10 @@ export async function stepsUntilSteady(measureRate: () => Promise<number>): Prom
 /** A call that takes this long counts as lost. */
 export const TIMEOUT_MS = 60_000;
 
-async function measureRound(contender: Contender, { callers, clients }: Load, seconds: number): Promise<Round> {
+async function measureRound(contender: Contender, load: Load, seconds: number): Promise<Round> {
   const { name, call, pids = [] } = contender;
+  const { callers, clients } = load;
+  let callsLeft = await contender.beforeRound?.(load, seconds);
   const serversMs = async (): Promise<number> => {
     const usages = await Promise.all(pids.map(usageOf)).catch(() =>
       Promise.reject(failed(`${name} has lost a server.`)),
@@ -143,7 +154,7 @@ async function measureRound(contender: Contender, { callers, clients }: Load, se
       connections: callers,
       outstanding: 1,
       call: (caller) => call(caller, caller % clients),
-      shouldContinue: (nowMs) => nowMs < endMs || calls === 0,
+      shouldContinue: (nowMs) => (callsLeft === undefined ? nowMs < endMs || calls === 0 : callsLeft-- > 0),
       onResult: () => calls++,
     })
       .then(resolve, reject)
@@ -151,6 +162,7 @@ async function measureRound(contender: Contender, { callers, clients }: Load, se
   });
   const { user, system } = process.cpuUsage(clientBefore);
   const serversUs = 1_000 * ((await serversMs()) - serversBeforeMs);
+  await contender.afterRound?.(load, figures);
   return { ...figures, client_us: rounded((user + system) / calls, 2), servers_us: rounded(serversUs / calls, 2) };
 }
 

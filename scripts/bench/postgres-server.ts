@@ -208,6 +208,12 @@ export class PostgresServer implements AsyncDisposable {
     }
   }
 
+  /** Returns a text such as "PostgreSQL 15.18". */
+  async version(): Promise<string> {
+    const [row] = await this.sql<{ server_version: string }>("show server_version");
+    return `PostgreSQL ${row?.server_version.split(" ")[0]}`;
+  }
+
   /** Starts the stopped server on the same port. Resolves when it accepts connections. */
   start(): Promise<void> {
     // `.ci/install` does not install LLVM, which `jit` needs.

@@ -51,8 +51,7 @@ async function main(): Promise<void> {
   if (options.save !== undefined) checkSave(options.save);
   const packages = installPackages();
   const server = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
-  const [row] = await server.sql<{ server_version: string }>("show server_version");
-  const setup = setupText([`PostgreSQL ${row?.server_version.split(" ")[0]}`, packages, versionOf("pg")]);
+  const setup = setupText([await server.version(), packages, versionOf("pg")]);
   const queues = new Map<string, JobQueue>();
   const contenders: Contender[] = [];
   for (const [name, start] of Object.entries(QUEUES)) {

@@ -26,9 +26,10 @@ export function report(
   setup: string,
   results: Pick<Comparison, "measurements" | "moves">,
   { seconds, save }: { readonly seconds: number; readonly save?: string },
+  summaryText = results.moves ? movesText : ratiosText,
 ): void {
   const comparison: Comparison = { setup, cores: os.availableParallelism(), seconds, ...results };
-  console.log(`${detailsText(comparison)}\n\n${(results.moves ? movesText : ratiosText)(comparison)}`);
+  console.log(`${detailsText(comparison)}\n\n${summaryText(comparison)}`);
   const json = JSON.stringify(comparison, null, 2).replace(/\{[^{}]*\}/g, (round) => round.replace(/\s+/g, " "));
   if (save !== undefined) writeFileSync(save, `${json}\n`);
 }
@@ -66,6 +67,20 @@ export const ratiosText = (comparison: Comparison): string =>
       `${cold} x`,
     ]),
   ]);
+
+/** The ratios of several deployments of Conclave, with a column for each other system. */
+export function backendsText(comparison: Comparison): string {
+  const isConclave = ({ system }: Measurement): boolean => system.startsWith("Conclave");
+  const others = comparison.measurements.filter((one) => !isConclave(one));
+  const rows = comparison.measurements.filter(isConclave).map((own) => {
+    const rivals = others.filter(({ work, callers }) => work === own.work && callers === own.callers);
+    const ratios = ratiosOf({ ...comparison, measurements: [own, ...rivals] });
+    const cells = ratios.map(({ ratio, range }) => `**${ratio} x** (${range})`);
+    return [own.work, grouped(own.callers), own.system, ...cells];
+  });
+  const columns = new Set(others.map(({ system }) => `against ${system}`));
+  return markdown([["work", "callers", "system", ...columns], ...rows]);
+}
 
 export const movesText = ({ moves = [] }: Comparison): string =>
   markdown([

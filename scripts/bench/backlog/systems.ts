@@ -80,7 +80,6 @@ class NodeProcess implements Server {
 
 async function startPostgres() {
   const database = await PostgresServer.start();
-  const [row] = await database.sql<{ server_version: string }>("show server_version");
   const server: Server = {
     kind: "database",
     get pid() {
@@ -89,7 +88,7 @@ async function startPostgres() {
     start: () => database.start(),
     kill: () => database.stop("immediate"),
   };
-  return { database, server, version: `PostgreSQL ${row?.server_version.split(" ")[0]}` };
+  return { database, server, version: await database.version() };
 }
 
 function conclaveClientOf(client: Client): QueueClient {

@@ -1,6 +1,6 @@
 /** The calls that `npm run bench:compare` makes, and the checks of their results. They are the same for all systems. */
 
-import { type Call, type Load, ONE_PROGRAM, PendingJobs } from "../comparison.ts";
+import { type Call, type Contender, type Load, ONE_PROGRAM, PendingJobs } from "../comparison.ts";
 import { wrongAnswer } from "../failure.ts";
 import { sleep } from "../leader-changes.ts";
 import { keyOf, Ledger, type StoredValue } from "../ledger.ts";
@@ -29,8 +29,7 @@ export interface LockService extends Servers {
 
 export type LocksAndJobs = Servers & Pick<System, "connect">;
 
-export interface PreparedWork {
-  readonly call: Call;
+export interface PreparedWork extends Pick<Contender, "call" | "beforeRound" | "afterRound"> {
   /** Checks the system after the last call, and closes the clients. @throws Failure */
   finish(): Promise<void>;
 }

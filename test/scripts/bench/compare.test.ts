@@ -11,7 +11,14 @@ import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
-import { type Comparison, detailsText, movesText, ratiosOf, ratiosText } from "../../../scripts/bench/ratios.ts";
+import {
+  backendsText,
+  type Comparison,
+  detailsText,
+  movesText,
+  ratiosOf,
+  ratiosText,
+} from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
 import { PROJECT, scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
@@ -19,9 +26,15 @@ import { suite } from "../../support/suite.ts";
 const test = suite("scripts: bench/compare.ts");
 
 const GUIDES = ["README.md", "src/guides/reference/benchmarks.md"];
-const TABLES = { ratios: ratiosText, details: detailsText, moves: movesText, backlog: backlogText };
+const TABLES = {
+  ratios: ratiosText,
+  details: detailsText,
+  moves: movesText,
+  backlog: backlogText,
+  backends: backendsText,
+};
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED = /^(<!-- (ratios|details|moves|backlog) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED = /^(<!-- (ratios|details|moves|backlog|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
 const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
@@ -69,6 +82,19 @@ const cellsOf = (text: string): string[][] =>
 test("a ratio is the median of the ratios of all rounds, also if Conclave is slower", () => {
   const comparison = comparisonOf({ Conclave: [[100, 200, 900], 1, 1], other: [[300, 100, 1_800], 1, 1] });
   assert.equal(cellsOf(ratiosText(comparison)), [["puts", "1,000", "other", "**0.5 x**", "0.33 to 2", "0.33 x"]]);
+});
+
+test("each deployment of Conclave has a row of its own, with its ratios to the other systems", () => {
+  const comparison = comparisonOf({
+    "Conclave, 1 node": [[400], 1, 1],
+    "Conclave, 3 nodes": [[100], 1, 1],
+    Redis: [[200], 1, 1],
+    PostgreSQL: [[50], 1, 1],
+  });
+  assert.equal(cellsOf(backendsText(comparison)), [
+    ["puts", "1,000", "Conclave, 1 node", "**2 x** (2 to 2)", "**8 x** (8 to 8)"],
+    ["puts", "1,000", "Conclave, 3 nodes", "**0.5 x** (0.5 to 0.5)", "**2 x** (2 to 2)"],
+  ]);
 });
 
 test("a warm-up lasts until the rate has stopped rising, also if it rises slowly or pauses, and has a bound", async () => {
