@@ -14,7 +14,7 @@ import {
   type OnFailure,
   type ParentLink,
   type StoredJob,
-  stateOfAny,
+  stateOf,
 } from "../records.ts";
 import { outcomeOf, setOutcome, withMoreChildren } from "./children.ts";
 import { findChild, findParent } from "./flows.ts";
@@ -84,7 +84,7 @@ export function reopenDependency(state: State, { parent: link }: FinishedJob, co
 
 /** Stores the children of a parent without changing its state, although more of them might be unfinished. */
 function storeChildren([queue, parent]: Placed, children: Children, context: Context): void {
-  const runsAhead = stateOfAny(parent) === "waiting-children" ? undefined : true;
+  const runsAhead = isFinished(parent) || stateOf(parent) === "waiting-children" ? children.runsAhead : true;
   amend(queue, { ...parent, children: { ...children, runsAhead } }, context);
 }
 

@@ -14,6 +14,7 @@ import {
   type StoredJob,
 } from "../records.ts";
 import { outcomeOf, setOutcome } from "./children.ts";
+import { reopenDependency } from "./dependencies.ts";
 import { findChild, findParent, type Parent } from "./flows.ts";
 import { hasIdentity, positionOf } from "./job-list.ts";
 import { openQueue } from "./settle.ts";
@@ -159,9 +160,10 @@ function addAgain(state: State, of: OfJob, context: Context): number {
     deduplicationId,
     traceparent,
     parent: link,
-    children,
+    children: children?.abortedBy ? { ...children, abortedBy: undefined } : children,
   };
   addJob(queue, added, context, failed);
+  reopenDependency(state, failed, context);
   if (link === undefined || link.isOptional) return 1;
   const parent = findParent(state, link) as Parent & FinishedJob;
   const ofParent = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);

@@ -1,0 +1,39 @@
+/** Dependencies, which `add` links to their parents, where they meet the other commands of the queue. */
+
+import * as assert from "uvu/assert";
+import type { LinkedEntry } from "../../../src/features/queue/machine/primitives/add.ts";
+import type { OnFailure } from "../../../src/features/queue/records.ts";
+import { suite } from "../../support/suite.ts";
+import { TestQueues } from "./test-queues.ts";
+
+const test = suite("queue: dependencies");
+
+const ENTRY = { data: "0", delayMs: 0, createdAt: 0 };
+
+const of = (id: string) => ({ queue: "q", id });
+const childOf = (parent: string, id: string, onFailure: OnFailure = "wait") => ({
+  id,
+  parent: { ...of(parent), onFailure },
+});
+const add = (machine: TestQueues, ...jobs: Partial<LinkedEntry>[]) =>
+  machine.command("add", { queue: "q", jobs: jobs.map((job) => ({ ...ENTRY, ...job })) });
+
+test("a parent waits again for a dependency that `retry` adds again", () => {
+  const machine = new TestQueues();
+  add(machine, { id: "parent", awaitsChildren: true }, childOf("parent", "a", "ignore"), childOf("parent", "b"));
+  machine.cancel("a");
+  machine.retry("a");
+  assert.equal(machine.runAll(), ["b", "a", "parent"]);
+  assert.ok(machine.events().indexOf("completed a") < machine.events().lastIndexOf("child-finished parent"));
+});
+
+test("a failed parent that gets a dependency still waits for its children after `retry`", () => {
+  const machine = new TestQueues();
+  machine.pushFlow("parent", ["a"]);
+  machine.cancel("a");
+  add(machine, childOf("parent", "b"));
+  machine.retry("a");
+  assert.is(machine.job("parent")?.state, "waiting-children");
+});
+
+test.run();
