@@ -36,4 +36,16 @@ test("a failed parent that gets a dependency still waits for its children after 
   assert.is(machine.job("parent")?.state, "waiting-children");
 });
 
+test("a parent stops waiting for a failed dependency that is removed, or whose id a new job takes", () => {
+  for (const end of [(machine: TestQueues) => machine.command("remove", of("a")), (one: TestQueues) => one.push("a")]) {
+    const machine = new TestQueues();
+    add(machine, { id: "a", removeOnFail: {} });
+    machine.cancel("a");
+    add(machine, { id: "parent", awaitsChildren: true }, childOf("parent", "a", "ignore"));
+    assert.is(machine.job("parent")?.state, "waiting-children");
+    end(machine);
+    assert.is(machine.job("parent")?.state, "waiting");
+  }
+});
+
 test.run();

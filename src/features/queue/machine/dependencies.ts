@@ -17,7 +17,7 @@ import {
   stateOf,
 } from "../records.ts";
 import { outcomeOf, setOutcome, withMoreChildren } from "./children.ts";
-import { findChild, findParent } from "./flows.ts";
+import { findChild, findParent, findWaitingParent } from "./flows.ts";
 import { ancestorsOf, type Growth, growFlow } from "./late-children.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -90,5 +90,7 @@ function storeChildren([queue, parent]: Placed, children: Children, context: Con
 
 /** Detaches the failed dependencies that the running command has deleted, so that no parent waits for them forever. */
 export function releaseWaitingParents(state: State, context: Context): void {
-  for (const [name, job] of state.history.awaited) reportRemoval(openQueue(state, name, context), job, context);
+  for (const [name, job] of state.history.awaited) {
+    if (findWaitingParent(state, job) !== undefined) reportRemoval(openQueue(state, name, context), job, context);
+  }
 }

@@ -11,6 +11,7 @@ import {
   type Stored,
   type StoredJob,
 } from "../records.ts";
+import { outcomeOf } from "./children.ts";
 import type { Context, State } from "./state.ts";
 
 /** Up to this size, the result and the progress of a job take less memory than the end of its attempt frees. */
@@ -24,6 +25,13 @@ export function findParent(state: State, link: ParentLink): Parent | undefined {
   const job = state.findJob(link);
   const isCompleted = job !== undefined && isFinished(job) && job.state === "completed";
   return job?.children?.key === link.key && (!isCompleted || link.onFailure) ? (job as Parent) : undefined;
+}
+
+/** Returns the parent of a dependency, if that parent has no outcome of it yet. */
+export function findWaitingParent(state: State, { parent: link }: StoredJob): Parent | undefined {
+  if (link?.onFailure === undefined) return undefined;
+  const parent = findParent(state, link);
+  return parent && !outcomeOf(state.childOutcomes, link.queue, parent.children, link.index) ? parent : undefined;
 }
 
 export const hasDependencies = ({ jobs }: Children): boolean => jobs.some(({ onFailure }) => onFailure !== undefined);

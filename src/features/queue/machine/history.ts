@@ -78,8 +78,8 @@ export class JobHistory {
    */
   readonly evictions = new Map<string, number>();
   /**
-   * The failed jobs that the running command has deleted while their parents still waited for them. This is not an
-   * index either: `dependencies.ts` tells the parents, and `settle.ts` clears it.
+   * The failed dependencies that the running command has deleted or renamed, and for which their parents might still
+   * wait. This is not an index either: `dependencies.ts` tells the parents, and `settle.ts` clears it.
    */
   readonly awaited: (readonly [queue: string, FinishedJob])[] = [];
   /** The jobs in optional lists, and the jobs that count as data. */
@@ -165,6 +165,7 @@ export class JobHistory {
       this.delete(queue, job, context);
       if (isRecent(job, context)) this.#keepOutcome(queue, earlier, context);
     } else {
+      if (isAwaited(job)) this.awaited.push([queue, job]);
       this.#kept.delete(queue, id);
       this.#kept.put(queue, earlier);
     }
@@ -349,7 +350,7 @@ function listIdOf(job: FinishedJob): string {
 const sizeOfOptional = (job: FinishedJob): number => sizeOfFinished(job) + sizeOfOptions(job.options);
 const isOptional = (job: FinishedJob): boolean => job.data === undefined || keepOf(job, job.state) === undefined;
 const isAwaited = ({ state, data, parent }: FinishedJob): boolean =>
-  parent?.onFailure === "wait" && state === "failed" && data !== undefined;
+  parent?.onFailure !== undefined && state === "failed" && data !== undefined;
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < OPTIONAL_LISTS.removed.ageMs;
 const timerOf = (queue: string, list: string): string => `history ${joinNames(queue, list)}`;

@@ -18,7 +18,7 @@ import { CANCEL_TOPIC } from "../transitions.ts";
 import { pendingSchedule } from "./attempts.ts";
 import { dropOutcomes } from "./children.ts";
 import { endDeduplication } from "./deduplication.ts";
-import { findParent, openDescendants } from "./flows.ts";
+import { findWaitingParent, openDescendants } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
 import { notify, openQueue } from "./settle.ts";
@@ -210,10 +210,7 @@ export const isRemovable = (queue: QueueState, job: StoredJob, context: Context)
  * parent too, because clearing a queue must not make jobs in it start. Returns the number of deleted jobs.
  */
 export function clearAway(queue: QueueState, job: StoredJob, context: Context): number {
-  const link = job.parent;
-  const isPending =
-    link?.onFailure !== undefined && (!isFinished(job) || (job.state === "failed" && link.onFailure === "wait"));
-  const parent = isPending && link.queue === queue.name ? findParent(queue.state, link) : undefined;
+  const parent = job.parent?.queue === queue.name ? findWaitingParent(queue.state, job) : undefined;
   const isLast = parent?.children.pending === 1 && stateOfAny(parent) === "waiting-children";
   const parents = isLast ? clearAway(queue, parent, context) : 0;
   deleteJob(queue, job, context, true);

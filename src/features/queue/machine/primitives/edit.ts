@@ -13,7 +13,7 @@ import {
 import { outcomeOf } from "../children.ts";
 import { endDeduplication } from "../deduplication.ts";
 import { reopenDependency } from "../dependencies.ts";
-import { findChild, findParent } from "../flows.ts";
+import { findChild, findWaitingParent } from "../flows.ts";
 import { continuesSeries, deleteJob, isRemovable } from "../manage.ts";
 import { retryCommands } from "../retry.ts";
 import { openQueue } from "../settle.ts";
@@ -46,12 +46,8 @@ export const editCommands = {
     const job = state.findJob(request);
     if (job?.data === undefined) return "no-job";
     if (state.findJob(request.parent)?.data === undefined) return "no-parent";
-    const link = job.parent;
-    const isNamed =
-      link?.onFailure !== undefined && link.queue === request.parent.queue && link.id === request.parent.id;
-    const parent = isNamed ? findParent(state, link) : undefined;
-    if (!isNamed || !parent || outcomeOf(state.childOutcomes, link.queue, parent.children, link.index))
-      return "not-pending";
+    const isNamed = job.parent?.queue === request.parent.queue && job.parent.id === request.parent.id;
+    if (!isNamed || findWaitingParent(state, job) === undefined) return "not-pending";
     const queue = openQueue(state, request.queue, context);
     context.useReserve();
     amend(queue, { ...job, parent: undefined }, context);
