@@ -48,4 +48,13 @@ test("a parent stops waiting for a failed dependency that is removed, or whose i
   }
 });
 
+test("cancelling a parent cancels a dependency that has left it and joined it again", () => {
+  const machine = new TestQueues();
+  add(machine, { id: "parent" }, childOf("parent", "a"));
+  machine.command("detach", { ...of("a"), parent: of("parent") });
+  add(machine, childOf("parent", "a"));
+  assert.is(machine.cancel("parent"), true);
+  assert.equal(machine.ids("failed"), ["a", "parent"]);
+});
+
 test.run();

@@ -36,10 +36,15 @@ export function findWaitingParent(state: State, { parent: link }: StoredJob): Pa
 
 export const hasDependencies = ({ jobs }: Children): boolean => jobs.some(({ onFailure }) => onFailure !== undefined);
 
-/** Returns a child, unless the history has dropped it or another job has taken its id. */
+/**
+ * Returns a child, unless the history has dropped it, or another job has taken its id.
+ *
+ * @param link one of `children.jobs`. A dependency that has joined its parent twice is found only by the later link
+ */
 export function findChild(state: State, children: Children, link: OfJob): StoredJob | undefined {
   const job = state.findJob(link);
-  return job?.parent?.key === children.key && job.data !== undefined ? job : undefined;
+  const isChild = job?.parent?.key === children.key && children.jobs[job.parent.index] === link;
+  return isChild && job.data !== undefined ? job : undefined;
 }
 
 /** Yields the unfinished descendants of a job, each before its own children. The caller may change the jobs in between. */

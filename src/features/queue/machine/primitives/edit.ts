@@ -86,7 +86,7 @@ function* descendantsOf(
 ): Generator<readonly [QueueState, StoredJob]> {
   for (const [index, link] of children?.jobs.entries() ?? []) {
     const child = findChild(state, children as Children, link);
-    if (child?.parent?.index !== index || outcomeOf(state.childOutcomes, name, children as Children, index)?.isDetached)
+    if (child === undefined || outcomeOf(state.childOutcomes, name, children as Children, index)?.isDetached)
       continue;
     const queue = openQueue(state, link.queue, context);
     if (!test(queue, child)) continue;
