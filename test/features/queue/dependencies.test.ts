@@ -57,4 +57,11 @@ test("cancelling a parent cancels a dependency that has left it and joined it ag
   assert.equal(machine.ids("failed"), ["a", "parent"]);
 });
 
+test("a completed parent can't become a dependency of its own child", () => {
+  const machine = new TestQueues();
+  machine.pushFlow("parent", ["a"]);
+  machine.runAll();
+  assert.throws(() => add(machine, childOf("a", "parent")), /INVALID_ARGUMENT/);
+});
+
 test.run();

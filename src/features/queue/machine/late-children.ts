@@ -15,7 +15,7 @@ import {
 } from "../records.ts";
 import { findReported, giveBack, withUncountedStart } from "./attempts.ts";
 import { newChildren, outcomeOf, withMoreChildren } from "./children.ts";
-import { findParent } from "./flows.ts";
+import type { Parent } from "./flows.ts";
 import { type Descendant, FlowAdder } from "./producers.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -110,12 +110,12 @@ export function growFlow(queue: QueueState, job: StoredJob, { size, depth }: Gro
   return grown(job.children ?? newChildren(context.fencingToken(), [], 0));
 }
 
-/** Yields the parent of a job, the parent of that, and so on. */
+/** Yields the parent of a job, the parent of that, and so on. Completed parents count too, unlike in `findParent`. */
 export function* ancestorsOf(state: State, job: StoredJob) {
   for (let link = job.parent; link !== undefined; ) {
-    const parent = findParent(state, link);
-    if (parent === undefined) return;
-    yield [link.queue, parent] as const;
+    const parent = state.findJob(link);
+    if (parent?.children?.key !== link.key) return;
+    yield [link.queue, parent as Parent] as const;
     link = parent.parent;
   }
 }
