@@ -4,11 +4,12 @@ import * as assert from "uvu/assert";
 import type { LinkedEntry } from "../../../src/features/queue/machine/primitives/add.ts";
 import type { OnFailure } from "../../../src/features/queue/records.ts";
 import { suite } from "../../support/suite.ts";
-import { TestQueues } from "./test-queues.ts";
+import { LIMITS, TestQueues } from "./test-queues.ts";
 
 const test = suite("queue: dependencies");
 
 const ENTRY = { data: "0", delayMs: 0, createdAt: 0 };
+const CHILD = { ...LIMITS, data: "0", delayMs: 0, queue: "q", parent: -1, isOptional: false };
 
 const of = (id: string) => ({ queue: "q", id });
 const childOf = (parent: string, id: string, onFailure: OnFailure = "wait") => ({
@@ -62,6 +63,17 @@ test("a completed parent can't become a dependency of its own child", () => {
   machine.pushFlow("parent", ["a"]);
   machine.runAll();
   assert.throws(() => add(machine, childOf("a", "parent")), /INVALID_ARGUMENT/);
+});
+
+test("a job can't become a dependency if it or a descendant waits for earlier jobs", () => {
+  const machine = new TestQueues();
+  machine.pushWith("parent", { ordered: true, deduplication: { id: "key" } });
+  machine.pushWith("flow", { descendants: [{ ...CHILD, id: "ordered", ordered: true }] });
+  machine.takeReady("worker");
+  add(machine, { id: "follower", deduplication: { id: "key", followsActive: true } });
+  for (const id of ["flow", "follower"]) {
+    assert.throws(() => add(machine, childOf("parent", id)), /INVALID_ARGUMENT/, id);
+  }
 });
 
 test.run();

@@ -54,7 +54,6 @@ export function adopt(parent: Placed, [queue, job]: Placed, onFailure: OnFailure
   if (isJob(parent[0].name, parent[1]) || [...ancestorsOf(state, parent[1])].some(([of, one]) => isJob(of, one))) {
     throw invalid(`Job "${job.id}" can't be its own descendant. Give the child another id.`);
   }
-  if (job.options.ordered) throw invalid(`Job "${job.id}" is \`ordered\`, so it can't get a parent later.`);
   const child = { queue: name, id: job.id, name: job.options.name, onFailure };
   const linked = { ...job, parent: addDependency(parent, child, context, measure(state, job)) };
   amend(queue, linked, context);
@@ -62,8 +61,16 @@ export function adopt(parent: Placed, [queue, job]: Placed, onFailure: OnFailure
   reportToParent(queue, linked, { state: "completed", result: job.result, resultError: job.resultError }, context);
 }
 
-/** Returns the size and the depth of a job with its descendants. */
-function measure(state: State, { children }: StoredJob): Growth {
+/**
+ * Returns the size and the depth of a job with its descendants.
+ *
+ * @throws Rejection `INVALID_ARGUMENT` if one of them could wait for the new parent, which would wait for it in turn
+ */
+function measure(state: State, job: StoredJob): Growth {
+  const { id, options, children } = job;
+  if (options.ordered || (!isFinished(job) && job.isBehind)) {
+    throw invalid(`Job "${id}" waits for earlier jobs, so it can't join a flow later. Give the child another id.`);
+  }
   let [size, depth] = [1, 1];
   for (const link of children?.jobs ?? []) {
     const child = findChild(state, children as Children, link);
