@@ -18,6 +18,8 @@ const childOf = (parent: string, id: string, onFailure: OnFailure = "wait") => (
 });
 const add = (machine: TestQueues, ...jobs: Partial<LinkedEntry>[]) =>
   machine.command("add", { queue: "q", jobs: jobs.map((job) => ({ ...ENTRY, ...job })) });
+const addSeries = (machine: TestQueues, id: string) =>
+  machine.command("addToSeries", { ...of("series"), previous: null, template: "", timeMs: 0, job: { ...ENTRY, id } });
 
 test("a parent waits again for a dependency that `retry` adds again", () => {
   const machine = new TestQueues();
@@ -74,6 +76,23 @@ test("a job can't become a dependency if it or a descendant waits for earlier jo
   for (const id of ["flow", "follower"]) {
     assert.throws(() => add(machine, childOf("parent", id)), /INVALID_ARGUMENT/, id);
   }
+});
+
+test("the next job of a series stays when its parent is cancelled", () => {
+  const machine = new TestQueues();
+  addSeries(machine, "next");
+  add(machine, { id: "parent" }, childOf("parent", "next"));
+  machine.cancel("parent");
+  assert.equal(machine.ids("waiting"), ["next"]);
+});
+
+test("the next job of a series stays when a sweep removes its last dependency", () => {
+  const machine = new TestQueues();
+  addSeries(machine, "next");
+  add(machine, { ...childOf("next", "a"), delayMs: 100 });
+  machine.command("waitForChildren", machine.taken(machine.takeReady("worker")));
+  machine.command("sweep", { queue: "q", state: "delayed", action: "remove", cursor: null, limit: 10 });
+  assert.equal(machine.ids("waiting"), ["next"]);
 });
 
 test.run();

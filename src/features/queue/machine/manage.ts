@@ -85,7 +85,8 @@ export const manageCommands = {
     if (continuesSeries(state, of.queue, job)) {
       throw invalid("This is the next job of a job scheduler, which would stop with it. Remove the scheduler instead.");
     }
-    const all = [...(isFinished(job) ? [] : [[of.queue, job] as const]), ...openDescendants(state, job)];
+    const descendants = [...openDescendants(state, job)].filter(([name, one]) => !continuesSeries(state, name, one));
+    const all = isFinished(job) ? descendants : [[of.queue, job] as const, ...descendants];
     context.skipQuota(); // Cancelling must work when the quota is used up. Its reason is brief.
     for (const [name, { id }] of all) cancelJob(openQueue(state, name, context), id, context);
     return all.length > 0;
@@ -212,7 +213,7 @@ export const isRemovable = (queue: QueueState, job: StoredJob, context: Context)
 export function clearAway(queue: QueueState, job: StoredJob, context: Context): number {
   const parent = job.parent?.queue === queue.name ? findWaitingParent(queue.state, job) : undefined;
   const isLast = parent?.children.pending === 1 && stateOfAny(parent) === "waiting-children";
-  const parents = isLast ? clearAway(queue, parent, context) : 0;
+  const parents = isLast && isRemovable(queue, parent, context) ? clearAway(queue, parent, context) : 0;
   deleteJob(queue, job, context, true);
   return parents + 1;
 }
