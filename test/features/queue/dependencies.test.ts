@@ -95,4 +95,15 @@ test("the next job of a series stays when a sweep removes its last dependency", 
   assert.equal(machine.ids("waiting"), ["next"]);
 });
 
+test("removing a tree skips a job that the failure of the tree's parent has pushed out of the history", () => {
+  const machine = new TestQueues();
+  const removeOnFail = { count: 1 };
+  machine.pushWith("parent", { removeOnFail, descendants: [{ ...CHILD, id: "a" }] });
+  add(machine, { ...childOf("a", "b", "ignore"), removeOnFail });
+  machine.cancel("b");
+  machine.advance(60_000); // Otherwise the history would keep its error.
+  assert.is(machine.command("removeTree", { ...of("a"), scope: "tree" }), "removed");
+  assert.equal(machine.ids("failed"), ["parent"]);
+});
+
 test.run();

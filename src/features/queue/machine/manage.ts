@@ -219,7 +219,10 @@ export function clearAway(queue: QueueState, job: StoredJob, context: Context): 
 }
 
 /** Deletes one job in any state, and tells its parent. */
-export function deleteJob(queue: QueueState, job: StoredJob, context: Context, isIncidental = false): void {
+export function deleteJob(queue: QueueState, { id }: StoredJob, context: Context, isIncidental = false): void {
+  // Deleting an earlier job can have made a parent fail, and that can have pushed this job out of the history.
+  const job = queue.state.findJob({ queue: queue.name, id });
+  if (job?.data === undefined) return;
   context.skipQuota(); // Removing must work when the quota is used up.
   transition(queue, "removed", job, context, isIncidental ? { isIncidental } : undefined);
   if (isFinished(job)) return;
