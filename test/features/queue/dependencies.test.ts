@@ -106,4 +106,14 @@ test("removing a tree skips a job that the failure of the tree's parent has push
   assert.equal(machine.ids("failed"), ["parent"]);
 });
 
+test("obliterate deletes a job that has waited behind another job", () => {
+  const machine = new TestQueues();
+  machine.pushWith("a", { ordered: true, delayMs: 100 });
+  machine.pushWith("b", { ordered: true });
+  machine.advance(200);
+  machine.command("pause", { queue: "q" });
+  assert.is(machine.command("obliterate", { queue: "q", force: false }), "done");
+  assert.equal(machine.ids("waiting"), []);
+});
+
 test.run();

@@ -5,6 +5,7 @@ import { endDeduplication, releaseKey } from "../deduplication.ts";
 import { groupRow, updateGroup } from "../groups.ts";
 import { type Cursor, cursorOf } from "../job-list.ts";
 import { clearAway, isRemovable, manageCommands } from "../manage.ts";
+import { countsOf } from "../queries.ts";
 import { scheduleCommands } from "../schedules.ts";
 import { openQueue } from "../settle.ts";
 import type { Context, QueueState, State } from "../state.ts";
@@ -78,10 +79,12 @@ function* deleteAll(queue: QueueState, context: Context): Generator<unknown> {
     yield scheduleCommands.unschedule(state, { queue: name, id }, context);
   for (let row = queue.seriesByTime.minKey(); row; row = queue.seriesByTime.minKey())
     yield state.series.delete(name, row.id);
-  // Parents go first, because removing a child can move its parent to another state.
-  for (const jobState of ["waiting-children", ...JOB_STATES, "failed"] as const) {
-    for (const [job] of select(state, { queue: name, state: jobState, cursor: null, limit: 1 }))
-      yield clearAway(queue, job, context);
+  // Needs several passes, because removing a job can move other jobs to another position or state.
+  while (Object.values(countsOf(state, name)).some((count) => count > 0)) {
+    for (const jobState of ["waiting-children", ...JOB_STATES] as const) {
+      for (const [job] of select(state, { queue: name, state: jobState, cursor: null, limit: 1 }))
+        yield clearAway(queue, job, context);
+    }
   }
   for (const key of idsOf(state.deduplications.valuesOf(name))) yield releaseKey(queue, key, context);
   for (let id = queue.groupIds.minKey(); id !== undefined; id = queue.groupIds.nextHigherKey(id)) {
