@@ -86,8 +86,7 @@ function* descendantsOf(
 ): Generator<readonly [QueueState, StoredJob]> {
   for (const [index, link] of children?.jobs.entries() ?? []) {
     const child = findChild(state, children as Children, link);
-    if (child === undefined || outcomeOf(state.childOutcomes, name, children as Children, index)?.isDetached)
-      continue;
+    if (child === undefined || outcomeOf(state.childOutcomes, name, children as Children, index)?.isDetached) continue;
     const queue = openQueue(state, link.queue, context);
     if (!test(queue, child)) continue;
     yield [queue, child];
