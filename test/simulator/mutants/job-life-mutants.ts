@@ -118,7 +118,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "Cancelling a job also stops its descendants.",
     ...FLOWS,
     caughtBy: ["jobs-stop"],
-    edits: [{ file: "features/queue/machine/manage.ts", find: ", ...openDescendants(state, job)]", replace: "]" }],
+    edits: [{ file: "features/queue/machine/manage.ts", find: "as const, ...descendants]", replace: "as const]" }],
   },
   {
     name: "cancelled-job-retried",
