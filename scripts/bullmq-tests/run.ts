@@ -3,6 +3,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -23,8 +24,8 @@ const FURTHER = [
 
 const PREPARE = `Prepare it with these commands:
 
-  git clone --branch v6.2.0 --depth 1 https://github.com/taskforcesh/bullmq
-  cd bullmq
+  git clone https://github.com/taskforcesh/bullmq
+  cd bullmq && git checkout 9dfe73cf1e  # The release 6.2.0
   npm install --ignore-scripts --legacy-peer-deps
   npm run generate:raw:scripts && npm run transform:commands && npm run tsc:all`;
 
@@ -51,6 +52,13 @@ interface Report {
   }[];
 }
 
+/** `sandboxed_process` keeps its jobs in the backend too, but after each test it deletes keys in a local Redis. */
+const files = options.files ?? [...CORE, ...FURTHER];
+if (files.includes("sandboxed_process") && !(await hasRedis())) {
+  console.log("Leaving out sandboxed_process, which needs a Redis server at localhost:6379 for its clean-up.");
+  files.splice(files.indexOf("sandboxed_process"), 1);
+}
+
 const folder = mkdtempSync(path.join(tmpdir(), "conclave-bullmq-"));
 const dataDir = path.join(folder, "data");
 const reportFile = options.save === undefined ? path.join(folder, "report.json") : path.resolve(options.save);
@@ -63,6 +71,13 @@ try {
 } finally {
   await node.close();
   rmSync(folder, { recursive: true, force: true });
+}
+
+async function hasRedis(): Promise<boolean> {
+  const socket = connect(6379, "localhost");
+  const isOpen = await once(socket, "connect").then(Boolean, () => false);
+  socket.destroy();
+  return isOpen;
 }
 
 /** Writes the files for vitest outside of the checkout. Returns the path of its configuration. */
@@ -88,7 +103,7 @@ function writeConfig(): string {
     setConnectionFactory(() => unused);`,
   );
   const test = {
-    include: (options.files ?? [...CORE, ...FURTHER]).map((name) => `tests/${name}.test.ts`),
+    include: files.map((name) => `tests/${name}.test.ts`),
     setupFiles: [setupFile],
     testTimeout: 10_000,
     hookTimeout: 10_000,

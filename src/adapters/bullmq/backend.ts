@@ -15,11 +15,17 @@ import type {
   StreamReadRaw,
 } from "bullmq";
 import type { Client } from "../../features/client.ts";
-import { encodeJson } from "../../features/queue/data.ts";
+import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { ClaimedJob } from "../../features/queue/machine/primitives/claim.ts";
 import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
-import { BRIEF_REASON_LENGTH, type Failure, type OfTakenJob, type Report } from "../../features/queue/records.ts";
+import {
+  type Ack,
+  BRIEF_REASON_LENGTH,
+  type Failure,
+  type OfTakenJob,
+  type Report,
+} from "../../features/queue/records.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
@@ -208,23 +214,39 @@ export class Backend extends Schedulers implements IQueueBackend {
   }
 
   async moveToCompleted<T, R, N extends string>(
-    { id = "" }: MinimalJob<T, R, N>,
+    job: MinimalJob<T, R, N>,
     value: R,
     retention: Retention,
     token: string,
     fetchesNext: boolean,
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
-    const json = JSON.stringify(value);
-    const end = { result: json === undefined ? undefined : encodeJson("result", json), at: programTimeMs() };
+    const { id = "" } = job;
+    const [json, at] = [JSON.stringify(value), programTimeMs()];
     const ack = (held: Held): Promise<boolean> => {
-      const request = { ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnComplete", retention) };
-      return this.link.insist(() => this.#completions.ack(request, { ended: this.link.closed }));
+      const request = { ...held.attempt, at, keep: this.#keepOf(held, "removeOnComplete", retention) };
+      return this.#ack(request, json, job.parentKey !== undefined);
     };
     const ending = this.#end(id, token, "moveToFinished", ack, ({ children }) => {
       if (children?.pending) throw bullError("pendingChildren", id, "moveToFinished");
       if (children?.aborts) throw bullError("failedChildren", id, "moveToFinished");
     });
-    return { result: await this.#endAndFetch(ending, token, fetchesNext), finishedOn: end.at };
+    return { result: await this.#endAndFetch(ending, token, fetchesNext), finishedOn: at };
+  }
+
+  /**
+   * Completes a job. If its result is too large or has no room, the job completes without it, because an error would make
+   * BullMQ repeat work that is done. Only the attempt of a child fails then, because its parent needs the result.
+   */
+  async #ack(request: Report, json: string | undefined, hasParent: boolean): Promise<boolean> {
+    const send = (ack: Ack) => this.link.insist(() => this.#completions.ack(ack, { ended: this.link.closed }));
+    try {
+      return await send(json === undefined ? request : { ...request, result: encodeJson("result", json) });
+    } catch (error) {
+      if (hasParent || !(hasCode(error, "TOO_LARGE") || hasCode(error, "QUOTA_EXCEEDED"))) throw error;
+      const isDone = await send({ ...request, resultError: cut(error.message, BRIEF_REASON_LENGTH) });
+      if (isDone) this.emit("error", resultNotStored(request.id, error.message));
+      return isDone;
+    }
   }
 
   async moveToFailed<T, R, N extends string>(

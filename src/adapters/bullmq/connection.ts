@@ -156,15 +156,18 @@ export abstract class Connection extends EventEmitter {
     return `${this.options.prefix ?? DEFAULT_PREFIX}:${encodeBase64(encodeText(this.#name))}${suffix}`;
   }
 
-  /** Lists this worker or listener for `getWorkers` and `getQueueEvents`, until it closes or its process dies. */
+  /**
+   * Lists this worker or listener for `getWorkers` and `getQueueEvents`, until it closes or its process dies. Resolves
+   * after the first attempt, so that a failure delays no job.
+   */
   protected async appear(name: string): Promise<void> {
     const { closed } = this.link;
-    try {
-      await this.conclave.presence(this.#topic, { value: name, signal: closed });
-    } catch (error) {
-      if (!closed.aborted)
-        this.link.warn("not-listed", `getWorkers and getQueueEvents miss this process. ${messageOf(error)}`);
-    }
+    const enter = () => this.conclave.presence(this.#topic, { value: name, signal: closed });
+    const warn = (error: unknown): void => {
+      if (closed.aborted) return;
+      this.link.warn("not-listed", `getWorkers and getQueueEvents miss this process. ${messageOf(error)}`);
+    };
+    await enter().catch(() => void this.link.insist(enter).catch(warn));
   }
 
   /** Returns the workers and listeners of the queue, in the format of Redis's `CLIENT LIST`. */

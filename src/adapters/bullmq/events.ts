@@ -1,7 +1,7 @@
 /** Turns the changes of a queue into the entries of BullMQ's stream of events. An entry's id is `revision-index`. */
 
 import type { Emission } from "../../client/machine-client.ts";
-import { decodeJson } from "../../features/queue/data.ts";
+import { decodeJson, resultNotStored } from "../../features/queue/data.ts";
 import type { Notice, QueueChange, Transition, TransitionDetails } from "../../features/queue/transitions.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { QueueLink } from "./connection.ts";
@@ -172,6 +172,7 @@ export class EventStream {
 
   /** Returns the details of a transition, with the value that was too large for it. */
   async #readDetails([type, id, serial, , , , , details = {}]: Transition): Promise<TransitionDetails> {
+    if (details.resultError !== undefined) this.#onError(resultNotStored(id, details.resultError));
     if (!details.isLarge) return details;
     const { signal } = this.#ended;
     const request = { queue: this.#link.queue, id, serial, isBrief: type === "completed" };

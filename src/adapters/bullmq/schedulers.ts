@@ -55,7 +55,9 @@ export abstract class Schedulers extends Producer {
         const nowMs = programTimeMs();
         const lastMs = old?.every === every ? series?.timeMs : undefined;
         const keepsTime = series?.isReplaceable && lastMs !== undefined;
-        const firstMs = every ? (keepsTime ? lastMs : nextTimeOf(repetition, lastMs, nowMs)) : patternMs;
+        // If the job for the pattern's next time was promoted, and has run, the job after it stays the next one.
+        const ofPattern = skipped > 0 && series?.isReplaceable ? series.timeMs : patternMs;
+        const firstMs = every ? (keepsTime ? lastMs : nextTimeOf(repetition, lastMs, nowMs)) : ofPattern;
         const timeMs = firstMs + skipped * (every ?? 0);
         const offset = repetition.offset || (series?.isReplaceable ? old?.offset : every ? firstMs % every : 0);
         const template = { ...repetition, offset, data, opts: JSON.stringify(templateOptions) } as Template;
@@ -68,8 +70,9 @@ export abstract class Schedulers extends Producer {
         const answer = await machine.addToSeries(request);
         if (answer === "added") return [request.job.id, Math.max(0, timeMs - nowMs)];
         if (answer === "changed") continue;
-        if (!every || ++skipped > MAX_SKIPPED_TIMES)
+        if (++skipped > (every ? MAX_SKIPPED_TIMES : 1)) {
           throw bullError(every ? "slotsTaken" : "idTaken", id, "addJobScheduler");
+        }
       }
     });
   }

@@ -8,6 +8,7 @@
 
 import { invalid } from "../../shared/checks.ts";
 import {
+  type ChildLink,
   type Children,
   type FinishedJob,
   isFinished,
@@ -16,9 +17,9 @@ import {
   type StoredJob,
   stateOf,
 } from "../records.ts";
-import { outcomeOf, setOutcome, withMoreChildren } from "./children.ts";
+import { newChildren, outcomeOf, setOutcome, withMoreChildren } from "./children.ts";
 import { findChild, findParent, findWaitingParent } from "./flows.ts";
-import { ancestorsOf, type Growth, growFlow } from "./late-children.ts";
+import { ancestorsOf, checkFlow, type Growth, growFlow } from "./late-children.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { reportRemoval, reportToParent } from "./steps.ts";
@@ -34,31 +35,69 @@ export interface NewDependency {
   readonly onFailure: OnFailure;
 }
 
-/** Adds an unfinished dependency to a parent. Returns the link that the caller has to store in the child. */
-export function addDependency(
-  [queue, parent]: Placed,
-  child: NewDependency,
-  context: Context,
-  growth: Growth = { size: 1, depth: 1 },
-): ParentLink {
-  const before = growFlow(queue, parent, growth, context);
-  storeChildren([queue, parent], withMoreChildren(before, [{ ...child, isOptional: true }]), context);
-  const { onFailure } = child;
-  return { queue: queue.name, id: parent.id, key: before.key, index: before.jobs.length, isOptional: true, onFailure };
+/** The dependencies that one parent gets from a command. */
+interface Batch {
+  readonly queue: QueueState;
+  readonly id: string;
+  readonly links: ChildLink[];
+  size: number;
+  depth: number;
 }
 
-/** Makes a job without a parent a dependency. If it has completed, the parent gets its result at once. */
-export function adopt(parent: Placed, [queue, job]: Placed, onFailure: OnFailure, context: Context): void {
-  const { state, name } = queue;
-  const isJob = (of: string, { id }: StoredJob): boolean => of === name && id === job.id;
-  if (isJob(parent[0].name, parent[1]) || [...ancestorsOf(state, parent[1])].some(([of, one]) => isJob(of, one))) {
-    throw invalid(`Job "${job.id}" can't be its own descendant. Give the child another id.`);
+/**
+ * Adds dependencies to parents. It writes each parent once, in `flush`, because each write copies the parent's list of
+ * children, and the command keeps all copies until it ends. No linked job may end before `flush`.
+ */
+export class Linker {
+  readonly #context: Context;
+  /** By `Children.key`. */
+  readonly #batches = new Map<number, Batch>();
+  readonly #completed: (readonly [QueueState, FinishedJob])[] = [];
+
+  constructor(context: Context) {
+    this.#context = context;
   }
-  const child = { queue: name, id: job.id, name: job.options.name, onFailure };
-  const linked = { ...job, parent: addDependency(parent, child, context, measure(state, job)) };
-  amend(queue, linked, context);
-  if (!isFinished(job) || job.state !== "completed") return;
-  reportToParent(queue, linked, { state: "completed", result: job.result, resultError: job.resultError }, context);
+
+  /** Returns the link that the caller has to store in the child. */
+  link([queue, parent]: Placed, child: NewDependency, growth: Growth = { size: 1, depth: 1 }): ParentLink {
+    const before = parent.children ?? newChildren(this.#context.fencingToken(), [], 0);
+    if (parent.children === undefined) amend(queue, { ...parent, children: before }, this.#context);
+    const batch = this.#batches.get(before.key) ?? { queue, id: parent.id, links: [], size: 0, depth: 0 };
+    this.#batches.set(before.key, batch);
+    const index = before.jobs.length + batch.links.push({ ...child, isOptional: true }) - 1;
+    batch.size += growth.size;
+    batch.depth = Math.max(batch.depth, growth.depth);
+    return { queue: queue.name, id: parent.id, key: before.key, index, isOptional: true, onFailure: child.onFailure };
+  }
+
+  /** Links a job that exists, and has no parent. If it has completed, the parent gets its result. */
+  adopt(parent: Placed, [queue, job]: Placed, onFailure: OnFailure): void {
+    const { state, name } = queue;
+    const line = [[parent[0].name, parent[1]] as const, ...ancestorsOf(state, parent[1])];
+    if (line.some(([of, { id }]) => of === name && id === job.id)) {
+      throw invalid(`Job "${job.id}" can't be its own descendant. Give the child another id.`);
+    }
+    const growth = measure(state, job);
+    checkFlow(line.length + growth.depth, growth.size);
+    const child = { queue: name, id: job.id, name: job.options.name, onFailure };
+    const linked = { ...job, parent: this.link(parent, child, growth) };
+    amend(queue, linked, this.#context);
+    if (isFinished(linked) && linked.state === "completed") this.#completed.push([queue, linked]);
+  }
+
+  /** @throws Rejection `TOO_LARGE` */
+  flush(): void {
+    for (const { queue, id, links, size, depth } of this.#batches.values()) {
+      const parent = queue.state.findJob({ queue: queue.name, id }) as StoredJob;
+      const children = withMoreChildren(growFlow(queue, parent, { size, depth }, this.#context), links);
+      storeChildren([queue, parent], children, this.#context);
+    }
+    this.#batches.clear();
+    for (const [queue, job] of this.#completed.splice(0)) {
+      const { result, resultError } = job;
+      reportToParent(queue, job, { state: "completed", result, resultError }, this.#context);
+    }
+  }
 }
 
 /**

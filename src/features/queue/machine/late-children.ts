@@ -95,19 +95,25 @@ export interface Growth {
  * @throws Rejection `TOO_LARGE`
  */
 export function growFlow(queue: QueueState, job: StoredJob, { size, depth }: Growth, context: Context): Children {
+  let levels = depth + 1;
   const grown = (children: Children): Children => {
     const descendants = (children.descendants ?? children.jobs.length) + size;
-    if (descendants < MAX_GROWN_FLOW_SIZE) return { ...children, descendants };
-    const remedy = "Let each child do more work, or add several flows.";
-    throw new Rejection("TOO_LARGE", undefined, `A flow can grow to at most ${MAX_GROWN_FLOW_SIZE} jobs. ${remedy}`);
+    checkFlow(levels, descendants + 1);
+    return { ...children, descendants };
   };
-  let levels = depth + 1;
   for (const [name, ancestor] of ancestorsOf(queue.state, job)) {
-    amend(openQueue(queue.state, name, context), { ...ancestor, children: grown(ancestor.children) }, context);
     levels++;
+    amend(openQueue(queue.state, name, context), { ...ancestor, children: grown(ancestor.children) }, context);
   }
-  if (levels > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
   return grown(job.children ?? newChildren(context.fencingToken(), [], 0));
+}
+
+/** @throws Rejection `TOO_LARGE` if a flow with this many levels and jobs is too large */
+export function checkFlow(levels: number, size: number): void {
+  if (levels > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
+  if (size <= MAX_GROWN_FLOW_SIZE) return;
+  const remedy = "Let each child do more work, or add several flows.";
+  throw new Rejection("TOO_LARGE", undefined, `A flow can grow to at most ${MAX_GROWN_FLOW_SIZE} jobs. ${remedy}`);
 }
 
 /** Yields the parent of a job, the parent of that, and so on. Completed parents count too, unlike in `findParent`. */

@@ -3,22 +3,23 @@
  * a job that is still kept, and links jobs to parents that already exist.
  */
 
-import { full, invalid } from "../../../shared/checks.ts";
+import { full, invalid, joinNames } from "../../../shared/checks.ts";
 import {
   type Children,
   type Dated,
+  dueAtOf,
   type JobData,
   MAX_ITEMS,
   type OfJob,
   type OnFailure,
   type OpenJob,
-  type ParentLink,
   type SentOptions,
+  type StoredJob,
   stateOf,
 } from "../../records.ts";
 import { newChildren } from "../children.ts";
 import { type DeduplicationOptions, holderOf, jobWithKey, releaseKey, restartTtl } from "../deduplication.ts";
-import { addDependency, adopt, type Placed } from "../dependencies.ts";
+import { Linker, type Placed } from "../dependencies.ts";
 import { findParent } from "../flows.ts";
 import { deleteJob } from "../manage.ts";
 import { notify, openQueue } from "../settle.ts";
@@ -61,44 +62,73 @@ export function add(
   request: { readonly queue: string; readonly jobs: readonly LinkedEntry[] },
   context: Context,
 ): Added[] {
-  const parents: Placed[] = [];
-  const answers = request.jobs.map((entry) => {
-    const answer = addEntry(openQueue(state, entry.queue ?? request.queue, context), entry, parents, context);
-    const { parent } = entry;
-    if (
-      typeof answer !== "string" &&
-      parents.some(([{ name }, { id }]) => name === parent?.queue && id === parent.id)
-    ) {
-      throw invalid(`Job "${entry.id}" belongs to another parent. Give each job of the flow an unused id.`);
-    }
-    return answer;
-  });
-  for (const [queue, { id }] of parents) closeChildren(queue, id, context);
+  const adder = new Adder(state, context);
+  const answers = request.jobs.map((entry) =>
+    adder.add(openQueue(state, entry.queue ?? request.queue, context), entry),
+  );
+  adder.close();
   return answers;
 }
 
-/** @param parents collects the added jobs that await children */
-function addEntry(queue: QueueState, entry: LinkedEntry, parents: Placed[], context: Context): Added {
-  const { state, name } = queue;
-  if (entry.parent !== undefined && state.findJob(entry.parent)?.data === undefined) return { problem: "no-parent" };
-  const id = toId(queue, entry.id);
-  const existing = state.findJob({ queue: name, id });
-  if (existing?.data !== undefined) return addExisting([queue, existing], entry, context);
-  const { deduplication } = entry;
-  if (deduplication !== undefined && (entry.parent ?? entry.awaitsChildren)) {
-    throw invalid("A job with a parent or with children can't be deduplicated. Give it an id instead.");
+class Adder {
+  readonly #state: State;
+  readonly #context: Context;
+  readonly #linker: Linker;
+  /** The added jobs that await children, by `joinNames` of their queue and id. */
+  readonly #parents = new Map<string, readonly [QueueState, id: string]>();
+
+  constructor(state: State, context: Context) {
+    this.#state = state;
+    this.#context = context;
+    this.#linker = new Linker(context);
   }
-  const { holder, isAdded } = deduplication ? deduplicate(queue, id, entry, deduplication, context) : ADDED;
-  if (!isAdded) return holder ?? id;
-  const parent = link(queue, id, entry, context);
-  const children = entry.awaitsChildren ? openChildren(entry.delayMs, context) : undefined;
-  addJob(
-    queue,
-    { ...toAddedJob(queue, id, entry, context), deduplicationId: deduplication?.id, parent, children },
-    context,
-  );
-  if (children !== undefined) parents.push([queue, queue.job(id) as OpenJob]);
-  return holder ?? id;
+
+  add(queue: QueueState, entry: LinkedEntry): Added {
+    const [state, context] = [this.#state, this.#context];
+    const { parent, deduplication, awaitsChildren } = entry;
+    if (parent !== undefined && state.findJob(parent)?.data === undefined) return { problem: "no-parent" };
+    const id = toId(queue, entry.id);
+    const existing = state.findJob({ queue: queue.name, id });
+    if (existing?.data !== undefined) return this.#addExisting([queue, existing], entry);
+    if (deduplication !== undefined && (parent || awaitsChildren)) {
+      throw invalid("A job with a parent or with children can't be deduplicated. Give it an id instead.");
+    }
+    if (deduplication !== undefined) this.#linker.flush(); // Deduplication can remove a job.
+    const { holder = id, isAdded } = deduplication ? deduplicate(queue, id, entry, deduplication, context) : ADDED;
+    if (!isAdded) return holder;
+    const child = parent && { queue: queue.name, id, name: entry.name, onFailure: parent.onFailure };
+    const links = {
+      deduplicationId: deduplication?.id,
+      parent: child && this.#linker.link(this.#place(parent), child),
+      children: awaitsChildren ? openChildren(entry.delayMs, context) : undefined,
+    };
+    addJob(queue, { ...toAddedJob(queue, id, entry, context), ...links }, context);
+    if (awaitsChildren) this.#parents.set(joinNames(queue.name, id), [queue, id]);
+    return holder;
+  }
+
+  close(): void {
+    this.#linker.flush();
+    for (const [queue, id] of this.#parents.values()) closeChildren(queue, id, this.#context);
+  }
+
+  /** Handles an entry whose id a job has. That job becomes a child of the entry's parent, unless it has another. */
+  #addExisting([queue, job]: Placed, { parent }: LinkedEntry): Added {
+    const old = job.parent && findParent(this.#state, job.parent) && job.parent;
+    if (parent !== undefined && old === undefined)
+      this.#linker.adopt(this.#place(parent), [queue, job], parent.onFailure);
+    else if (parent !== undefined && (old?.queue !== parent.queue || old.id !== parent.id)) {
+      // A new parent would run without this child, and its sender would not notice.
+      if (!this.#parents.has(joinNames(parent.queue, parent.id))) return { problem: "other-parent" };
+      throw invalid(`Job "${job.id}" belongs to another parent. Give each job of the flow an unused id.`);
+    }
+    notify(queue, { type: "duplicate", id: job.id }, this.#context);
+    return job.id;
+  }
+
+  #place(job: OfJob): Placed {
+    return [openQueue(this.#state, job.queue, this.#context), this.#state.findJob(job) as StoredJob];
+  }
 }
 
 /** Uses up a number even for a job that has an id, so that the numbers count the jobs. */
@@ -111,35 +141,26 @@ export function toId({ state, name }: QueueState, given: string | undefined): st
 }
 
 export function toAddedJob(queue: QueueState, id: string, entry: Entry, context: Context): AddedJob {
-  const { data, delayMs, createdAt, at = createdAt, isFirst } = entry;
+  const { data, createdAt, isFirst } = entry;
+  const delayMs = toSharedDelay(queue, entry, context);
+  const at = (entry.at ?? createdAt) + entry.delayMs - delayMs;
   checkBytes("data", data);
   if (queue.size >= MAX_ITEMS) throw full(`jobs in the queue "${queue.name}"`, { items: queue.size }, "Add workers.");
   const options = queue.optionsOf(entry, createdAt);
   return { id, data, delayMs, options, createdAt, at, isFirst, traceparent: context.traceparent };
 }
 
-function findEntryParent(state: State, parent: OfJob, context: Context): Placed {
-  return [openQueue(state, parent.queue, context), state.findJob(parent) as OpenJob];
-}
-
-function link({ state, name }: QueueState, id: string, entry: LinkedEntry, context: Context): ParentLink | undefined {
-  const { parent } = entry;
-  if (parent === undefined) return undefined;
-  const child = { queue: name, id, name: entry.name, onFailure: parent.onFailure };
-  return addDependency(findEntryParent(state, parent, context), child, context);
-}
-
-/** Handles an entry whose id a job has. That job becomes a child of the entry's parent, unless it has another parent. */
-function addExisting([queue, job]: Placed, { parent }: LinkedEntry, context: Context): Added {
-  const { state } = queue;
-  const old = job.parent && findParent(state, job.parent) && job.parent;
-  if (parent !== undefined && old === undefined) {
-    adopt(findEntryParent(state, parent, context), [queue, job], parent.onFailure, context);
-  } else if (parent !== undefined && (old?.queue !== parent.queue || old.id !== parent.id)) {
-    return { problem: "other-parent" };
-  }
-  notify(queue, { type: "duplicate", id: job.id }, context);
-  return job.id;
+/**
+ * Returns the delay of an entry. Jobs that their senders want to be due at the same time must start in the order in
+ * which they were added, although their commands have travelled for different times. So they share the earlier end.
+ */
+function toSharedDelay({ lists }: QueueState, { delayMs, at }: Entry, { elapsedMs }: Context): number {
+  if (at === undefined || delayMs === 0) return delayMs;
+  const key = { options: {}, dueMs: elapsedMs + delayMs, serial: Number.POSITIVE_INFINITY };
+  const same = [lists.delayed.before(key), lists.delayed.after(key)].find(
+    (job) => job && dueAtOf(job) === at + delayMs,
+  );
+  return same?.dueMs === undefined ? delayMs : Math.max(1, same.dueMs - elapsedMs);
 }
 
 /** Counts one child too many, so that the parent keeps waiting until `closeChildren`, even if a child has completed. */
