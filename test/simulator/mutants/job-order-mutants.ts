@@ -27,7 +27,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     ...BURSTS,
     caughtBy: ["order-kept"],
     edits: [
-      { file: "features/queue/machine/wake.ts", find: "reserved === undefined || isInFlow(job) ?", replace: "true ?" },
+      { file: "features/queue/machine/wake.ts", find: "reserved === undefined || keepsPosition(job) ?", replace: "true ?" },
     ],
   },
   {
@@ -135,7 +135,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/steps.ts",
-        find: "isInFlow(job) ? positionOf(job) : context",
+        find: "keepsPosition(job) ? positionOf(job) : context",
         replace: "false ? positionOf(job) : context",
       },
     ],

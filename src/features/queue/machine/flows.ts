@@ -36,6 +36,10 @@ export function findWaitingParent(state: State, { parent: link }: StoredJob): Pa
 
 export const hasDependencies = ({ jobs }: Children): boolean => jobs.some(({ onFailure }) => onFailure !== undefined);
 
+/** Returns true for a job of a flow, which keeps its position when it waits again. Dependencies and their parents do not. */
+export const keepsPosition = ({ parent, children }: StoredJob): boolean =>
+  parent === undefined ? children !== undefined && !hasDependencies(children) : parent.onFailure === undefined;
+
 /**
  * Returns a child, unless the history has dropped it, or another job has taken its id.
  *

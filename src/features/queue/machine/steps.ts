@@ -9,7 +9,6 @@ import {
   type Dated,
   type FinishedJob,
   isFinished,
-  isInFlow,
   type JobData,
   type JobRecord,
   type JobResult,
@@ -22,7 +21,7 @@ import {
 } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
 import { dropOutcomes, outcomeOf, setOutcome } from "./children.ts";
-import { findParent, hasDependencies } from "./flows.ts";
+import { findParent, hasDependencies, keepsPosition } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
 import { newJob } from "./job-rows.ts";
 import { openQueue } from "./settle.ts";
@@ -81,9 +80,16 @@ export const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowM
 export function enqueued(job: OpenJob, delayMs: number, context: Context, at = context.loggedAt): OpenJob {
   const wholeMs = Math.ceil(delayMs);
   const dueAfterMs = at + wholeMs - createdAtOf(job);
-  const position = isInFlow(job) ? positionOf(job) : context.fencingToken();
+  const position = keepsPosition(job) ? positionOf(job) : context.fencingToken();
   const dueMs = wholeMs > 0 ? toDueMs(context.elapsedMs, wholeMs) : undefined;
   return { ...job, taken: undefined, dueMs, dueAfterMs, delayMs: wholeMs, position };
+}
+
+/** Returns a parent that no longer waits for its children. After dependencies, it goes first, unless it has a priority. */
+export function released(parent: OpenJob, delayMs: number, context: Context): OpenJob {
+  const next = enqueued(parent, delayMs, context);
+  const isFirst = delayMs === 0 && !parent.options.priority && !keepsPosition(parent);
+  return isFirst ? { ...next, position: newPosition(true, context) } : next;
 }
 
 /** Returns a position before or after all other jobs of a group and priority. */
@@ -162,9 +168,9 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
   } else if (stateOf(parent) === "waiting-children") {
     const next = { ...parent, children };
     const waits = stateOf(next) === "waiting-children";
-    transition(queue, "child-finished", waits ? next : enqueued(next, children.delayMs, context), context);
+    transition(queue, "child-finished", waits ? next : released(next, children.delayMs, context), context);
   } else if (rule === "abort" && stateOf(parent) === "delayed") {
-    transition(queue, "child-finished", enqueued({ ...parent, children }, 0, context), context);
+    transition(queue, "child-finished", released({ ...parent, children }, 0, context), context);
   } else amend(queue, { ...parent, children }, context);
 }
 

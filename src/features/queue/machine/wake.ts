@@ -1,6 +1,7 @@
 /** The command of a queue's timer. If one command can't do all the work, `settle.ts` sets the timer again at once. */
 
-import { isInFlow, type OfJob } from "../records.ts";
+import type { OfJob } from "../records.ts";
+import { keepsPosition } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
 import { openQueue } from "./settle.ts";
@@ -40,7 +41,7 @@ function endDelays(queue: QueueState, untilMs: number, context: Context): void {
       return;
     }
     const waiting = enqueued(job, 0, context);
-    const position = reserved === undefined || isInFlow(job) ? waiting.position : reserved++;
+    const position = reserved === undefined || keepsPosition(job) ? waiting.position : reserved++;
     transition(queue, "due", { ...waiting, position }, context);
   }
   if (reserved !== undefined) queue.update({ waking: null });

@@ -24,7 +24,7 @@ import { findParent } from "../flows.ts";
 import { deleteJob } from "../manage.ts";
 import { notify, openQueue } from "../settle.ts";
 import type { Context, QueueState, State } from "../state.ts";
-import { type AddedJob, addJob, checkBytes, enqueued } from "../steps.ts";
+import { type AddedJob, addJob, checkBytes, enqueued, released } from "../steps.ts";
 import { amend, transition } from "../transition.ts";
 
 export interface Entry extends SentOptions, Dated {
@@ -173,7 +173,7 @@ function closeChildren(queue: QueueState, id: string, context: Context): void {
   const parent = queue.job(id) as OpenJob & { readonly children: Children };
   const children = { ...parent.children, pending: parent.children.pending - 1 };
   if (children.pending > 0) amend(queue, { ...parent, children }, context);
-  else transition(queue, "child-finished", enqueued({ ...parent, children }, children.delayMs, context), context);
+  else transition(queue, "child-finished", released({ ...parent, children }, children.delayMs, context), context);
 }
 
 /** `holder` is the job whose id the client gets in place of the new job's id. */
