@@ -108,6 +108,7 @@ export function requeue(queue: QueueState, job: FinishedJob, options: RequeueOpt
     data: data as OpenJob["data"],
     options: queue.optionsOf(job.options, createdAtOf(job)),
     dueAfterMs: context.loggedAt - createdAtOf(job),
+    reason: job.state === "completed" ? job.reason : undefined,
     position: options.isFirst ? -serial : undefined,
     attempts: options.resetsAttempts ? (stalls ?? 0) : job.attempts,
     starts: options.resetsStarts ? 0 : (job.starts ?? job.attempts),
