@@ -187,14 +187,16 @@ export class Backend extends Schedulers implements IQueueBackend {
 
   /**
    * Ends an attempt, and takes the next job if `fetchesNext` is set. Both commands leave at once, so they take one round
-   * trip, and share their batches with those of the worker's other jobs.
+   * trip, and share their batches with those of the worker's other jobs. An attempt that has to be looked up ends first.
    */
   async #endAndFetch(
     ending: Promise<void>,
+    id: string,
     label: string,
     fetchesNext: boolean | undefined,
   ): Promise<NextJob | undefined> {
     if (!fetchesNext || this.closing !== undefined) return ending.then(() => undefined);
+    if (this.#held.get(id)?.label !== label) await ending;
     const fetching = this.#fetcher.fetch(label).catch((): Fetched => ({ throttledMs: 0 })); // `moveToActive` reports it.
     try {
       await ending;
@@ -230,7 +232,7 @@ export class Backend extends Schedulers implements IQueueBackend {
       if (children?.pending) throw bullError("pendingChildren", id, "moveToFinished");
       if (children?.aborts) throw bullError("failedChildren", id, "moveToFinished");
     });
-    return { result: await this.#endAndFetch(ending, token, fetchesNext), finishedOn: at };
+    return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: at };
   }
 
   /**
@@ -261,7 +263,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     const ending = this.#end(id, token, "moveToFinished", (held) =>
       this.#nack({ ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) }),
     );
-    return { result: await this.#endAndFetch(ending, token, fetchesNext), finishedOn: end.at };
+    return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: end.at };
   }
 
   /** Reports a failed attempt. If the quota has no room for its error, stores only the beginning of the message. */
@@ -288,7 +290,7 @@ export class Backend extends Schedulers implements IQueueBackend {
         ? this.link.insist((machine) => machine.moveToDelayed({ ...attempt, ...end }))
         : this.#nack({ ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
     );
-    const next = await this.#endAndFetch(ending, token, options.fetchNext);
+    const next = await this.#endAndFetch(ending, id, token, options.fetchNext);
     return next?.[0] ? next : [];
   }
 
@@ -316,7 +318,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   async extendLock(id: string, token: string, duration: number): Promise<number> {
     const known = this.#held.get(id);
     const held = known?.label === token ? known : this.#toHeld(await this.link.insist(() => this.findJob(id)), token);
-    if (held === undefined) return 0;
+    if (held === undefined || token === ANY_TOKEN) return 0;
     const request = { ...held.attempt, durationMs: toLockMs(duration) };
     return Number((await this.link.insist((machine) => machine.extend(request))) === "extended");
   }
