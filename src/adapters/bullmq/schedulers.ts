@@ -102,10 +102,12 @@ export abstract class Schedulers extends Producer {
     id: string,
     { name, data }: Template,
     timeMs: number,
-    options: JobsOptions,
+    options: JobsOptions & { readonly repeat?: RepeatableOptions },
   ): Omit<SeriesRequest, "previous"> {
     const [jobId, timestamp] = [`repeat:${id}:${timeMs}`, programTimeMs()];
-    const opts = { ...options, jobId, timestamp, delay: Math.max(0, timeMs - timestamp) };
+    const repeat = { ...options.repeat, offset: options.repeat?.offset ?? undefined }; // Redis stores no null.
+    const previous = options.prevMillis !== undefined && { prevMillis: timeMs }; // The worker computes the next time from this one.
+    const opts = { ...options, ...previous, repeat, jobId, timestamp, delay: Math.max(0, timeMs - timestamp) };
     const job = toEntry({ name, data, opts, timestamp, repeatJobKey: id }, jobId);
     return { queue: this.queue, id, timeMs, job: { ...job, id: jobId } };
   }
