@@ -114,7 +114,7 @@ export async function inVirtualTime(body: (host: VirtualHost) => void | Promise<
 const listRealIo = (): string[] => process.getActiveResourcesInfo().filter((type) => /Req|TCP|Process/.test(type));
 
 /** Replaces properties of an object. Returns a function that restores them. */
-function replace(target: object, substitutes: object): () => void {
+export function replace(target: object, substitutes: object): () => void {
   const before = Object.keys(substitutes).map((key) => [key, Object.getOwnPropertyDescriptor(target, key)] as const);
   Object.defineProperties(target, Object.getOwnPropertyDescriptors(substitutes));
   return () => {
@@ -185,7 +185,7 @@ function createTimers(clock: Clock): object {
   return { setTimeout: createSet(false), setInterval: createSet(true), clearTimeout: clear, clearInterval: clear };
 }
 
-function createDate(clock: Clock): typeof Date {
+export function createDate(clock: Clock): typeof Date {
   return new Proxy(Date, {
     construct: (target, args, newTarget) =>
       Reflect.construct(target, args.length === 0 ? [clock.timeMs()] : args, newTarget),
