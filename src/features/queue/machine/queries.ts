@@ -180,8 +180,10 @@ export const queueQueries = {
     const page: (ChildLink & ChildOutcome)[] = [];
     for (let bytes = 0, index = first; index < jobs.length && bytes < MAX_PAGE_BYTES; index++) {
       const outcome = outcomeOf(state.childOutcomes, queue, job.children, index) as ChildOutcome;
-      page.push({ ...outcome, ...(jobs[index] as ChildLink) });
-      bytes += byteLengthOf(outcome.result ?? outcome.reason ?? "");
+      const link = jobs[index] as ChildLink;
+      page.push({ ...outcome, ...link });
+      const parts = [link.queue, link.id, link.name, outcome.result, outcome.resultError, outcome.reason];
+      for (const part of parts) bytes += byteLengthOf(part ?? "");
     }
     return { page, count: jobs.length };
   },
