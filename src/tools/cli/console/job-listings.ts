@@ -36,6 +36,7 @@ import {
 /** The number of jobs that a list of all states shows for each state. */
 const OVERVIEW_LIMIT = 10;
 const MAX_DATA_LENGTH = 10_000;
+const MAX_SHOWN_LINES = 100;
 /** Deeper jobs of a flow are not indented further, and state their level. */
 const MAX_INDENT = 12;
 const NO_OPEN_JOBS = { active: 0, waiting: 0, delayed: 0, "waiting-children": 0 };
@@ -119,6 +120,16 @@ const dataText = (value: unknown, maxLength?: number): string =>
 
 const reasonCell = (reason: string | null, maxLength?: number): Cell =>
   reason === null ? { text: NOTHING } : { text: textOf(reason, maxLength), isBad: true };
+
+/** Shows the end of a log. */
+function logCell(lines: readonly string[]): Cell {
+  const text = lines.join("\n");
+  const end = lines.slice(-MAX_SHOWN_LINES).join("\n").slice(-MAX_DATA_LENGTH).toWellFormed();
+  return {
+    text: end.length === text.length ? text : `… (--json shows all ${lines.length} lines)\n${end}`,
+    hasLines: true,
+  };
+}
 
 const groupCell = (queue: string, group: string | null): Cell =>
   group === null ? { text: NOTHING } : { text: textOf(group), link: commandOf("jobs", [queue], { "--group": group }) };
@@ -227,7 +238,7 @@ const noSuchJob = (queue: string, id: string) => ({
 const job = listingCommand({
   name: "job",
   usage: "job QUEUE ID",
-  help: "show why a job waits or has failed, and its data, attempts, progress, result and times",
+  help: "show why a job waits or has failed, and its data, attempts, progress, log, result and times",
   words: [2, 2],
   complete: completeJob(),
   read: async ({ words: [queue = "", id = ""] }, context) => {
@@ -235,6 +246,7 @@ const job = listingCommand({
     if (found === null) return noSuchJob(queue, id);
     const { state, group, waitingFor, parent, children, resultError, stacktrace } = found;
     const summary = await readQueue(queue, context);
+    const logs = (await context.client.queue(queue).getJobLogs(id, { signal: context.signal })) ?? [];
     const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): Row[] =>
       value === null ? [] : [row([name, toCell(value)])];
     const time = (name: string, atMs: number | null): Row[] => field(name, atMs, (ms) => timeText(ms, context));
@@ -260,6 +272,7 @@ const job = listingCommand({
       ...field("cause", found.failureCause, (cause) => `${cause}: ${CAUSES[cause]}`),
       row(["reason", reasonCell(found.failedReason, MAX_DATA_LENGTH)]),
       ...stacktrace.map((text) => row(["stack", { text, hasLines: true }])),
+      ...field("log", logs.length === 0 ? null : logs, logCell),
       row(["priority", found.priority]),
       ...time("created", found.createdAt),
       ...time("due", found.dueAt),
@@ -269,7 +282,8 @@ const job = listingCommand({
       row(["result", resultError === null ? dataText(found.result, MAX_DATA_LENGTH) : reasonCell(resultError)]),
       row(["data", dataText(found.data, MAX_DATA_LENGTH)]),
     ];
-    return { tables: [{ title: `Job ${id}`, columns: [], rows, buttons: jobButtons(queue, found) }], result: found };
+    const table = { title: `Job ${id}`, columns: [], rows, buttons: jobButtons(queue, found) };
+    return { tables: [table], result: { ...found, logs } };
   },
 });
 

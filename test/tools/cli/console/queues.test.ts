@@ -190,6 +190,17 @@ test("job says why a job is not running", () =>
     assert.is(await why("third"), "the queue is paused");
   }));
 
+test("job shows the end of a job's log, whose lines can't control the terminal", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    await mails.push(null, { id: "ann" });
+    const job = await mails.take();
+    await Promise.all(Array.from({ length: 101 }, (_, i) => job.log(`line ${i}\x1b[2J`)));
+    const text = (await run("job mails ann")).join("\n");
+    assert.match(text, /log \| … \(--json shows all 101 lines\)\n.*line 1\D.*line 100\D/s);
+    assert.not(text.includes("line 0") || text.includes("\x1b"));
+  }));
+
 test("job shows the stack of an error line by line, and no line can control the terminal or pass for a field", () =>
   withPrompt(async ({ client, run }) => {
     const mails = client.queue("mails");
