@@ -19,6 +19,13 @@ const backoff = { type: "fixed", delayMs: 1, jitter: 0.5 };
 const jobOptions = { name: "n", priority: 1, attempts: 2, backoff, removeOnFail: { count: 1, ageMs: 1 } };
 const deduplication = { id: "d", ttlMs: 1, extend: true, replace: true };
 const taken = { ...job, taker: "t", token: 1 };
+const child = { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, parent: 0, isOptional: true };
+const entry = { data: bytes, delayMs: 0, createdAt: 1 };
+const parent = { ...job, onFailure: "wait" };
+const ENTRY_OPTIONS = { id: "e", queue: "q", metadata: "m", at: 1, isFirst: true, awaitsChildren: true, parent };
+const rateLimit = { max: 1, durationMs: 1 };
+const selection = { queue: "q", state: "failed", cursor: null, limit: 1 };
+const SELECTION_OPTIONS = { isPrioritized: true, isReversed: true, until: 1, dueUntil: 1 };
 const actor = { name: "room/a" };
 const call = { lane: "l".repeat(300), number: 1, attempt: 1, sinceMs: 0, timer: { ...actor, id: "t", failures: 0 } };
 const timer = { id: "t", atMs: 5, method: "m", args: bytes, failures: 0 };
@@ -136,6 +143,34 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     unschedule: job,
     status: { queue: "q" },
     list: { queue: "", ...page },
+    waitForChildren: { ...taken, descendants: [child], child: job },
+    updateProgress: { ...job, progress: bytes },
+    log: { ...job, line: "text", keep: 1, token: 1 },
+    trimLog: { ...job, keep: 1 },
+    logs: { ...job, start: 0, end: 1 },
+    changePriority: { ...job, priority: 1, isFirst: true },
+    releaseDeduplication: { ...job, job: "j" },
+    deduplication: job,
+    add: { queue: "q", jobs: [{ ...entry, ...ENTRY_OPTIONS }] },
+    claim: { queue: "q", taker: "c", labels: ["l"], visibilityTimeoutMs: 100, processedBy: "w", rateLimit, at: 1 },
+    awaitJob: { queue: "q", taker: "w", client: "c" },
+    throttle: { queue: "q", durationMs: 1 },
+    changeLimits: { queue: "q", limits: {} },
+    announce: { queue: "q", text: "text" },
+    requeue: { ...job, state: "failed", resetsAttempts: true, resetsStarts: true, isFirst: true },
+    detach: { ...job, parent: job },
+    removeTree: { ...job, scope: "tree" },
+    sweep: { ...selection, action: "remove" },
+    addToSeries: { ...job, previous: { job: "j", isReplaced: true }, timeMs: 1, job: { ...entry, id: "s" } },
+    series: job,
+    seriesPage: { queue: "q", skip: 0, limit: 1, isReversed: true },
+    removeSeries: job,
+    record: job,
+    ids: { ...selection, ...SELECTION_OPTIONS, skip: 0 },
+    tally: { queue: "q", priorities: [1] },
+    dependencies: { ...job, first: 0, withResults: true },
+    ends: { queue: "q" },
+    obliterate: { queue: "q", force: true },
   },
   schedules: {
     claim: { name: "a", timeMs: 1, owner: "o", mayBeFirst: true },
@@ -160,7 +195,14 @@ const OPTIONAL = [
   "save.sent",
   ...["jobs.name", "jobs.isBrief"],
   "save.receipts",
+  ...["waitForChildren.descendants", "waitForChildren.child", "log.keep", "log.token"],
+  ...["changePriority.isFirst", "releaseDeduplication.job", "claim.processedBy", "claim.rateLimit", "claim.at"],
+  ...["requeue.resetsAttempts", "requeue.resetsStarts", "requeue.isFirst"],
+  ...Object.keys(ENTRY_OPTIONS).map((name) => `add.jobs.0.${name}`),
+  ...Object.keys(SELECTION_OPTIONS).map((name) => `ids.${name}`),
 ];
+/** The positions at which -1 is valid. */
+const SIGNED = ["logs.start", "logs.end", "waitForChildren.descendants.0.parent"];
 const HUGE = "x".repeat(20_000);
 const WRONG = [new Date(0), 1n, HUGE, Number.NaN, -1, new Map(), { toString: 1 }];
 /** The value of a lock may be any plain data that the state can hold, and that observers can decode. */
@@ -168,7 +210,9 @@ const WRONG_VALUES = [HUGE, Array.from({ length: 98 }).reduce((inner) => [inner]
 
 /** Yields copies of a valid value that are wrong in one position, with that position. */
 function* wrongCopies(valid: unknown, path: string): Generator<readonly [path: string, wrong: unknown]> {
-  for (const wrong of path.endsWith(".value") ? WRONG_VALUES : WRONG) yield [path, wrong];
+  for (const wrong of path.endsWith(".value") ? WRONG_VALUES : WRONG) {
+    yield [path, wrong === -1 && SIGNED.includes(path) ? -1e9 : wrong];
+  }
   if (typeof valid !== "object" || valid === null || valid instanceof Uint8Array || valid instanceof Map) return;
   const isArray = Array.isArray(valid);
   for (const [key, part] of Object.entries(valid)) {
@@ -178,7 +222,7 @@ function* wrongCopies(valid: unknown, path: string): Generator<readonly [path: s
     if (isArray || key === "process" || OPTIONAL.includes(`${path}.${key}`)) continue;
     yield [`${path} without ${key}`, Object.fromEntries(Object.entries(valid).filter(([other]) => other !== key))];
   }
-  if (isArray) yield [`${path} with another element`, [...valid, 1]];
+  if (isArray) yield [`${path} with another element`, [...valid, true]];
   else
     for (const key of ["extra", "__proto__", "constructor", HUGE]) yield [`${path} with more`, { ...valid, [key]: {} }];
 }

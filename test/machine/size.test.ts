@@ -52,6 +52,12 @@ const push = (i: number, options: Partial<NewJob> = {}, queue = "mail"): Uint8Ar
   return call(queues, "push", { queue, ...job, ...BOUNDS });
 };
 const childOf = (id: string) => ({ ...jobOf(id), ...BOUNDS, queue: "mail", parent: -1, isOptional: false });
+const log = (i: number, line: string): Uint8Array => call(queues, "log", { queue: "mail", id: jobOf(`${i}`).id, line });
+/** Adds a job as the first of each `count` commands, and lets the other commands change that job. */
+const withJob = (count: number, change: (job: number, i: number) => Uint8Array) => (i: number) =>
+  (i - 1) % count === 0 ? push(i) : change(i - ((i - 1) % count), i);
+const entryOf = (i: number) => ({ data: `${i}`.padEnd(20), delayMs: 0, createdAt: 0 });
+const add = (job: object, queue = "mail"): Uint8Array => call(queues, "add", { queue, jobs: [job] });
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
 const savedActor = (i: number) => ({
   version: 1,
@@ -77,6 +83,18 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   "deduplicated jobs": (i) => push(i, { deduplication: { id: `user ${i}` } }),
   "groups of jobs": (i) => push(i, { group: `tenant ${i}` }),
   "flows of jobs": (i) => push(i, { descendants: [childOf(`${i} a`), childOf(`${i} b`)] }),
+  "jobs with short logs": withJob(2, (job, i) => log(job, `line ${i}`)),
+  "jobs with long logs": withJob(200, (job, i) => log(job, `line ${i}`.padEnd(40))),
+  "jobs with priorities of their own": (i) => push(i, { priority: i }),
+  "jobs with metadata of their own": (i) => add({ ...entryOf(i), metadata: `{"jobId":"${i}"}`.padEnd(100) }),
+  dependencies: withJob(20, (job, i) =>
+    add({ ...entryOf(i), parent: { queue: "mail", id: jobOf(`${job}`).id, onFailure: "wait" } }),
+  ),
+  "series of jobs": (i) => {
+    const series = { id: `series ${i}`, previous: null, template: `${i}`.padEnd(100), timeMs: 2 ** 40 + i };
+    return call(queues, "addToSeries", { queue: "mail", ...series, job: { ...entryOf(i), id: `job ${i}` } });
+  },
+  "queues that number their jobs": (i) => add(entryOf(i), `queue ${i}`),
   queues: (i) => push(i, {}, `queue ${i}`),
   "saved actors": (i) => thing(i, savedActor(i)),
   "small objects": (i) => thing(i, { name: `user ${i}`, age: 30, tags: ["a", "b"], at: { x: i + 0.5, y: 1 } }),

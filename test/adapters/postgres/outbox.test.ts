@@ -279,7 +279,12 @@ slow("while a committed job waits for room, no push overtakes it, and calls for 
     ),
   );
   const flow = () => client.queue("other").push(0, { children: [{ queue: large, data: "late" }] });
-  const calls = [large.push("late"), flow(), large.getJob("c"), large.remove("b"), large.cancel("c")];
+  await client.queue("parents").push(0);
+  const parent = await client.queue("parents").take();
+  const calls = [
+    ...[large.push("late"), flow(), parent.waitForChildren([{ queue: large, data: "late" }])],
+    ...[large.getJob("c"), large.remove("b"), large.cancel("c"), large.getJobLogs("c"), large.changePriority("c", 1)],
+  ];
   const [others, result] = [Promise.all([client.queue("other").push(1), client.put("a", "b")]), large.result("c")];
   for (const error of await Promise.all(calls.map((call) => call.catch((error) => error)))) {
     assert.is(error.code, "BUSY");

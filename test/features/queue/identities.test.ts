@@ -2,6 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
 import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
@@ -127,6 +128,24 @@ test("a retried job is a duplicate like any other: it is refused beside a simila
   machine.pushWith("b", options);
   assert.equal([machine.retry("a"), machine.runAll(), machine.retry("a")], [false, ["b"], true]);
   assert.equal(machine.pushWith("c", options), { id: "a", isDuplicate: true });
+});
+
+test.virtual("a deduplication id names its job, and lets the next job be added when it is removed", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("q");
+  const release = async () => [await queue.getDeduplicationJobId("d"), await queue.removeDeduplicationKey("d")];
+  assert.equal(await release(), [null, false]);
+  await queue.push(0, { id: "a", deduplication: { id: "d", ttlMs: 60_000 } });
+  await (await queue.take()).ack();
+  assert.equal(await release(), ["a", true], "a finished job holds the id for its `ttlMs`");
+  await queue.push(0, { id: "b", deduplication: { id: "d" } });
+  await queue.take();
+  const successor = await queue.push(0, DEBOUNCED);
+  assert.is((await queue.getJob(successor))?.waitingFor, "earlier-job");
+  assert.equal(await release(), ["b", true]);
+  assert.is((await queue.take()).id, successor);
+  assert.is(await queue.push(0, { id: "c", deduplication: { id: "d" } }), "c");
+  assert.is(await queue.getDeduplicationJobId("d"), "c");
 });
 
 test.run();

@@ -91,6 +91,18 @@ const steps = fc.oneof(
     machine.command("setGroupLimits", { queue: "q", group, limits }),
   ),
   step([id], (machine, _, id) => machine.command("updateData", { queue: "q", id, data: "longer data" })),
+  step([id], (machine, _, id) => machine.command("log", { queue: "q", id, line: "text", keep: 2 })),
+  step([id, fc.nat(2), fc.boolean()], (machine, _, id, priority, isFirst) =>
+    machine.command("changePriority", { queue: "q", id, priority, isFirst }),
+  ),
+  step([group], (machine, _, id) => machine.command("releaseDeduplication", { queue: "q", id })),
+  {
+    arbitrary: step([taker, descendants], (machine, taken, taker, descendants) => {
+      const job = taken.get(taker);
+      return job && machine.command("waitForChildren", { ...machine.taken(job), descendants });
+    }),
+    weight: 2,
+  },
   step([], (machine) => machine.command("retryAll", { queue: "q", range: null })),
   step(
     [group, fc.subarray(["waiting", "delayed", "waiting-children", "failed"] as const)],
@@ -118,6 +130,11 @@ const viewOf = (machine: TestQueues) => [
   JOB_STATES.map((state) => machine.query("jobs", { queue: "q", state, cursor: null, limit: 100 })),
   machine.query("groups", { queue: "q", after: "", limit: 100 }),
   machine.query("status", { queue: "q" }),
+  machine.query("tally", { queue: "q", priorities: [0, 1, 2] }),
+  [..."abcdefgh"].map((id) => [
+    machine.query("logs", { queue: "q", id, start: 0, end: -1 }),
+    machine.query("record", { queue: "q", id }),
+  ]),
   machine.quotaBytes,
   machine.content,
 ];

@@ -2,7 +2,7 @@
 
 import process from "node:process";
 import { threadId } from "node:worker_threads";
-import type { Job } from "../../../../src/client.ts";
+import type { ChildJob, Job } from "../../../../src/client.ts";
 
 class UnrecoverableError extends Error {}
 
@@ -24,6 +24,22 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     data: (await job.getChildrenValues<Job<unknown> | undefined>()).map((value) => value?.data),
     states: (await job.getChildren()).map(({ state }) => state),
   }),
+  /** Adds two children, after two invalid calls. Logs the errors of those calls. */
+  async grow(job) {
+    const values = await job.getChildrenValues<Job<unknown>>();
+    if (values.length > 0) return values.map(({ data }) => data);
+    const cycle: ChildJob[] = [];
+    cycle.push({ data: 0, children: cycle });
+    for (const children of [cycle, [{ data: 0, queue: { name: "pdf" } }]]) {
+      await job.waitForChildren(children).catch(({ code }) => job.log(code));
+    }
+    void job.log("not awaited");
+    const children = [{ name: "thread", data: 0, attempts: Number.POSITIVE_INFINITY }];
+    return job.waitForChildren([
+      { name: "echo", data: new Map([[1n, new URL("http://localhost/")]]), children },
+      { name: "echo", data: 2, queue: "pdf" },
+    ]);
+  },
   cycle() {
     const cycle: unknown[] = [];
     cycle.push(cycle);

@@ -69,6 +69,14 @@ test("a parent in a thread has its group, and the results of its children", () =
     assert.equal(await queue.result(id), { group: "g", data: [1n, null], states: ["completed", "failed"] });
   }));
 
+test("a job in a thread logs, and adds children whose data is stored as without a thread", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    await using _worker = queue.work(MODULE, { onError });
+    const job = await run(queue, "grow");
+    assert.equal([job?.result, job?.attemptsMade, errors], [[new Map([[1n, "http://localhost/"]]), 2], 1, []]);
+    assert.equal(await queue.getJobLogs(job?.id ?? ""), ["TOO_LARGE", "INVALID_ARGUMENT", "not awaited"]);
+  }));
+
 test("a thread that crashes or exits fails only its attempt, and is replaced", () =>
   withQueue(async ({ client, onError }) => {
     const queue = client.queue("pdf", { maxAttempts: 1 });
