@@ -37,6 +37,14 @@ export class QueueLink {
     return this.#closed.signal;
   }
 
+  /** Ends a worker's batch. A microtask would be too early, because BullMQ takes several of them to start each job. */
+  readonly defer = (run: () => void): void => this.queues.environment.clock.defer(run);
+
+  /** Returns true if no other command was sent after this one. */
+  isLast(command: Promise<unknown>): boolean {
+    return command === this.#lastCommand;
+  }
+
   /** Sends a command at once. Commands take effect in the order in which they are sent. */
   send<T>(command: (machine: Machine) => Promise<T>): Promise<T> {
     return this.#track(translateRejections(command(this.queues.machine())));

@@ -1,6 +1,6 @@
 /**
  * Gets the jobs of one BullMQ worker. BullMQ asks for one job at a time, and waits in a separate call when it got none.
- * Requests of the same tick share one command, and the cluster ends a wait with a notification.
+ * Requests of the same turn of the event loop share one command, and the cluster ends a wait with a notification.
  */
 
 import type { LeaseHandle } from "../../client/lease.ts";
@@ -62,7 +62,7 @@ export const toAttempt = (
 export class Fetcher {
   readonly #link: QueueLink;
   readonly #options: Options;
-  readonly #add = collect<Request>((requests) => void this.#serve(requests));
+  readonly #add: (request: Request, bytes: number) => void;
   #watch: Watch | null = null;
   /** Aborted by `interrupt`, and then replaced. */
   #interrupted = new AbortController();
@@ -70,6 +70,7 @@ export class Fetcher {
   constructor(link: QueueLink, options: Options) {
     this.#link = link;
     this.#options = options;
+    this.#add = collect((requests) => void this.#serve(requests), link.defer);
   }
 
   /** Takes the next job, if one can start now. Waits while the cluster is unavailable. */

@@ -13,7 +13,7 @@ import {
 } from "../../features/queue/records.ts";
 import { LOG_IS_FULL } from "../../features/queue/worker/log.ts";
 import { isName } from "../../features/shared/checks.ts";
-import { ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Machine } from "./connection.ts";
 import { bullError, CODES, notSupported } from "./errors.ts";
@@ -22,9 +22,11 @@ import { cut, toDelayMs, toLinkedEntry, toQueueName } from "./translate.ts";
 
 type FlowEntries = Parameters<IQueueBackend["addFlow"]>[0];
 
-/** The size of the jobs in one command of `addBulk`, and an estimate for a job without its data and metadata. */
+/** The size of the jobs in one command, and an estimate for a job without its data and metadata. */
 const MAX_BULK_BYTES = 500_000;
 const ENTRY_BYTES = 300;
+/** The errors with which one job can make the cluster reject the others of its command. */
+const REJECTIONS = ["INVALID_ARGUMENT", "TOO_LARGE", "QUOTA_EXCEEDED"] as const;
 /** BullMQ's default for `streams.events.maxLen`. */
 const DEFAULT_MAX_EVENTS = 10_000;
 const EVENTS_ARE_BOUNDED = "The cluster itself keeps only the most recent events of all queues.";
@@ -36,28 +38,65 @@ function toId(added: Added, { parentKey = "" }: JobJson): string {
   return added;
 }
 
+/** The jobs of one command. */
+interface Jobs {
+  readonly jobs: LinkedEntry[];
+  bytes: number;
+}
+
+type Batch = Jobs & { readonly added: Promise<readonly Added[]> };
+
+const sizeOf = ({ data, metadata = "" }: LinkedEntry): number => ENTRY_BYTES + byteLengthOf(data) + metadata.length;
+const hasRoom = ({ jobs, bytes }: Jobs, size: number): boolean =>
+  jobs.length < MAX_BULK_SIZE && bytes + size <= MAX_BULK_BYTES;
+
 function toBatches(entries: readonly LinkedEntry[]): LinkedEntry[][] {
-  const batches: LinkedEntry[][] = [];
-  let bytes = Number.POSITIVE_INFINITY;
+  const batches: Jobs[] = [];
   for (const entry of entries) {
-    const size = ENTRY_BYTES + byteLengthOf(entry.data) + (entry.metadata?.length ?? 0);
-    bytes += size;
-    if (bytes > MAX_BULK_BYTES || batches.at(-1)?.length === MAX_BULK_SIZE) {
-      batches.push([]);
-      bytes = size;
-    }
-    batches.at(-1)?.push(entry);
+    const [last, size] = [batches.at(-1), sizeOf(entry)];
+    if (last !== undefined && hasRoom(last, size)) {
+      last.jobs.push(entry);
+      last.bytes += size;
+    } else batches.push({ jobs: [entry], bytes: size });
   }
-  return batches;
+  return batches.map(({ jobs }) => jobs);
 }
 
 const toTime = (timeMs: number): number => Math.min(Math.max(0, Math.floor(timeMs)), 8.64e15);
 
 export abstract class Producer extends Getters {
+  /** The calls of `add` in this tick, which share one command. */
+  #batch: Batch | undefined;
+
   async addJob(job: JobJson, id: string): Promise<string> {
-    const request = { queue: this.queue, jobs: [toLinkedEntry(job, id)] };
-    const [added] = await this.link.sendOneInTurn((machine) => machine.add(request));
-    return toId(added as Added, job);
+    const entry = toLinkedEntry(job, id);
+    const size = sizeOf(entry);
+    const open =
+      this.#batch && this.link.isLast(this.#batch.added) && hasRoom(this.#batch, size) ? this.#batch : undefined;
+    const batch = open ?? this.#openBatch();
+    const index = batch.jobs.push(entry) - 1;
+    batch.bytes += size;
+    try {
+      return toId((await batch.added)[index] as Added, job);
+    } catch (error) {
+      // The cluster rejects a command as a whole, so each call tries again by itself, to get its own result or error.
+      if (batch.jobs.length === 1 || !REJECTIONS.some((code) => hasCode(error, code))) throw error;
+      const [added] = await this.link.sendOneInTurn((machine) => machine.add({ queue: this.queue, jobs: [entry] }));
+      return toId(added as Added, job);
+    }
+  }
+
+  #openBatch(): Batch {
+    const jobs: LinkedEntry[] = [];
+    const added = this.link.sendInTurn(async (machine, release) => {
+      await undefined;
+      if (this.#batch?.jobs === jobs) this.#batch = undefined;
+      const adding = machine.add({ queue: this.queue, jobs });
+      release();
+      return adding;
+    });
+    this.#batch = { jobs, bytes: 0, added };
+    return this.#batch;
   }
 
   /** As with Redis, a job that can't be added does not keep the others from being added. */

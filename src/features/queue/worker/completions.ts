@@ -16,24 +16,28 @@ interface OpenAck {
   resolve(isDone: boolean | Promise<boolean>): void;
 }
 
-/** Returns a function that collects small items, and sends them together at the end of the current tick. */
-export function collect<T>(send: (items: readonly T[]) => void): (item: T, bytes: number) => void {
+type Defer = (run: () => void) => void;
+
+/** Returns a function that collects small items, and sends them together when `defer` calls back. */
+export function collect<T>(send: (items: readonly T[]) => void, defer: Defer): (item: T, bytes: number) => void {
   const items: T[] = [];
   const flush = (): void => {
     while (items.length > 0) send(items.splice(0, MAX_TAKE_COUNT));
   };
   return (item, bytes) => {
     if (bytes > MAX_SHARED_BYTES) send([item]);
-    else if (items.push(item) === 1) runSoon(flush);
+    else if (items.push(item) === 1) defer(flush);
   };
 }
 
 export class Completions {
   readonly #client: QueueClientOptions;
   readonly #queue: string;
-  readonly #addAck = collect<OpenAck>((acks) => (acks.length === 1 ? this.#ackEach(acks) : this.#ackAll(acks)));
+  readonly #addAck: (ack: OpenAck, bytes: number) => void;
 
-  constructor(client: QueueClientOptions, queue: string) {
+  /** @param defer ends a batch */
+  constructor(client: QueueClientOptions, queue: string, defer: Defer = runSoon) {
+    this.#addAck = collect((acks) => (acks.length === 1 ? this.#ackEach(acks) : this.#ackAll(acks)), defer);
     this.#client = client;
     this.#queue = queue;
   }
