@@ -432,6 +432,19 @@ export const queueFlows: Feature = {
       assert.equal(await albums.result(id), ["BEACH", "HOTEL"]);
     });
 
+    test("a job keeps its log and the children that it has added through a change of leader", async ([a, b], {
+      killLeader,
+    }) => {
+      const queue = a.queue<string>("work");
+      const id = await queue.push("root");
+      const job = await queue.take();
+      await Promise.all([job.log("split"), job.waitForChildren([{ data: "part" }])]);
+      await killLeader();
+      await completeJobs(queue, 1);
+      const again = await b.queue("work").take();
+      assert.equal([await again.getChildrenValues(), await queue.getJobLogs(id)], [["PART"], ["split"]]);
+    });
+
     test("a child that fails makes its ancestors fail, and a retry resumes the flow", async ([a, b], {
       killLeader,
     }) => {

@@ -197,7 +197,7 @@ export const withUncountedStart = (job: OpenJob): OpenJob => ({
   starts: job.starts ?? job.attempts,
 });
 
-/** What a taker says about an attempt that it starts. */
+/** The settings that a taker sends for an attempt that it starts. */
 export type Start = AttemptOptions & Dated & Pick<OpenJob, "processedBy">;
 
 /** Gives a waiting job to a taker, which must not have a job yet. Returns the job in its active state. */
