@@ -92,6 +92,9 @@ const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => s
 
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/guides/how-to/run-a-singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
+  "src/guides/how-to/replace-pg-boss.md": [
+    { begin: "// reports.mjs", check: (_url, running) => running.text(/^report for 7$/m) },
+  ],
   "src/guides/how-to/run-cron-jobs.md": [
     { begin: "// cron.mjs", check: (_url, running) => running.text(/^process \d+ sends the report$/m) },
     {
@@ -283,7 +286,7 @@ if (SKIP_REASON === null) {
         test.skip(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
         continue;
       }
-      const add = guide.includes("postgres") ? test.slow : test;
+      const add = /postgres|pg-boss/.test(guide) ? test.slow : test;
       add(
         `the program in ${guide} that begins with \`${begin.split("\n").at(-1)}\` runs, and stops without an error`,
         async () => {
