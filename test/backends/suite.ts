@@ -3,6 +3,7 @@
 import type { Suite } from "../support/suite.ts";
 import type { Body, Feature, OpenStore, TestOptions } from "./feature.ts";
 import { backups, status, tokens } from "./features/administration.ts";
+import { bullmq } from "./features/bullmq.ts";
 import { croner, nestjsSchedule, nodeCron } from "./features/cron-adapters.ts";
 import { counters, expiry, keys, settings, transactions, watches } from "./features/keys.ts";
 import { leases, registry } from "./features/leases.ts";
@@ -18,7 +19,7 @@ import { queueWorkers } from "./features/workers.ts";
 export const FEATURES: readonly Feature[] = [
   ...[keys, transactions, watches, expiry, counters, settings],
   ...[locks, elections, runSingleton, leases, registry, once, rateLimits],
-  ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers],
+  ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers, bullmq],
   ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
   ...[croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
   ...[redlock, socketIo, bullMq, lockSpans, commandSpans],
@@ -37,7 +38,7 @@ export const POSTGRES: Backend = { title: "[PostgreSQL](use-postgresql.md)", lac
 export const ETCD: Backend = {
   title: "[etcd](use-etcd.md)",
   lacks: [
-    ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers],
+    ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers, bullmq],
     ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
     ...[socketIo, bullMq, commandSpans],
   ],

@@ -92,6 +92,15 @@ const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => s
 
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/guides/how-to/run-a-singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
+  "src/guides/how-to/replace-bullmq.md": [
+    {
+      begin: "// start.mjs",
+      before: `import { writeFileSync } from "node:fs";
+        writeFileSync("package.json", "{}");
+        writeFileSync("main.js", 'new (require("bullmq").Queue)("a").add("b").then(({ id }) => console.log("job", id));');`,
+      check: (_url, running) => running.text(/^job 1$/m),
+    },
+  ],
   "src/guides/how-to/replace-pg-boss.md": [
     { begin: "// reports.mjs", check: (_url, running) => running.text(/^report for 7$/m) },
   ],
@@ -266,6 +275,7 @@ test("every JavaScript program in a guide is tested", () => {
     const isTested = (code: string, all: readonly string[]): boolean =>
       NAMED_FILE.test(code) ||
       ENDING_PROGRAM.test(code) ||
+      code.includes("createRedisBackend") || // See test/adapters/bullmq/switch.test.ts.
       all.some((other) => other.includes(`"./${/^\/\/ (\S+)\n/.exec(code)?.[1]}"`)) || // Another program loads it.
       (PROGRAMS[guide] ?? []).some(({ begin }) => code.startsWith(begin));
     const untested = programsOf(guide).filter((code, _, all) => !isTested(code, all));

@@ -76,14 +76,15 @@ export function toEntry({ name, data, opts, timestamp, repeatJobKey }: NewJob, i
   if (id && options.jobId === id) metadata.jobId = true;
   if (telemetry?.metadata === undefined && telemetry?.omitContext === undefined) delete metadata.telemetry;
   // The delay counts from the option `timestamp`, if the program has given one.
-  const at = options.timestamp && delay > 0 ? programTimeMs() : undefined;
+  const dueAt = options.timestamp && delay > 0 ? Math.ceil(timestamp + Number(delay)) : undefined;
+  const delayMs = delay > 0 ? toDelayMs(dueAt === undefined ? delay : dueAt - programTimeMs()) : 0;
   return {
     id: id || undefined,
     name: String(name ?? "").toWellFormed(),
     data: encodeJsonData(data),
     createdAt: Math.floor(timestamp),
-    at,
-    delayMs: delay > 0 ? toDelayMs(Number(delay) + timestamp - (at ?? timestamp)) : 0,
+    at: dueAt && Math.max(0, dueAt - delayMs),
+    delayMs,
     priority: priority || undefined,
     isFirst: (lifo && !priority && !(delay > 0)) || undefined,
     attempts: Math.max(1, attempts),

@@ -1,0 +1,262 @@
+/** What the backend for BullMQ does where Redis has no counterpart. `comparison.test.ts` covers the rest. */
+
+// @node-only
+
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import * as os from "node:os";
+import * as path from "node:path";
+import { FlowProducer, type Job, type Processor, Queue, QueueEvents, Worker, type WorkerOptions } from "bullmq";
+import * as assert from "uvu/assert";
+import { createBackend } from "../../../src/adapters/bullmq.ts";
+import { Client } from "../../../src/features/client.ts";
+import type { QueueClientOptions } from "../../../src/features/queue/context.ts";
+import { type JoinOptions, join } from "../../../src/index.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { eventually } from "../../support/network.ts";
+import { afterTest, suite } from "../../support/suite.ts";
+import { freePort } from "../../support/systems.ts";
+
+const test = suite("BullMQ: the backend");
+
+const OPTIONS = { connection: {} };
+const codeOf = (call: Promise<unknown>): Promise<unknown> =>
+  call.then(
+    () => "succeeds",
+    ({ code }) => code,
+  );
+
+/** Starts a node, with a queue "work" of BullMQ. `calls` has the names of the calls that its client has made for queues. */
+async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
+  const environment = { ...realEnvironment, disk: new MemoryDisk() };
+  const peers = { a: `ws://127.0.0.1:${await freePort()}` };
+  const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false, ...options });
+  const { client } = node;
+  const calls: string[] = [];
+  const queues = Client.queuesOf(client) as QueueClientOptions;
+  const methods = Object.entries(queues.machine()).map(([name, call]) => [
+    name,
+    (...args: never[]) => calls.push(name) && (call as (...args: never[]) => unknown)(...args),
+  ]);
+  queues.machine = () => Object.fromEntries(methods);
+  const backend = createBackend(client);
+  const opened: { close(force: boolean): Promise<void> }[] = [];
+  const open = <T extends (typeof opened)[number]>(one: T): T => opened[opened.push(one) - 1] as T;
+  return {
+    [Symbol.asyncDispose]: () => Promise.all(opened.map((one) => one.close(true))).then(() => node.close()),
+    client,
+    calls,
+    queue: open(new Queue("work", OPTIONS, backend)),
+    flows: open(new FlowProducer(OPTIONS, backend)),
+    listen: (lastEventId = "$") => open(new QueueEvents("work", { ...OPTIONS, lastEventId }, backend)),
+    work: (run: Processor | string | null, more: Partial<WorkerOptions> = {}) =>
+      open(new Worker("work", run, { ...OPTIONS, ...more }, backend)),
+  };
+}
+
+test("an idle worker sends no commands, and is notified of the next job", async () => {
+  await using system = await start();
+  const { queue, work, calls } = system;
+  const worker = work(async () => {}, { drainDelay: 0.001, stalledInterval: 1 });
+  const backend = worker.getBackend();
+  const waitForJob = backend.waitForJob.bind(backend);
+  const waited = Promise.withResolvers<void>();
+  let waits = 0;
+  backend.waitForJob = (seconds) => {
+    if (calls.includes("changes") && ++waits === 20) waited.resolve();
+    return waitForJob(seconds);
+  };
+  await waited.promise;
+  assert.equal(calls, ["claim", "awaitJob", "changes"]);
+  await Promise.all([once(worker, "completed"), queue.add("a", {})]);
+});
+
+test("calls of add share a command, and an invalid job fails alone", async () => {
+  await using system = await start();
+  const { queue, calls } = system;
+  const added = await Promise.all(["a", "b", "c"].map((name) => queue.add(name, {})));
+  assert.equal([added.map(({ id }) => id), calls], [["1", "2", "3"], ["add"]]);
+  const outcomes = await Promise.all(["d", "x".repeat(600), "e"].map((name) => codeOf(queue.add(name, {}))));
+  assert.equal(outcomes, ["succeeds", "INVALID_ARGUMENT", "succeeds"]);
+  assert.equal((await queue.getWaiting()).map(({ name }) => name).join(""), "abcde");
+});
+
+test("calls that are not awaited keep their order", async () => {
+  await using system = await start();
+  const { queue } = system;
+  const bulk = Array.from({ length: 1_200 }, () => ({ name: "bulk", data: {} }));
+  void queue.add("first", {});
+  void queue.addBulk(bulk);
+  void queue.drain();
+  const last = await queue.add("last", {});
+  assert.equal([last.id, await queue.getWaitingCount()], ["1202", 1]);
+});
+
+test("each API runs the jobs of the other", async () => {
+  await using system = await start();
+  const { client, queue, work, listen } = system;
+  const own = client.queue<{ n: number }>("work");
+  const job = await queue.add("double", { n: 2 }, { attempts: 2 });
+  assert.equal((await own.getJob("1"))?.data, { n: 2 });
+  await (await own.take()).nack({ delayMs: 0 });
+  await (await own.take()).ack({ result: 4 });
+  assert.is(await job.waitUntilFinished(listen()), 4);
+
+  work(async ({ data }) => data.n * 2);
+  assert.is(await own.result(await own.push({ n: 3 })), 6);
+  await own.schedule("often", { n: 1 }, { everyMs: 10, limit: 2 });
+  await eventually("the scheduled jobs", async () => (await queue.getCompletedCount()) === 4);
+});
+
+test("cancel does not stop a job scheduler", async () => {
+  await using system = await start();
+  const { client, queue } = system;
+  const { id = "" } = await queue.upsertJobScheduler("yearly", { pattern: "0 0 1 1 *" });
+  assert.is(await codeOf(client.queue("work").cancel(id)), "INVALID_ARGUMENT");
+});
+
+test("a job scheduler can be upserted after its next job was promoted and has run", async () => {
+  await using system = await start();
+  const { queue, work } = system;
+  const upsert = (data: number) => queue.upsertJobScheduler("yearly", { pattern: "0 0 1 1 *" }, { data });
+  await Promise.all([
+    once(
+      work(async () => {}),
+      "completed",
+    ),
+    (await upsert(1)).promote(),
+  ]);
+  await upsert(2);
+  assert.equal(
+    (await queue.getDelayed()).map(({ data }) => data),
+    [2],
+  );
+});
+
+test("a job whose result is too large completes without it, unless it has a parent", async () => {
+  await using system = await start();
+  const { queue, flows, work } = system;
+  const worker = work(async () => "x".repeat(2_000_000));
+  const [[error], job] = await Promise.all([once(worker, "error"), queue.add("a", {}, { attempts: 3 })]);
+  assert.equal([error.code, await job.getState()], ["RESULT_NOT_STORED", "completed"]);
+
+  worker.on("error", () => {});
+  const failed = new Promise<Job | undefined>((resolve) => worker.once("failed", resolve));
+  await flows.add({ queueName: "work", name: "parent", children: [{ queueName: "work", name: "child" }] });
+  assert.match((await failed)?.failedReason ?? "", "The result has");
+});
+
+test.slow("when the quota is used up, add fails, and workers finish every job", async () => {
+  await using system = await start({ quotaBytes: 4 * 1024 * 1024 });
+  const { queue, work } = system;
+  const jobs = Array.from({ length: 50 }, () => ({ name: "a", data: "x".repeat(200) }));
+  let code: unknown;
+  do code = await codeOf(queue.addBulk(jobs));
+  while (code === "succeeds");
+  assert.is(code, "QUOTA_EXCEEDED");
+  const count = await queue.getWaitingCount();
+  const run = async ({ id }: Job) => (Number(id) % 2 === 0 ? "y".repeat(200) : Promise.reject(new Error("no")));
+  work(run, { concurrency: 16 }).on("error", () => {});
+  await eventually("all jobs", async () => (await queue.getJobCountByTypes("completed", "failed")) === count);
+  assert.is(await queue.getCompletedCount(), count / 2);
+  await queue.clean(0, 0);
+  await queue.add("again", {});
+});
+
+test("a worker that has lost its lock can't end the next attempt, and a job that stalls too often fails", async () => {
+  await using system = await start();
+  const { queue, work, listen } = system;
+  const [events, manual] = [listen(), work(null, { lockDuration: 200, maxStalledCount: 1 })];
+  await queue.add("a", {}, { attempts: 5 });
+  const [first] = await Promise.all([manual.getNextJob("one"), once(events, "stalled")]);
+  const stalledAgain = once(events, "stalled");
+  await manual.getNextJob("two");
+  assert.is.not(await codeOf(first.moveToCompleted("late", "one")), "succeeds");
+  await stalledAgain;
+  const [job] = await once(
+    work(async () => assert.unreachable()),
+    "failed",
+  );
+  assert.equal([job.failedReason, job.stalledCounter], ["job stalled more than allowable limit", 2]);
+});
+
+test("jobs with equal timestamps and delays run in their order", async () => {
+  await using system = await start();
+  const { queue, work } = system;
+  const [ids, timestamp] = [[] as unknown[], Date.now()];
+  for (let i = 0; i < 20; i++) await queue.add("a", {}, { timestamp, delay: 300 });
+  work(async ({ id }) => ids.push(Number(id)));
+  await eventually("all jobs", () => ids.length === 20);
+  assert.equal(
+    ids,
+    Array.from({ length: 20 }, (_, i) => i + 1),
+  );
+});
+
+test("a listener continues after lastEventId, and reports an id of Redis", async () => {
+  await using system = await start();
+  const { queue, listen } = system;
+  const [[, id]] = await Promise.all([
+    once(listen(), "added"),
+    queue.addBulk(["a", "b"].map((name) => ({ name, data: {} }))),
+  ]);
+  assert.is((await once(listen(id), "added"))[0].name, "b");
+  assert.is((await once(listen("0"), "added"))[0].name, "a");
+  assert.is((await once(listen("1700000000000-0"), "error"))[0].code, "INVALID_ARGUMENT");
+});
+
+test("an event has a result that is too large for the cluster's changes", async () => {
+  await using system = await start();
+  const { queue, work, listen } = system;
+  const completed = once(listen(), "completed");
+  work(async () => "x".repeat(5_000), { removeOnComplete: { count: 0 } });
+  await queue.add("a", {});
+  assert.is((await completed)[0].returnvalue.length, 5_000);
+});
+
+test("what is not supported fails with an alternative", async () => {
+  await using system = await start();
+  const { queue } = system;
+  const { client } = queue.getBackend() as unknown as { client: Promise<unknown> };
+  assert.equal([await codeOf(queue.trimEvents(10)), await codeOf(client)], ["NOT_SUPPORTED", "NOT_SUPPORTED"]);
+  assert.throws(() => createBackend(Promise.resolve() as never), /needs a client/);
+});
+
+test.slow("a sandboxed processor reports progress and logs, in a process and in a thread", async () => {
+  await using system = await start();
+  const { queue, work } = system;
+  const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-sandbox-"));
+  afterTest(() => rmSync(folder, { recursive: true }));
+  const file = path.join(folder, "run.cjs");
+  writeFileSync(
+    file,
+    "module.exports = async (job) => { await job.updateProgress(50); await job.log('half'); return 1; };",
+  );
+  for (const useWorkerThreads of [false, true]) {
+    const worker = work(file, { useWorkerThreads });
+    const [, { id = "" }] = await Promise.all([once(worker, "completed"), queue.add("a", {})]);
+    await worker.close();
+    assert.equal([(await queue.getJob(id))?.progress, (await queue.getJobLogs(id)).logs], [50, ["half"]]);
+  }
+});
+
+test.slow("a flow can have 10,000 jobs, and no more", async () => {
+  await using system = await start();
+  const { queue, flows, work } = system;
+  const children = Array.from({ length: 9_999 }, (_, data) => ({ queueName: "work", name: "child", data }));
+  const { job } = await flows.add({ queueName: "work", name: "parent", children });
+  const parent = { id: job.id ?? "", queue: queue.qualifiedName };
+  assert.is(await codeOf(queue.add("child", 0, { parent })), "TOO_LARGE");
+  const values = await new Promise<object>((resolve) => {
+    work(async (one) => (one.name === "child" ? one.data : resolve(await one.getChildrenValues())), {
+      concurrency: 64,
+    });
+  });
+  assert.equal(
+    Object.values(values),
+    children.map(({ data }) => data),
+  );
+});
+
+test.run();
