@@ -200,7 +200,7 @@ function deduplicate(queue: QueueState, id: string, entry: Entry, options: Dedup
   }
   const found = queue.job(holder);
   const job = found?.deduplicationId === key ? found : undefined;
-  const isDelayed = job !== undefined && stateOf(job) === "delayed" && job.children === undefined;
+  const isDelayed = job !== undefined && stateOf(job) === "delayed";
   if (replace && isDelayed) {
     dropFollower(queue, key, holder, context);
     hold(id, extend === true); // First, because deleting the holder would end the `ttlMs`.
