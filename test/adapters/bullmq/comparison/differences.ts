@@ -277,6 +277,16 @@ const DELIBERATE: readonly Difference[] = [
     avoids: (situation) =>
       addedBy(situation).some(({ opts }) => opts.deduplication?.reschedule && opts.delay === undefined),
   },
+  {
+    reason: "Adding a child to its own parent again changes nothing. Redis takes the new rule for a failure, and waits again for a failed child.",
+    avoids(situation) {
+      const [{ queue, opts } = { queue: "", opts: {} }] = situation.name === "addChild" ? addedBy(situation) : [];
+      const old = situation.jobs.find((job) => job.queue === queue && job.id === opts.jobId);
+      if (old === undefined || old.parentKey !== situation.job?.key) return false;
+      const ruleOf = (options: object) => Object.keys(options).find((option) => option.endsWith("OnFailure"));
+      return old.state === "failed" || ruleOf(old.opts) !== ruleOf(opts);
+    },
+  },
 ];
 
 /** Redis has leftovers or accidents here, on which no program can rely. */
