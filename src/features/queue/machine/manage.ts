@@ -18,7 +18,7 @@ import { CANCEL_TOPIC } from "../transitions.ts";
 import { pendingSchedule } from "./attempts.ts";
 import { dropOutcomes } from "./children.ts";
 import { endDeduplication } from "./deduplication.ts";
-import { findWaitingParent, openDescendants } from "./flows.ts";
+import { findWaitingParent, hasDependencies, openDescendants } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
 import { notify, openQueue } from "./settle.ts";
@@ -193,6 +193,8 @@ export function removeWithDescendants(
   let removed = 1;
   if (isIncidental) removed = clearAway(queue, job, context);
   else deleteJob(queue, job, context);
+  // A parent of dependencies can be waiting before they have finished, and they can be in queues that are not cleared.
+  if (isIncidental && job.children !== undefined && hasDependencies(job.children)) return removed;
   for (const [ofName, descendant] of openDescendants(state, job)) {
     const of = openQueue(state, ofName, context);
     if (!isRemovable(of, descendant, context)) continue;
