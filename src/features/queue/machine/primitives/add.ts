@@ -190,8 +190,8 @@ function deduplicate(queue: QueueState, id: string, entry: Entry, options: Dedup
   const ttlMs = followsActive ? 0 : (options.ttlMs ?? 0);
   const holder = holderOf(state, { queue: name, id: key });
   const hold = (job: string, restarts: boolean): void => {
-    if (ttlMs === 0) return;
-    if (restarts || state.deduplications.get(name, key) === undefined) restartTtl(queue, key, ttlMs, context);
+    if (ttlMs === 0 || (!restarts && state.deduplications.get(name, key) === undefined)) return;
+    if (restarts) restartTtl(queue, key, ttlMs, context);
     state.deduplications.put(name, { id: key, job, releasesJob: true });
   };
   if (holder === null) {
