@@ -103,11 +103,14 @@ export function requeue(queue: QueueState, job: FinishedJob, options: RequeueOpt
     return retryCommands.retry(queue.state, { queue: queue.name, id }, context);
   }
   const serial = context.fencingToken();
+  const key = job.deduplicationId;
+  const holdsKey = key !== undefined && queue.state.deduplications.get(queue.name, key)?.job === id;
   const again: OpenJob = {
     ...{ id, serial, createdMs, parent, progress, log, stack, stalls, processedBy, traceparent },
     data: data as OpenJob["data"],
     options: queue.optionsOf(job.options, createdAtOf(job)),
     dueAfterMs: context.loggedAt - createdAtOf(job),
+    deduplicationId: holdsKey ? key : undefined,
     reason: job.state === "completed" ? job.reason : undefined,
     position: options.isFirst ? -serial : undefined,
     attempts: options.resetsAttempts ? (stalls ?? 0) : job.attempts,
