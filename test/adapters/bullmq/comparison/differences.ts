@@ -287,6 +287,11 @@ const DELIBERATE: readonly Difference[] = [
       return old.state === "failed" || ruleOf(old.opts) !== ruleOf(opts);
     },
   },
+  {
+    reason: "A worker can complete its attempt again after another object has completed it, because that looks like a resent command.",
+    avoids: ({ name, job, token, via }) =>
+      name === "moveToCompleted" && token === "right" && via === "worker" && (job?.state ?? "completed") === "completed",
+  },
 ];
 
 /** Redis has leftovers or accidents here, on which no program can rely. */
