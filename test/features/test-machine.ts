@@ -85,17 +85,23 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     return page.type === "changes" ? page.changes.map(({ bytes }) => decodeValue(bytes)) : [page.type];
   }
 
-  /** Advances the clock, and fires the timers that expire, in order. `maxTimers` leaves the others for a later call. */
-  advance(ms: number, maxTimers = Number.POSITIVE_INFINITY): void {
+  /**
+   * Advances the clock, and fires the timers that expire, in order. `maxTimers` leaves the others for a later call.
+   * Returns the ids of the timers that have fired.
+   */
+  advance(ms: number, maxTimers = Number.POSITIVE_INFINITY): string[] {
     const endMs = this.nowMs + ms;
-    for (let fired = 0; fired < maxTimers; fired++) {
+    const fired: string[] = [];
+    while (fired.length < maxTimers) {
       const [next] = [...this.#timers.values()].sort((a, b) => a.atMs - b.atMs);
       if (next === undefined || next.atMs > endMs) break;
       this.nowMs = Math.max(this.nowMs, next.atMs);
       this.#timers.delete(next.id);
+      fired.push(next.id);
       this.#machines.fire(next.id, next.data, this.#context());
     }
     this.nowMs = endMs;
+    return fired;
   }
 
   /** Fires the attachments of a lease. */

@@ -10,6 +10,7 @@ import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { FLOW_MUTANTS } from "./flow-mutants.ts";
 import { GROUP_MUTANTS } from "./group-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
+import { JOB_EDIT_MUTANTS } from "./job-edit-mutants.ts";
 import { JOB_LIFE_MUTANTS } from "./job-life-mutants.ts";
 import { JOB_MUTANTS } from "./job-mutants.ts";
 import { JOB_ORDER_MUTANTS } from "./job-order-mutants.ts";
@@ -53,6 +54,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FEATURE_MUTANTS,
   ...JOB_MUTANTS,
   ...JOB_LIFE_MUTANTS,
+  ...JOB_EDIT_MUTANTS,
   ...JOB_ORDER_MUTANTS,
   ...GROUP_MUTANTS,
   ...FLOW_MUTANTS,

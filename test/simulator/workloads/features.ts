@@ -32,8 +32,10 @@ import { createOnceWorkload } from "./features/once-workload.ts";
 import { createPresenceWorkload } from "./features/presence-workload.ts";
 import { createOldProgram, createProgram, type QueueSizes, REAL_SIZES } from "./features/programs.ts";
 import { createQueueBacklogWorkload } from "./features/queue-backlog-workload.ts";
+import { createQueueCommandWorkload } from "./features/queue-commands/workload.ts";
 import {
   createQueueBurstWorkload,
+  createQueueEditWorkload,
   createQueueFlowWorkload,
   createQueueGroupWorkload,
 } from "./features/queue-group-workload.ts";
@@ -69,6 +71,8 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   actors: { weight: 6, create: createActorWorkload },
   "queue-backlogs": { weight: 4, create: createQueueBacklogWorkload },
   "queue-bursts": { weight: 1, create: createQueueBurstWorkload },
+  "queue-commands": { weight: 1, create: createQueueCommandWorkload },
+  "queue-edits": { weight: 2, create: createQueueEditWorkload },
   "queue-flows": { weight: 2, create: createQueueFlowWorkload },
   "queue-groups": { weight: 2, create: createQueueGroupWorkload },
   "queue-jobs": { weight: 2, create: createQueueJobWorkload },
@@ -214,14 +218,16 @@ export function featuresWorkload(context: WorkloadContext): Workload {
 
 const isQueueFeature = (name: string): boolean => name.startsWith("queue");
 
-/** Draws no random number for a run without queues. Only the model of queues can follow a lack of memory. */
+/** Draws no random number for a run without queues. Only some workloads can follow a lack of memory. */
 function pickQueueSizes({ prng }: WorkloadContext, features: readonly string[]): QueueSizes {
   if (!features.some(isQueueFeature)) return REAL_SIZES;
-  const hasOnlyModel = features.length === 1 && ["queue-flows", "queue-groups"].includes(features[0] ?? "");
+  const canLackMemory =
+    features.length === 1 &&
+    ["queue-commands", "queue-edits", "queue-flows", "queue-groups"].includes(features[0] ?? "");
   return {
     ...REAL_SIZES,
     batchSize: prng.pick(BATCH_SIZES),
-    ...(hasOnlyModel && { historyBytes: prng.pick(HISTORY_BYTES) }),
+    ...(canLackMemory && { historyBytes: prng.pick(HISTORY_BYTES) }),
   };
 }
 

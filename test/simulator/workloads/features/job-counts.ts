@@ -4,7 +4,7 @@ import type { Pushed } from "../../../../src/features/queue/machine/deduplicatio
 import type { BulkEntry } from "../../../../src/features/queue/machine/producers.ts";
 import type { FeatureContext } from "./feature.ts";
 
-/** An acknowledgement that a client repeats is counted again. Jobs that a schedule adds count only when they end. */
+/** An acknowledgement that a client repeats is counted again, and so is a duplicate in `add`. Jobs that a schedule adds count only when they end. */
 export function countJobs({ log, count }: FeatureContext): void {
   log.on("queues", (event) => {
     if (event.type !== "command" || event.result.type !== "done") return;
@@ -15,6 +15,9 @@ export function countJobs({ log, count }: FeatureContext): void {
       const added = (results as Pushed[]).filter(({ isDuplicate }) => !isDuplicate);
       count("jobsAdded", added.length + jobs.flatMap(({ descendants = [] }) => descendants).length);
     }
+    if (name === "waitForChildren" && results[0] === "waiting")
+      count("jobsAdded", (args as BulkEntry).descendants?.length ?? 0);
+    if (name === "add") count("jobsAdded", results.filter((one) => typeof one === "string").length);
     if (name === "ack" || name === "ackBulk") count("jobsCompleted", results.filter((one) => one === true).length);
     if (name === "nack" && event.result.value !== null) count("jobAttemptsFailed");
   });

@@ -7,6 +7,7 @@ import type { ReplicaMachine } from "../../../../src/machine/index.ts";
 import { type BuiltInMachine, Machines } from "../../../../src/machine/machines.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { bank, oldBank } from "./bank.ts";
+import { brokenRules } from "./queue-commands/state-rules.ts";
 
 /** A small history of changes, so that slow subscribers miss some, and snapshots stay small. */
 export const MAX_CHANGES = 20;
@@ -27,7 +28,7 @@ export interface QueueSizes {
 export const REAL_SIZES: QueueSizes = { batchSize: queues.state().batchSize, historyBytes: Number.POSITIVE_INFINITY };
 
 function resizeQueues({ batchSize, historyBytes }: QueueSizes): AnyMachine {
-  const resized = { ...queues, state: () => new State(batchSize) };
+  const resized = { ...queues, state: () => new State(batchSize), queries: { ...queues.queries, brokenRules } };
   if (historyBytes === Number.POSITIVE_INFINITY) return resized;
   const get = (context: Context, name: string): unknown => {
     const value: unknown = name === "historyBytes" ? historyBytes : Reflect.get(context, name);

@@ -54,7 +54,7 @@ const IDENTITIES = [
 /** Makes a result too large for its event. */
 const PADDING = ".".repeat(1_024);
 
-type JobAction = "retry" | "remove" | "cancel" | "changeDelay" | "updateData";
+type JobAction = "retry" | "remove" | "cancel" | "changeDelay" | "updateData" | "changePriority";
 
 interface Mix {
   /** The roots of flows are added to the first queue. */
@@ -68,6 +68,8 @@ interface Mix {
   readonly failureShare: number;
   /** If true, half of the operations send a command into the middle of work that takes several commands. */
   readonly hasBursts?: true;
+  /** If true, running jobs log lines and add children, and operators change priorities and free deduplication ids. */
+  readonly hasEdits?: true;
 }
 
 export const createQueueGroupWorkload: CreateFeatureWorkload = (context) =>
@@ -83,6 +85,15 @@ export const createQueueBurstWorkload: CreateFeatureWorkload = (context) =>
     limitShare: 0.1,
     failureShare: 0.25,
     hasBursts: true,
+  });
+
+export const createQueueEditWorkload: CreateFeatureWorkload = (context) =>
+  new GroupWorkload(context, {
+    queues: ["edits", "edits 2"],
+    flowShare: 0.2,
+    limitShare: 0.2,
+    failureShare: 0.25,
+    hasEdits: true,
   });
 
 const getQueue = ({ client }: Worker, name: string): Queue<unknown> => client.queue(name, OPTIONS);
@@ -132,6 +143,7 @@ class GroupWorkload implements FeatureWorkload {
     const { prng } = worker;
     const queue = getQueue(worker, prng.pick(this.#mix.queues));
     if (this.#mix.hasBursts && prng.chance(0.5)) return this.#burst(worker, queue);
+    if (this.#mix.hasEdits && prng.chance(0.4)) return this.#edit(worker);
     const choice = prng.next();
     if (choice < 0.24) await this.#workForAWhile(worker);
     else if (choice < 0.47) await this.#push(worker);
@@ -210,11 +222,13 @@ class GroupWorkload implements FeatureWorkload {
 
   async #workForAWhile(worker: Worker): Promise<void> {
     const { prng, sleep } = worker;
-    const run = async (job: Job<unknown>): Promise<string> => {
+    const run = async (job: Job<unknown>): Promise<string | undefined> => {
       this.#context.count("grants");
       this.#checkHolder(worker, job);
       if (prng.chance(0.7)) await sleep(prng.skewed(0, MAX_RUN_MS));
       if (prng.chance(0.05)) await job.progress(job.attempt);
+      if (this.#mix.hasEdits && prng.chance(0.5)) await job.log(`line ${++this.#created}`);
+      if (this.#mix.hasEdits && (await this.#addChildren(worker, job))) return undefined;
       if (prng.chance(this.#mix.failureShare)) throw new Error("failed on purpose");
       return this.#complete(worker, job);
     };
@@ -222,6 +236,20 @@ class GroupWorkload implements FeatureWorkload {
     await sleep(prng.between(0, MAX_WORK_MS));
     const options = prng.chance(0.3) ? { timeoutMs: 0 } : {};
     await Promise.all(running.map((one) => one.close(options)));
+  }
+
+  /** Returns true if the job has added children, which ends its attempt. */
+  async #addChildren({ prng }: Worker, job: Job<unknown>): Promise<boolean> {
+    const share = this.#model.jobs.get(job.id)?.parent ? 0.1 : 0.4;
+    if (this.#model.openJobs >= MAX_OPEN_JOBS || !prng.chance(share)) return false;
+    const children = Array.from({ length: 1 + prng.below(MAX_CHILDREN) }, () =>
+      withoutOrder(this.#createChild(prng, 1)),
+    );
+    await job.waitForChildren(children);
+    const missing = children.find(({ id }) => !this.#model.jobs.has(`${id}`));
+    if (missing !== undefined)
+      this.#context.report("flows-exact", `job ${job.id} has not added its child ${missing.id}`);
+    return true;
   }
 
   /**
@@ -238,14 +266,17 @@ class GroupWorkload implements FeatureWorkload {
 
   /** Checks the results of a job's children, and returns the result of the job itself. */
   async #complete(worker: Worker, job: Job<unknown>): Promise<string> {
-    const { children = [] } = this.#model.jobs.get(job.id) ?? {};
+    const model = this.#model.jobs.get(job.id);
+    const children = model?.children ?? [];
     // An optional child that is retried can complete during the call.
     const before = children.map(({ outcome }) => outcome?.result);
     const values = worker.prng.chance(0.5)
       ? await job.getChildrenValues()
       : (await job.getChildren()).map(({ result }) => result);
-    const isExact = children.every(({ outcome }, i) => values[i] === before[i] || values[i] === outcome?.result);
-    if (!isExact || values.length !== children.length) {
+    // If this attempt is lost, a later attempt can have added children.
+    const known = children.filter(({ isLate }, i) => i < values.length || !isLate || model?.token === job.fencingToken);
+    const isExact = known.every(({ outcome }, i) => values[i] === before[i] || values[i] === outcome?.result);
+    if (!isExact || values.length !== known.length) {
       this.#context.report("flows-exact", `job ${job.id} gets the results [${values}] instead of [${before}]`);
     }
     this.#checkHolder(worker, job);
@@ -261,10 +292,7 @@ class GroupWorkload implements FeatureWorkload {
 
   #createJob(prng: Prng, depth: number): ChildJob & { readonly id: string } {
     const hasChildren = prng.chance(this.#mix.flowShare * ([1, 0.4][depth] ?? 0));
-    const createChild = (): ChildJob => ({
-      ...this.#createJob(prng, depth + 1),
-      ...{ queue: prng.pick(this.#mix.queues), optional: prng.chance(0.2) },
-    });
+    const createChild = (): ChildJob => this.#createChild(prng, depth + 1);
     return {
       ...{ data: this.#createData(prng), id: `${this.#created}`, delayMs: pickDelay(prng, 0.15) },
       ...(prng.chance(0.8) && { group: prng.pick(GROUPS) }),
@@ -274,6 +302,10 @@ class GroupWorkload implements FeatureWorkload {
       ...(prng.chance(0.2) && { maxRunMs: MAX_RUN_MS / 5 }),
       children: Array.from({ length: hasChildren ? 1 + prng.below(MAX_CHILDREN) : 0 }, createChild),
     };
+  }
+
+  #createChild(prng: Prng, depth: number): ChildJob {
+    return { ...this.#createJob(prng, depth), queue: prng.pick(this.#mix.queues), optional: prng.chance(0.2) };
   }
 
   async #push(worker: Worker): Promise<void> {
@@ -362,8 +394,10 @@ class GroupWorkload implements FeatureWorkload {
 
   async #changeJob(worker: Worker, action: JobAction): Promise<void> {
     const { prng } = worker;
-    const isWanted = ({ state }: ModelJob): boolean =>
-      action === "retry" ? state === "failed" : state !== "removed" && state !== "completed";
+    const isWanted = ({ state, options }: ModelJob): boolean => {
+      if (action === "changePriority" && options.ordered) return false;
+      return action === "retry" ? state === "failed" : state !== "removed" && state !== "completed";
+    };
     const isRunning = (job: ModelJob): boolean => [job, ...job.children].some(({ state }) => state === "active");
     const job = (action === "cancel" && this.#pickJob(prng, isRunning)) || this.#pickJob(prng, isWanted);
     if (job === undefined) return;
@@ -371,10 +405,45 @@ class GroupWorkload implements FeatureWorkload {
     try {
       if (action === "changeDelay") await queue.changeDelay(job.id, pickDelay(prng, 0.5));
       else if (action === "updateData") await queue.updateData(job.id, this.#createData(prng));
+      else if (action === "changePriority") await queue.changePriority(job.id, prng.below(3));
       else await queue[action](job.id);
     } catch (error) {
       if (!hasCode(error, "JOB_NOT_FOUND")) throw error; // The model has checked it.
     }
+  }
+
+  async #edit(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    const choice = prng.next();
+    if (choice < 0.6) await this.#changeJob(worker, "changePriority");
+    else if (choice < 0.8) await this.#readLog(worker);
+    else await Promise.all([this.#pushSimilar(worker), this.#freeDeduplicationId(worker)]);
+  }
+
+  async #readLog(worker: Worker): Promise<void> {
+    const job = this.#pickJob(worker.prng, ({ log }) => log.length > 0);
+    if (job === undefined) return;
+    const minLength = job.log.length;
+    const lines = await getQueue(worker, job.queue).getJobLogs(job.id);
+    if (
+      lines === null ? job.state === "removed" : `${lines}` === `${job.log.slice(0, Math.max(minLength, lines.length))}`
+    )
+      return;
+    this.#context.report("jobs-exact", `a client gets the log [${lines}] of job ${job.id} instead of [${job.log}]`);
+  }
+
+  async #freeDeduplicationId(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    const [model, queue] = [this.#model, getQueue(worker, this.#mix.queues[0])];
+    // One command frees only a batch of the jobs that may overlap, and the simulated batches are tiny.
+    const { id } = prng.pick(IDENTITIES.filter(({ mayOverlap }) => !mayOverlap)).deduplication;
+    await worker.sleep(prng.between(0, MAX_RUN_MS));
+    const events = model.events;
+    const holder = await queue.getDeduplicationJobId(id);
+    if (model.events === events && holder !== model.holderOf(id)) {
+      this.#context.report("identity-exclusive", `job ${holder} holds "${id}" instead of ${model.holderOf(id)}`);
+    }
+    if (holder !== null || prng.chance(0.2)) await queue.removeDeduplicationKey(id);
   }
 
   async #read(worker: Worker): Promise<void> {
@@ -382,8 +451,9 @@ class GroupWorkload implements FeatureWorkload {
     const job = this.#pickJob(worker.prng, ({ parent, state }) => parent === null && state !== "removed");
     if (job === undefined) return;
     const queue = getQueue(worker, job.queue);
+    const known = new Set(this.#model.jobs.values());
     const [flow, groups] = await Promise.all([queue.getFlow(job.id), queue.getGroups(), queue.getLimits()]);
-    if (flow !== null && !isSameTree(flow, job)) report("flows-exact", `a flow is ${JSON.stringify(flow)}`);
+    if (flow !== null && !isSameTree(flow, job, known)) report("flows-exact", `a flow is ${JSON.stringify(flow)}`);
     if (groups.some(({ id }) => !GROUPS.includes(id))) report("queue-exact", `groups are ${JSON.stringify(groups)}`);
     try {
       const result = await queue.result(job.id, { timeoutMs: MAX_DELAY_MS });
@@ -394,11 +464,22 @@ class GroupWorkload implements FeatureWorkload {
   }
 }
 
-/** Compares a flow with the model. A job that is no longer kept is allowed to have no children. */
-function isSameTree({ id, queue, optional, children }: FlowNode, job: ModelJob): boolean {
+const withoutOrder = (job: ChildJob): ChildJob => ({
+  ...job,
+  ordered: false,
+  children: (job.children ?? []).map(withoutOrder),
+});
+
+/**
+ * Compares a flow with the model. A job that is no longer kept is allowed to have no children.
+ *
+ * @param known the jobs that were added before the call. The flow need not have later jobs
+ */
+function isSameTree({ id, queue, optional, children }: FlowNode, job: ModelJob, known: ReadonlySet<ModelJob>): boolean {
   if (id !== job.id || queue !== job.queue || optional !== job.isOptional) return false;
   if (children.length === 0 && job.state === "removed") return true;
+  const expected = job.children.filter((one, i) => i < children.length || known.has(one));
   return (
-    children.length === job.children.length && job.children.every((one, i) => isSameTree(children[i] as FlowNode, one))
+    children.length === expected.length && expected.every((one, i) => isSameTree(children[i] as FlowNode, one, known))
   );
 }

@@ -28,7 +28,8 @@ export class Identities {
     const [open, recent] = [this.#openJobsOf(id), this.#recent.get(id)];
     const newest = open.at(-1);
     const waiting = newest?.state === "active" ? undefined : newest;
-    let similar = waiting;
+    // A parent is not replaced, because its children were added for its present data.
+    let similar = replace && waiting?.children.length ? undefined : waiting;
     if (replace) for (const older of this.#jobsOf(id)) older.isOutdated = true;
     else if (recent !== undefined) similar = this.#jobs.get(recent.job);
     else if (ttlMs === 0 && !newest?.isCancelled) similar = newest;
@@ -59,6 +60,21 @@ export class Identities {
   release(job: ModelJob): void {
     const id = identityOf(job) ?? "";
     if (this.#recent.get(id)?.job === job.id) this.#recent.delete(id);
+  }
+
+  /** Returns the id of the job that holds a deduplication id, or null. */
+  holderOf(id: string): string | null {
+    return this.#recent.get(id)?.job ?? this.#openJobsOf(id)[0]?.id ?? null;
+  }
+
+  /** Takes a deduplication id from its unfinished jobs. Returns false if no job holds it. */
+  free(id: string): boolean {
+    const isHeld = this.holderOf(id) !== null;
+    this.#recent.delete(id);
+    for (const job of this.#openJobsOf(id)) {
+      [job.options, job.isOutdated] = [{ ...job.options, deduplication: undefined }, false];
+    }
+    return isHeld;
   }
 
   /** Called when the timer of a deduplication id has fired. */

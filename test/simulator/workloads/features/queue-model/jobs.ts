@@ -1,6 +1,6 @@
 /** The jobs of the model, and the steps that change their states. Each step records the event that it must cause. */
 
-import type { NewJob } from "../../../../../src/features/queue/machine/producers.ts";
+import type { Descendant, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { FailureCause, JobState } from "../../../../../src/features/queue/records.ts";
 import type { TransitionType } from "../../../../../src/features/queue/transitions.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
@@ -38,23 +38,24 @@ export class ModelJobs {
     return ++this.#order;
   }
 
-  push(rootQueue: string, { descendants = [], ...root }: NewJob): void {
-    const jobs: ModelJob[] = [];
-    for (const options of [{ ...root, queue: rootQueue, parent: -2, isOptional: false }, ...descendants]) {
-      const { id, queue, isOptional } = options;
-      const parent = jobs[options.parent + 1] ?? null;
-      const flags = { isOptional, isCancelled: false, isOutdated: false };
-      const job: ModelJob = { id, queue, options, parent, children: [], state: "removed", ...flags, ...UNUSED };
-      if (this.byId.has(id)) this.#context.report("flows-exact", `job ${id} is added twice`);
-      this.byId.set(id, job);
-      parent?.children.push(job);
-      jobs.push(job);
-    }
-    const addTree = (job: ModelJob): void => {
-      job.children.forEach(addTree);
-      this.add(job, "added", job.options.delayMs);
-    };
-    addTree(jobs[0] as ModelJob);
+  push(queue: string, { descendants = [], ...options }: NewJob): void {
+    const root = this.#create({ ...options, queue, isOptional: false }, null, false);
+    this.#addDescendants(root, descendants, false);
+    this.add(root, "added", options.delayMs);
+  }
+
+  /** Gives an active job back until its new children have finished. It keeps its position, and has no further delay. */
+  waitForChildren(job: ModelJob, descendants: readonly Descendant[]): void {
+    this.#addDescendants(job, descendants, true);
+    job.options = { ...job.options, delayMs: 0 };
+    this.move(job, "returned", "waiting-children");
+  }
+
+  /** Even a job of a flow goes behind the waiting jobs with its new priority. */
+  changePriority(job: ModelJob, state: JobState, priority: number): void {
+    job.options = { ...job.options, priority: priority || undefined };
+    if (state === "waiting") job.position = this.nextOrder();
+    this.move(job, "updated", state);
   }
 
   add(job: ModelJob, type: "added" | "retried", delayMs: number): void {
@@ -130,6 +131,31 @@ export class ModelJobs {
     job.state = state ?? "removed";
     if (isOpen(job)) queue.jobs.add(job);
     else queue.jobs.delete(job);
+  }
+
+  #create(
+    options: NewJob & Pick<ModelJob, "queue" | "isOptional">,
+    parent: ModelJob | null,
+    isLate: boolean,
+  ): ModelJob {
+    const { id, queue, isOptional } = options;
+    const flags = { isOptional, isLate, isCancelled: false, isOutdated: false };
+    const job: ModelJob = { id, queue, options, parent, children: [], log: [], state: "removed", ...flags, ...UNUSED };
+    if (this.byId.has(id)) this.#context.report("flows-exact", `job ${id} is added twice`);
+    this.byId.set(id, job);
+    parent?.children.push(job);
+    return job;
+  }
+
+  /** Adds each child before its parent. */
+  #addDescendants(root: ModelJob, descendants: readonly Descendant[], isLate: boolean): void {
+    const jobs: ModelJob[] = [];
+    for (const one of descendants) jobs.push(this.#create(one, jobs[one.parent] ?? root, isLate && one.parent === -1));
+    const addTree = (job: ModelJob): void => {
+      job.children.forEach(addTree);
+      this.add(job, "added", job.options.delayMs);
+    };
+    jobs.filter(({ parent }) => parent === root).forEach(addTree);
   }
 
   #removeOne(job: ModelJob): void {

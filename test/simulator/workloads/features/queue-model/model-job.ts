@@ -8,7 +8,11 @@ export interface ModelJob extends OfJob {
   options: Omit<NewJob, "descendants">;
   readonly parent: ModelJob | null;
   readonly isOptional: boolean;
+  /** True if an attempt of its parent has added it. */
+  readonly isLate: boolean;
   readonly children: ModelJob[];
+  /** The lines that its attempts have logged. */
+  readonly log: string[];
   /** The state is `removed` if the job was removed, or has finished and is not kept. */
   state: JobState | "removed";
   /** Larger for jobs that were added or retried later. */

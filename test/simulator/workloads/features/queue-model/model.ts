@@ -6,11 +6,12 @@
 import { decodeData } from "../../../../../src/features/queue/data.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { Drained, DrainRequest } from "../../../../../src/features/queue/machine/drain.ts";
+import type { Logged } from "../../../../../src/features/queue/machine/logs.ts";
 import type { BulkEntry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
 import type { Retried, RetryAllRequest } from "../../../../../src/features/queue/machine/retry.ts";
 import type { TakeAnswer, TakeRequest } from "../../../../../src/features/queue/machine/take.ts";
-import type { Ack, AssignedJob, Failure, JobLimits, OfJob } from "../../../../../src/features/queue/records.ts";
+import type { Ack, AssignedJob, Failure, JobLimits, JobLog, OfJob } from "../../../../../src/features/queue/records.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
@@ -32,6 +33,7 @@ type Args = NewJob &
     readonly acks: readonly Ack[];
     readonly durationMs?: number;
     readonly limits: JobLimits;
+    readonly line: string;
   };
 
 const rootsOf = (args: Args): NewJob[] =>
@@ -51,6 +53,8 @@ export class QueueModel {
   readonly jobs: ReadonlyMap<string, ModelJob>;
   /** By the name of the queue. */
   readonly queues: ReadonlyMap<string, StartChecker>;
+  /** The number of commands and timers that the model has followed. */
+  events = 0;
   readonly #context: FeatureContext;
   readonly #steps: ModelJobs;
   readonly #retries: Retries;
@@ -67,13 +71,20 @@ export class QueueModel {
     context.transitions.on((event, emitted, machine) => {
       this.#emitted = emitted.filter(({ queue }) => this.queues.has(queue));
       const isOwn = event.type === "timer" ? this.#fire(event.id) : this.#apply(event);
-      if (isOwn) this.#compare(event.type === "timer" ? event.id : event.name, machine);
+      if (!isOwn) return;
+      this.events++;
+      this.#compare(event.type === "timer" ? event.id : event.name, machine);
     });
   }
 
   /** The number of jobs that have not finished. */
   get openJobs(): number {
     return [...this.queues.values()].reduce((sum, { jobs }) => sum + jobs.size, 0);
+  }
+
+  /** Returns the id of the job that holds a deduplication id, or null. */
+  holderOf(id: string): string | null {
+    return this.#steps.identities.holderOf(id);
   }
 
   /** The drains whose clients have not got their results. */
@@ -108,7 +119,9 @@ export class QueueModel {
     else if (name === "pause") queue.pause(args.group ?? null, args.durationMs);
     else if (name === "resume") queue.resume(args.group ?? null);
     else if (name === "setGroupLimits") queue.setLimits(args.group ?? "", args.limits);
-    else if (name === "setLimits") {
+    else if (name === "releaseDeduplication") {
+      this.#expect("identity-exclusive", `${name}(${args.id})`, result, this.#steps.identities.free(args.id));
+    } else if (name === "setLimits") {
       queue.setLimits(null, args.limits);
       longWork.changeLimits();
     } else if (name === "drain" || name === "continueDrain") {
@@ -135,7 +148,15 @@ export class QueueModel {
       if (!isAllowed || job.state === "removed") return;
       job.options = { ...job.options, data: args.data };
       steps.move(job, "updated", job.state);
-    } else if (["nack", "moveToDelayed", "progress"].includes(name) && this.#isTaken(job, args)) {
+    } else if (name === "changePriority") {
+      this.#expect("jobs-exact", what, result, job.state !== "removed");
+      if (job.state !== "removed") steps.changePriority(job, job.state, args.priority ?? 0);
+    } else if (name === "log") {
+      if (job.log.includes(args.line)) this.#context.report("jobs-exact", `job ${job.id} logs "${args.line}" twice`);
+      const count = this.#isTaken(job, args) ? job.log.push(args.line) : undefined;
+      this.#expect("jobs-exact", `the number of lines after ${what}`, (result as Logged | null)?.count, count);
+    } else if (name === "waitForChildren") this.#expect("flows-exact", what, result, this.#waitForChildren(job, args));
+    else if (["nack", "moveToDelayed", "progress"].includes(name) && this.#isTaken(job, args)) {
       if (args.progress !== undefined) steps.move(job, "progress", "active");
       if (name === "nack") this.#failAttempt(job, args);
       if (name === "moveToDelayed") this.#postpone(job, args.delayMs);
@@ -216,6 +237,15 @@ export class QueueModel {
     if (delayMs === 0) job.position = this.#steps.nextOrder();
   }
 
+  /** Returns the answer of the command. */
+  #waitForChildren(job: ModelJob, args: Args): string {
+    if (!this.#isTaken(job, args)) return "lost";
+    if (args.progress !== undefined) this.#steps.move(job, "progress", "active");
+    if (job.isCancelled) this.#steps.finishCancelled(job);
+    else this.#steps.waitForChildren(job, args.descendants ?? []);
+    return job.isCancelled ? "cancelled" : "waiting";
+  }
+
   #ack(ack: Ack): void {
     const { id, result, progress } = ack;
     const job = this.jobs.get(id);
@@ -248,12 +278,15 @@ export class QueueModel {
   #compare(cause: string, machine: MachineReader): void {
     const expected = this.#steps.expected.splice(0);
     const changed = new Set([...expected, ...this.#emitted].map(({ id }) => id));
-    for (const { id, queue, state, isCancelled } of [...changed].flatMap((one) => this.jobs.get(one) ?? [])) {
+    for (const { id, queue, state, isCancelled, log } of [...changed].flatMap((one) => this.jobs.get(one) ?? [])) {
       const { job } = machine.query("job", { queue, id }) as JobAnswer;
       // `Retention` checks whether a finished job is kept.
       if (job?.data === undefined && (state === "completed" || state === "failed")) continue;
       const what = `after ${cause}, the state of job ${id}`;
       this.#expect(isCancelled ? "jobs-stop" : "flows-exact", what, job?.data ? job.state : "removed", state);
+      if (log.length === 0 || state === "removed") continue;
+      const logs = machine.query("logs", { queue, id, start: 0, end: -1 }) as JobLog | null;
+      this.#expect("jobs-exact", `after ${cause}, the log of job ${id}`, `[${logs?.lines}]`, `[${log}]`);
     }
     for (const [queue, longWork] of this.#longWork) {
       const counts = machine.query("counts", { queue: queue.name }) as JobCounts;

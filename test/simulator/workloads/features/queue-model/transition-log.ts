@@ -52,13 +52,13 @@ const TABLE: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     "waiting-children": "returned",
     completed: "completed",
     failed: "failed",
-    null: "skipped",
+    null: "removed skipped",
   },
   completed: { completed: "updated progress", waiting: "retried", null: "removed" },
   failed: { failed: "updated progress", waiting: "retried", "waiting-children": "retried", null: "removed" },
 };
 
-type Context = Pick<WorkloadContext, "report"> & { readonly log: LogObserver };
+type Context = Pick<WorkloadContext, "report"> & { readonly log: Pick<LogObserver, "on"> };
 type Listener = (event: ObservedMachineEvent, emitted: readonly LoggedTransition[], machine: MachineReader) => void;
 
 const countOpen = (state: JobState | null): number => Number(state !== null && OPEN_STATES.includes(state));

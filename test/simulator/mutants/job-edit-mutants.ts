@@ -1,0 +1,52 @@
+/** Mutants of late children, logs, changed priorities, and the commands that only the adapter for BullMQ uses. */
+
+import type { Mutant } from "./mutant.ts";
+
+const EDITS = { profile: "calm", features: ["queue-edits"] } as const;
+const COMMANDS = { profile: "calm", features: ["queue-commands"] } as const;
+
+export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
+  {
+    name: "late-child-replaces-earlier-child",
+    rule: "A parent that adds more children keeps the results of its earlier children.",
+    ...EDITS,
+    caughtBy: ["flows-exact", "job-events"],
+    edits: [
+      { file: "features/queue/machine/late-children.ts", find: "index: children.jobs.length", replace: "index: 0" },
+    ],
+  },
+  {
+    name: "new-priority-keeps-place",
+    rule: "A waiting job with a new priority goes behind the other jobs with that priority.",
+    ...EDITS,
+    caughtBy: ["order-kept", "flows-first"],
+    edits: [
+      {
+        file: "features/queue/machine/manage.ts",
+        find: "const position = isWaiting ?",
+        replace: "const position = false ?",
+      },
+    ],
+  },
+  {
+    name: "retried-job-loses-log",
+    rule: "The log of a job stays through `retry`.",
+    ...EDITS,
+    caughtBy: ["jobs-exact"],
+    edits: [{ file: "features/queue/machine/steps.ts", find: "job.log = failed.log;", replace: "{}" }],
+  },
+  {
+    name: "parent-completes-before-dependency",
+    rule: "A parent can't complete while one of its dependencies is unfinished.",
+    ...COMMANDS,
+    caughtBy: ["flows-exact"],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: "active.children?.pending || ", replace: "" }],
+  },
+  {
+    name: "parent-waits-for-deleted-dependency",
+    rule: "No parent waits for a failed dependency that was deleted.",
+    ...COMMANDS,
+    caughtBy: ["flows-exact"],
+    edits: [{ file: "features/queue/machine/settle.ts", find: "afterDeletions(state, context);", replace: "" }],
+  },
+];

@@ -1,0 +1,47 @@
+/** Ends all jobs that random commands have left. A job that can't end shows a deadlock, or a job that was forgotten. */
+
+import { takerOf } from "../../../../../src/features/queue/records.ts";
+import { GROUPS, QUEUES, REPEATED, type Send, VISIBILITY_TIMEOUT_MS } from "./random-commands.ts";
+
+const TAKER = "last";
+const ALL = { cursor: null, limit: 1_000 };
+
+/** Ends the limits, and all that adds further jobs. */
+export async function stopAdding(send: Send): Promise<void> {
+  for (const queue of QUEUES) {
+    await send("setLimits", { queue, limits: {} });
+    for (const group of GROUPS) await send("setGroupLimits", { queue, group, limits: {} });
+    for (const id of REPEATED)
+      for (const name of ["unschedule", "removeSeries"] as const) await send(name, { queue, id });
+  }
+}
+
+/** Runs the jobs that can start now. Returns a description of the unfinished jobs, or null if there are none. */
+export async function runJobs(send: Send): Promise<string | null> {
+  for (let hasRun = true; hasRun; ) {
+    hasRun = false;
+    for (const queue of QUEUES) {
+      // A parent is allowed to wait for a failed dependency, until that is removed.
+      const { ids } = await send("sweep", { queue, state: "failed", action: "remove", ...ALL });
+      hasRun = (await runJob(send, queue)) || ids.length > 0 || hasRun;
+    }
+  }
+  for (const queue of QUEUES) {
+    const { completed, failed, ...open } = await send("counts", { queue });
+    if (Object.values(open).some(Boolean)) return `${queue} has the unfinished jobs ${JSON.stringify(open)}`;
+  }
+  return null;
+}
+
+/** Returns false if no job can start. */
+async function runJob(send: Send, queue: string): Promise<boolean> {
+  const request = { queue, taker: TAKER, labels: [""], visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS };
+  const [job] = (await send("claim", request)).jobs;
+  if (job === undefined) return false;
+  const attempt = { queue, id: job.id, serial: job.serial, taker: takerOf(TAKER, 0), token: job.taken?.token ?? 0 };
+  if (await send("ack", attempt)) return true;
+  if ((await send("waitForChildren", attempt)) === "aborted") {
+    await send("nack", { ...attempt, delayMs: 0, isUnrecoverable: true });
+  }
+  return true;
+}

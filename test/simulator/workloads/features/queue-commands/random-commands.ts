@@ -1,0 +1,297 @@
+/**
+ * Creates random commands for the machine of queues: those of `client.queue` and those of the adapter for BullMQ. They
+ * all use the same few ids, so that each command meets the jobs that any other command has left.
+ */
+
+import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
+import type { Claimed } from "../../../../../src/features/queue/machine/primitives/claim.ts";
+import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
+import { JOB_STATES, type OfTakenJob, ON_FAILURE, takerOf } from "../../../../../src/features/queue/records.ts";
+import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
+import type { Prng } from "../../../engine/prng.ts";
+
+type Commands = typeof queues.commands;
+type Queries = typeof queues.queries;
+type Calls = Commands & Queries;
+export type CallName = keyof Calls;
+export type ArgsOf<Name extends CallName> = Calls[Name] extends (
+  state: never,
+  args: infer Args,
+  context: never,
+) => unknown
+  ? Args
+  : never;
+
+/** Sends a command or a query to the machine. */
+export type Send = <Name extends CallName>(name: Name, args: ArgsOf<Name>) => Promise<ReturnType<Calls[Name]>>;
+
+export const QUEUES = ["mixed", "mixed 2"] as const;
+export const GROUPS = ["x", "y"];
+/** The ids of the schedules, and of the series. */
+export const REPEATED = ["r", "s"];
+export const VISIBILITY_TIMEOUT_MS = 1_000;
+/** `add` gives numbers to the jobs that have no id. */
+const IDS = [..."abcdef", "2"];
+const KEYS = ["k", "l"];
+const TAKERS = ["t", "u", "v"];
+const BOUNDS = { maxItems: 20, maxBytes: 100_000 };
+const RETENTIONS = [{ count: 0 }, { count: 1 }, { ageMs: 500 }, {}];
+const RATE_LIMIT = { max: 2, durationMs: 300 };
+/** The number of most recent attempts, and of most recently added jobs, to which commands refer. */
+const RECENT = 4;
+
+/** The commands that are missing on purpose. Timers call most of them, and the others need the outbox of PostgreSQL. */
+type Unused =
+  | ("wake" | "jobExpired" | "takerLate" | "scheduleDue" | "drainDue" | "deduplicationExpired")
+  | ("historyExpired" | "historyFull" | "pushFromOutbox" | "deleteReceipts" | "refuseCommand" | "continueDrain");
+type Used = Exclude<keyof Commands, Unused>;
+
+/** The frequency of each command. The compiler demands an entry for each new command. */
+// biome-ignore format: a table
+const WEIGHTS: Readonly<Record<Used, number>> = {
+  push: 6, pushBulk: 1, add: 14, take: 6, claim: 10, awaitJob: 1, leave: 1, extend: 1, progress: 1,
+  ack: 6, ackBulk: 2, nack: 10, moveToDelayed: 1, waitForChildren: 6,
+  updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
+  retry: 3, retryAll: 1, requeue: 4, cancel: 3, detach: 2, remove: 2, removeTree: 2, drain: 1, sweep: 3, obliterate: 1,
+  pause: 1, resume: 1, setLimits: 1, setGroupLimits: 1, changeLimits: 1, throttle: 1, announce: 1,
+  schedule: 1, continueSchedule: 1, unschedule: 1, addToSeries: 3, removeSeries: 1,
+};
+/** Every run uses the commands with at least this weight. */
+const USUAL_WEIGHT = 6;
+
+export class RandomCommands {
+  readonly #names: readonly Used[];
+  #attempts: readonly OfTakenJob[] = [];
+  #added: readonly string[] = [];
+
+  /** Picks some of the rarer commands, so that each of them meets the others more often (swarm testing). */
+  constructor(prng: Prng) {
+    this.#names = (Object.entries(WEIGHTS) as [Used, number][]).flatMap(([name, weight]) =>
+      Array<Used>(weight >= USUAL_WEIGHT ? weight : prng.pick([0, 0, 2]) * weight).fill(name),
+    );
+  }
+
+  /** Sends one command, and before it the query that its client would need. */
+  async sendOne(prng: Prng, send: Send, timeMs: number): Promise<void> {
+    const name = prng.pick(this.#names);
+    const args = new Arguments(prng, this.#added, this.#attempts, timeMs).of(name);
+    if (name === "addToSeries") {
+      const { queue, id, template } = args as ArgsOf<"addToSeries">;
+      const row = await send("series", { queue, id });
+      const previous = row && { job: row.job, isReplaced: template !== undefined && row.isReplaceable };
+      Object.assign(args, { previous });
+    }
+    if (name === "obliterate" && prng.chance(0.5)) await send("pause", { queue: args.queue, durationMs: 300 });
+    const result: unknown = await send(name, args as never);
+    if (name === "add") {
+      const ids = (result as unknown[]).filter((id) => typeof id === "string");
+      this.#added = [...this.#added, ...ids].slice(-RECENT);
+    }
+    if (name === "take" || name === "claim") {
+      const { queue, taker } = args as ArgsOf<"take">;
+      const attempts = (result as TakeAnswer | Claimed).jobs.map((job, i) => {
+        const token = "token" in job ? job.token : (job.taken?.token ?? 0);
+        return { queue, id: job.id, serial: job.serial, taker: takerOf(taker, i), token };
+      });
+      this.#attempts = [...this.#attempts, ...attempts].slice(-RECENT);
+    }
+  }
+}
+
+/** Creates the arguments of one command. */
+class Arguments {
+  readonly #prng: Prng;
+  readonly #ids: readonly string[];
+  readonly #attempts: readonly OfTakenJob[];
+  readonly #timeMs: number;
+  readonly #queue: string;
+
+  constructor(prng: Prng, added: readonly string[], attempts: readonly OfTakenJob[], timeMs: number) {
+    this.#prng = prng;
+    this.#ids = [...IDS, ...added, ...attempts.map(({ id }) => id)];
+    this.#attempts = attempts;
+    this.#timeMs = timeMs;
+    this.#queue = this.#pickQueue();
+  }
+
+  of(name: Used): { readonly queue: string } {
+    const [prng, queue, timeMs] = [this.#prng, this.#queue, this.#timeMs];
+    const job = { queue, id: prng.pick(this.#ids) };
+    const repeated = { queue, id: prng.pick(REPEATED) };
+    const taker = () => ({ queue, taker: `${prng.pick(TAKERS)}${prng.below(2)}` });
+    const timeout = { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS };
+    const group = () => ({ queue, ...this.#some({ group: prng.pick(GROUPS) }) });
+    const limits = () => this.#some({ concurrency: 1 + prng.below(3), rateLimit: RATE_LIMIT });
+    const create: { readonly [Name in Used]: () => ArgsOf<Name> } = {
+      push: () => ({ queue, ...BOUNDS, ...this.#newJob() }),
+      pushBulk: () => ({ queue, ...BOUNDS, jobs: [this.#newJob(), this.#newJob()] }),
+      add: () => ({ queue, jobs: this.#list(prng.pick([1, 1, 4]), () => this.#entries()).flat() }),
+      take: () => ({ ...taker(), ...timeout, wait: prng.chance(0.2), maxAttempts: 1 + prng.below(2) }),
+      claim: () => ({
+        ...taker(),
+        ...timeout,
+        labels: this.#list(2, () => "label"),
+        ...this.#some({ rateLimit: RATE_LIMIT }),
+      }),
+      awaitJob: () => ({ ...taker(), client: "client" }),
+      leave: () => (({ queue, taker }) => ({ queue, taker }))(this.#attempt()),
+      extend: () => this.#attempt(),
+      progress: () => ({ ...this.#attempt(), progress: this.#bytes() }),
+      ack: () => ({ ...this.#report(), result: this.#bytes() }),
+      ackBulk: () => ({ queue, acks: this.#list(3, () => this.#report()).map(({ queue: _, ...ack }) => ack) }),
+      nack: () => ({ ...this.#report(), delayMs: this.#delay(), reason: "failed", isUnrecoverable: prng.chance(0.6) }),
+      moveToDelayed: () => ({ ...this.#report(), delayMs: this.#delay() }),
+      waitForChildren: () => ({
+        ...this.#report(),
+        ...this.#some({ descendants: this.#descendants(false) }, 0.5),
+        ...this.#some({ child: job }, 0.1),
+      }),
+      updateData: () => ({ ...job, data: this.#bytes() }),
+      updateProgress: () => ({ ...job, progress: this.#bytes() }),
+      log: () => ({ ...job, line: "line", keep: 2 }),
+      trimLog: () => ({ ...job, keep: prng.below(2) }),
+      changePriority: () => ({ ...job, priority: prng.below(3), isFirst: prng.chance(0.5) }),
+      changeDelay: () => ({ ...job, delayMs: this.#delay(0.5), onlyDelayed: prng.chance(0.5) }),
+      releaseDeduplication: () => ({ queue, id: prng.pick(KEYS), ...this.#some({ job: job.id }) }),
+      retry: () => job,
+      retryAll: () => ({ ...group(), range: null }),
+      requeue: () => ({
+        ...job,
+        state: prng.pick(["failed", "failed", "completed"]),
+        ...this.#some({ resetsAttempts: true, resetsStarts: true, isFirst: true }),
+      }),
+      cancel: () => job,
+      detach: () => ({ ...job, parent: this.#anyJob() }),
+      remove: () => job,
+      removeTree: () => ({ ...job, scope: prng.pick(["job", "tree", "pending-children"]) }),
+      drain: () => ({ ...group(), states: JOB_STATES.filter((state) => state !== "active" && prng.chance(0.4)) }),
+      sweep: () => ({
+        queue,
+        state: prng.pick(JOB_STATES),
+        action: prng.pick(["remove", "enqueue"]),
+        cursor: null,
+        limit: 1 + prng.below(4),
+        ...this.#some({ isPrioritized: prng.chance(0.5), isReversed: true }),
+      }),
+      obliterate: () => ({ queue, force: prng.chance(0.7) }),
+      pause: () => ({ ...group(), durationMs: 300 }),
+      resume: group,
+      setLimits: () => ({ queue, limits: { ...limits(), group: limits() } }),
+      setGroupLimits: () => ({ queue, group: prng.pick(GROUPS), limits: limits() }),
+      changeLimits: () => ({ queue, limits: limits() }),
+      throttle: () => ({ queue, durationMs: this.#delay(0.5) }),
+      announce: () => ({ queue, text: "text" }),
+      schedule: () => ({ ...repeated, ...this.#options(), everyMs: 500, missed: "last", data: "0", timeMs, limit: 3 }),
+      continueSchedule: () => {
+        const [, id = "r", lastMs = 0] = this.#attempts.findLast((one) => one.id.includes(":"))?.id.split(":") ?? [];
+        return { queue, id, lastMs: Number(lastMs), nextMs: Number(lastMs) + 500 };
+      },
+      unschedule: () => repeated,
+      addToSeries: () => ({
+        ...repeated,
+        previous: null,
+        timeMs,
+        job: { ...this.#entry(), id: prng.pick(IDS) },
+        ...this.#some({ template: "template" }, 0.7),
+      }),
+      removeSeries: () => repeated,
+    };
+    return create[name]();
+  }
+
+  /** Returns each of the fields with a probability. */
+  #some<const Fields extends object>(fields: Fields, chance = 0.25): Partial<Fields> {
+    return Object.fromEntries(Object.entries(fields).filter(() => this.#prng.chance(chance))) as Partial<Fields>;
+  }
+
+  #list<T>(maxLength: number, create: () => T): T[] {
+    return Array.from({ length: 1 + this.#prng.below(maxLength) }, create);
+  }
+
+  #pickQueue(): string {
+    return QUEUES[Number(this.#prng.chance(0.1))] as string;
+  }
+
+  #anyJob() {
+    return { queue: this.#pickQueue(), id: this.#prng.pick(this.#ids) };
+  }
+
+  #delay(chance = 0.2): number {
+    return this.#prng.chance(chance) ? 300 : 0;
+  }
+
+  #bytes(): Uint8Array {
+    return new Uint8Array(this.#prng.chance(0.1) ? MIN_PAYLOAD_BYTES : 1);
+  }
+
+  /** Returns a recent attempt, which might have ended. */
+  #attempt(): OfTakenJob {
+    const index = Math.floor(this.#prng.skewed(0, this.#attempts.length));
+    return this.#attempts.at(-1 - index) ?? { queue: this.#queue, id: "a", taker: "t", token: 0 };
+  }
+
+  #report() {
+    return { ...this.#attempt(), ...this.#some({ keep: this.#prng.pick(RETENTIONS), isFirst: true }, 0.1) };
+  }
+
+  /** The options that both `push` and `add` have. */
+  #commonOptions() {
+    const [removeOnComplete, removeOnFail] = [this.#prng.pick(RETENTIONS), this.#prng.pick(RETENTIONS)];
+    return this.#some({ priority: 1, attempts: 1, removeOnComplete, removeOnFail });
+  }
+
+  #options(mayBeOrdered = true) {
+    const order = this.#some({ group: this.#prng.pick(GROUPS), ordered: mayBeOrdered, mayOverlap: true });
+    return { ...this.#commonOptions(), ...order };
+  }
+
+  #sentJob(mayBeOrdered = true) {
+    return { ...this.#options(mayBeOrdered), id: this.#prng.pick(IDS), data: "0", delayMs: this.#delay() };
+  }
+
+  #descendants(mayBeOrdered: boolean) {
+    const prng = this.#prng;
+    return this.#list(3, () => this.#sentJob(mayBeOrdered)).map((job, i) => {
+      const id = prng.chance(0.5) ? job.id : `child ${prng.below(6)}`;
+      return {
+        ...job,
+        ...BOUNDS,
+        id,
+        queue: this.#pickQueue(),
+        parent: prng.below(i + 1) - 1,
+        isOptional: prng.chance(0.3),
+      };
+    });
+  }
+
+  #deduplication() {
+    return { id: this.#prng.pick(KEYS), ...this.#some({ ttlMs: 300, extend: true, replace: true }, 0.35) };
+  }
+
+  #newJob() {
+    const more = { deduplication: this.#deduplication(), descendants: this.#descendants(true) };
+    return { ...this.#sentJob(), ...this.#some(more, 0.35) };
+  }
+
+  #entry() {
+    const optional = this.#some({ isFirst: true, metadata: "metadata" });
+    return { ...this.#commonOptions(), ...optional, data: "0", delayMs: this.#delay(), createdAt: this.#timeMs };
+  }
+
+  /** Returns a flow, a child of a job that might exist, or a job that might be deduplicated. */
+  #entries(): ArgsOf<"add">["jobs"] {
+    const prng = this.#prng;
+    const entry = () => ({ ...this.#entry(), ...this.#some({ id: prng.pick(IDS) }, 0.7) });
+    const childOf = (parent: { queue: string; id: string }) => ({
+      ...entry(),
+      queue: this.#pickQueue(),
+      parent: { ...parent, onFailure: prng.pick(ON_FAILURE) },
+    });
+    const root = { queue: this.#queue, id: prng.pick(IDS) };
+    const kind = prng.pick(["flow", "child", "child", "single", "single"]);
+    if (kind === "flow") return [{ ...entry(), ...root, awaitsChildren: true }, ...this.#list(3, () => childOf(root))];
+    if (kind === "child") return [childOf(this.#anyJob())];
+    const deduplication = { ...this.#deduplication(), ...this.#some({ followsActive: true, reschedules: true }, 0.4) };
+    return [{ ...entry(), ...this.#some({ deduplication }, 0.6) }];
+  }
+}

@@ -1,0 +1,171 @@
+/** The rules that the tables and the indexes of a queue keep after every command. */
+
+import type { JobList } from "../../../../../src/features/queue/machine/job-list.ts";
+import type { QueueState, State } from "../../../../../src/features/queue/machine/state.ts";
+import {
+  type ChildLink,
+  EARLIER,
+  groupOf,
+  isFinished,
+  type OpenJob,
+  type StoredJob,
+  stateOfAny,
+} from "../../../../../src/features/queue/records.ts";
+import type { Invariant } from "../../../invariants.ts";
+import { OPEN_STATES } from "../queue-model/model-job.ts";
+
+export type BrokenRule = readonly [Invariant, detail: string];
+
+/** A query that only the machines of tests have. It reads all jobs of the queue, so the queue has to be small. */
+export function brokenRules(state: State, { queue: name }: { readonly queue: string }): BrokenRule[] {
+  const open = [...state.jobs.valuesOf(name)];
+  const finished = (["completed", "failed"] as const).flatMap((end) => jobsOf(state.history.listOf(name, end)));
+  const queue = state.queues.get(name);
+  const toRules = (invariant: Invariant, details: Iterable<string>): BrokenRule[] =>
+    Array.from(details, (detail) => [invariant, `in ${name}, ${detail}`]);
+  const twice = open.filter(({ id }) => state.history.find({ queue: name, id }) !== undefined);
+  return [
+    ...toRules(
+      "queue-exact",
+      twice.map(({ id }) => `job ${id} is both finished and unfinished`),
+    ),
+    ...toRules("queue-exact", queue === undefined ? [] : findWrongIndexes(queue, open)),
+    ...toRules("flows-exact", findWrongLinks(state, name, [...open, ...finished])),
+  ];
+}
+
+function jobsOf<Job extends StoredJob>(list: JobList<Job> | undefined): Job[] {
+  const jobs: Job[] = [];
+  for (let job = list?.first; job !== undefined; job = list?.after(job)) jobs.push(job);
+  return jobs;
+}
+
+function* compare(what: string, actual: readonly unknown[], expected: readonly unknown[]): Generator<string> {
+  const [is, should] = [actual, expected].map((values) => values.map(String).sort().join(", "));
+  if (is !== should) yield `${what} is [${is}] instead of [${should}]`;
+}
+
+/** Computes each index from the rows. */
+function* findWrongIndexes(queue: QueueState, jobs: readonly OpenJob[]): Generator<string> {
+  const { state, name } = queue;
+  // A list that still has an earlier version of a job is wrong too.
+  const listed = (list: JobList<OpenJob>) => jobsOf(list).map((job) => (queue.job(job.id) === job ? job.id : "old"));
+  const ids = (test: (job: OpenJob) => unknown) => jobs.filter(test).map(({ id }) => id);
+  for (const one of OPEN_STATES as (keyof typeof queue.lists)[]) {
+    yield* compare(
+      `the list ${one}`,
+      listed(queue.lists[one]),
+      ids((job) => stateOfAny(job) === one),
+    );
+  }
+  yield* compare(
+    "the list ordered",
+    listed(queue.ordered),
+    ids((job) => job.options.ordered),
+  );
+  yield* compare(
+    "the list identified",
+    listed(queue.identified),
+    ids((job) => identityOf(job)),
+  );
+  yield* compare(
+    "takers",
+    [...queue.takers.values()],
+    ids((job) => job.taken),
+  );
+  yield* compare(
+    "the jobs behind",
+    ids((job) => job.isBehind),
+    ids((job) => jobs.some((one) => waitsFor(job, one))),
+  );
+
+  const waiting = jobs.filter((job) => stateOfAny(job) === "waiting");
+  const priorities = waiting.flatMap(({ options }) => options.priority || []);
+  yield* compare(
+    "priorities",
+    [...queue.priorities].flatMap(([one, count]) => Array(count).fill(one)),
+    priorities,
+  );
+  yield* compare("prioritized", [queue.prioritized], [priorities.length]);
+
+  const series = [...state.series.valuesOf(name)];
+  yield* compare(
+    "seriesJobs",
+    [...queue.seriesJobs],
+    series.map(({ job }) => job),
+  );
+  yield* compare(
+    "seriesByTime",
+    queue.seriesByTime.keysArray().map(({ id }) => id),
+    series.map(({ id }) => id),
+  );
+
+  const groups = [...state.groups.valuesOf(name)];
+  yield* compare(
+    "the groups with jobs",
+    groups.flatMap(({ id }) => (queue.counts.has(id) ? id : [])),
+    [...new Set(jobs.map(groupOf))],
+  );
+  yield* compare(
+    "turns",
+    queue.turns.valuesArray(),
+    groups.flatMap(({ id, ready }) => (ready > 0 ? id : [])),
+  );
+  for (const { id, ready, limits, pause } of groups) {
+    const count = waiting.filter((job) => groupOf(job) === id && !job.isBehind).length;
+    const hasLimits = (limits ?? pause ?? queue.row.limits.group ?? queue.row.staleAfter) !== null;
+    if (hasLimits ? ready > count : ready !== count) yield `the group "${id}" has ${ready} of ${count} jobs ready`;
+  }
+}
+
+const identityOf = ({ deduplicationId, options }: OpenJob): string | undefined => deduplicationId ?? options.schedule;
+
+function waitsFor(job: OpenJob, earlier: OpenJob): boolean {
+  if (earlier.serial >= job.serial) return false;
+  if (job.options.ordered && earlier.options.ordered && groupOf(job) === groupOf(earlier)) return true;
+  return !job.options.mayOverlap && identityOf(job) !== undefined && identityOf(job) === identityOf(earlier);
+}
+
+/** Compares the counters of each parent with its outcomes, and those with the children. */
+function* findWrongLinks(state: State, name: string, jobs: readonly StoredJob[]): Generator<string> {
+  const unused = new Set(Array.from(state.childOutcomes.valuesOf(name), ({ id }) => id));
+  for (const job of jobs) {
+    if (job.children === undefined) continue;
+    const { key, jobs: links, pending, failed, aborts = 0 } = job.children;
+    const isCompleted = stateOfAny(job) === "completed";
+    // A parent whose id a new job has taken never runs again, and its children can't find it.
+    const isRenamed = job.id.startsWith(EARLIER);
+    const counts = { pending: 0, failed: 0, aborts: 0 };
+    for (const [index, link] of links.entries()) {
+      const outcome = state.childOutcomes.get(name, `${key} ${index}`);
+      const found = state.findJob(link);
+      const child =
+        found?.data !== undefined && found.parent?.key === key && found.parent.index === index ? found : null;
+      if (!isCompleted || links.some(({ onFailure }) => onFailure)) unused.delete(`${key} ${index}`);
+      if (isCompleted && link.onFailure === undefined) continue; // A completed flow need not keep its outcomes.
+      if (outcome === undefined) counts.pending++;
+      if (outcome?.state === "failed" && !link.isOptional) counts.failed++;
+      if (outcome?.state === "failed" && link.onFailure === "abort" && !outcome.isDetached) counts.aborts++;
+      if (isRenamed) continue;
+      const what = `the ${stateOfAny(job)} job ${job.id}`;
+      if (outcome === undefined && !canReport(link, child)) {
+        yield `${what} waits for its child ${link.id}, which is ${child ? stateOfAny(child) : "gone"}`;
+      }
+      const isRequired = link.onFailure === undefined ? !link.isOptional : !outcome?.isDetached;
+      if (outcome !== undefined && isRequired && child !== null && !isFinished(child)) {
+        yield `${what} does not wait for its ${stateOfAny(child)} child ${link.id}`;
+      }
+    }
+    yield* compare(
+      `the counters of job ${job.id}`,
+      [JSON.stringify({ pending, failed, aborts })],
+      [JSON.stringify(counts)],
+    );
+    if (!isFinished(job) && failed > 0) yield `job ${job.id} is ${stateOfAny(job)}, although a child has failed`;
+  }
+  yield* compare("the list of outcomes without a parent", [...unused], []);
+}
+
+/** Returns true if a parent can still get the outcome of a child. A failed dependency can be retried or removed. */
+const canReport = ({ onFailure }: ChildLink, child: StoredJob | null): boolean =>
+  child !== null && (!isFinished(child) || (child.state === "failed" && onFailure !== undefined));
