@@ -9,7 +9,7 @@ import { counters, expiry, keys, settings, transactions, watches } from "./featu
 import { leases, registry } from "./features/leases.ts";
 import { barriers, elections, locks, once, runSingleton } from "./features/locks.ts";
 import { presence, socketIo, topics } from "./features/messages.ts";
-import { bullMq, commandSpans, keyv, lockSpans, redlock } from "./features/other-adapters.ts";
+import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapters.ts";
 import { actors, stateMachine } from "./features/programs.ts";
 import { queueFlows, queueGroups, queueSchedules, queues } from "./features/queues.ts";
 import { expressRateLimit, fastifyRateLimit, rateLimiterFlexible, rateLimits } from "./features/rate-limits.ts";
@@ -22,7 +22,7 @@ export const FEATURES: readonly Feature[] = [
   ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers, bullmq],
   ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
   ...[croner, nodeCron, nestjsSchedule, keyv, expressRateLimit, fastifyRateLimit, rateLimiterFlexible],
-  ...[redlock, socketIo, bullMq, lockSpans, commandSpans],
+  ...[redlock, socketIo, lockSpans, commandSpans],
 ];
 
 export interface Backend {
@@ -40,7 +40,7 @@ export const ETCD: Backend = {
   lacks: [
     ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers, bullmq],
     ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],
-    ...[socketIo, bullMq, commandSpans],
+    ...[socketIo, commandSpans],
   ],
 };
 

@@ -7,40 +7,15 @@ import {
   type ReadableSpan,
   SimpleSpanProcessor,
 } from "@opentelemetry/sdk-trace-base";
-import { Queue, Worker } from "bullmq";
 import Keyv from "keyv";
 import * as assert from "uvu/assert";
-import { createBackend } from "../../../src/adapters/bullmq.ts";
 import { keyvStore } from "../../../src/adapters/keyv.ts";
 import { recordSpans } from "../../../src/adapters/opentelemetry.ts";
 import { ExecutionError, Redlock } from "../../../src/adapters/redlock.ts";
 import { eventually } from "../../support/network.ts";
 import { afterTest } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { type Feature, notSupported } from "../feature.ts";
-
-export const bullMq: Feature = {
-  title: "[BullMQ](replace-bullmq.md)",
-  ifMissing: notSupported(async (client) => createBackend(client)),
-  addTests(test) {
-    test(
-      "a worker of BullMQ runs a job that was added before a change of leader",
-      async ([a, b], { killLeader }) => {
-        const queue = new Queue("mails", { connection: {} }, createBackend(a));
-        const { id = "" } = await queue.add("welcome", "ann");
-        await killLeader();
-        const worker = new Worker("mails", async ({ data }) => `sent to ${data}`, { connection: {} }, createBackend(b));
-        try {
-          assert.is(await a.queue("mails").result(id), "sent to ann");
-          assert.is((await queue.getJob(id))?.returnvalue, "sent to ann");
-        } finally {
-          await Promise.all([worker.close(), queue.close()]);
-        }
-      },
-      { isReal: true },
-    );
-  },
-};
+import type { Feature } from "../feature.ts";
 
 export const keyv: Feature = {
   title: "[Keyv](replace-redis-in-keyv.md)",
