@@ -65,7 +65,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   #events: EventStream | undefined;
 
   constructor(client: Client, name: string, options: Options, isWorker: boolean) {
-    super(client, name, options);
+    super(client, name, options, isWorker);
     if (!isWorker) return;
     this.ready = this.appear(this.clientName(options.name ? `:w:${options.name}` : ""));
     if ((options.metrics?.maxDataPoints ?? 0) > MAX_DATA_POINTS) {

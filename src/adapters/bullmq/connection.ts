@@ -107,6 +107,7 @@ export abstract class Connection extends EventEmitter {
   closing: Promise<void> | undefined;
   protected readonly conclave: Client;
   protected readonly options: Options;
+  protected readonly isWorker: boolean;
   protected readonly link: QueueLink;
   /** The name of the queue in Conclave. */
   protected readonly queue: string;
@@ -114,8 +115,9 @@ export abstract class Connection extends EventEmitter {
   protected ready: Promise<unknown> = Promise.resolve();
   readonly #name: string;
 
-  constructor(client: Client, name: string, options: Options) {
+  constructor(client: Client, name: string, options: Options, isWorker: boolean) {
     super();
+    this.isWorker = isWorker;
     this.conclave = client;
     this.options = options;
     this.#name = name;

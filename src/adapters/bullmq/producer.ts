@@ -1,6 +1,7 @@
 /** The layer of the backend that adds, changes and removes jobs, and controls a queue. */
 
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
+import type { CallOptions } from "../../client/options.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
 import { isJobId, MAX_BULK_SIZE } from "../../features/queue/machine/arguments.ts";
 import type { Added, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
@@ -137,6 +138,14 @@ export abstract class Producer extends Getters {
     return all.map((added) => [null, typeof added === "string" ? added : CODES[kindOfProblem(added)]]);
   }
 
+  /**
+   * The options for the calls that a running job makes. As with Redis, they outlast an outage. Programs often do not await
+   * them, so a timeout would end the process.
+   */
+  get #ofJob(): CallOptions {
+    return this.isWorker ? { timeoutMs: Number.POSITIVE_INFINITY } : {};
+  }
+
   /** Sends a command for one job. If it answers false or null, throws the error that the job's state explains. */
   async #edit<T>(id: string, operation: string, command: (machine: Machine) => Promise<T>, state?: string) {
     const answer = isJobId(id) && (await this.link.send(command));
@@ -147,19 +156,28 @@ export abstract class Producer extends Getters {
 
   async updateData<T, R, N extends string>({ id = "" }: MinimalJob<T, R, N>, value: T): Promise<void> {
     const data = encodeJsonData(JSON.stringify(value) ?? "{}");
-    await this.#edit(id, "updateData", (machine) => machine.updateData({ queue: this.queue, id, data }));
+    await this.#edit(id, "updateData", (machine) => machine.updateData({ queue: this.queue, id, data }, this.#ofJob));
   }
 
   async updateProgress(id: string, value: JobProgress): Promise<void> {
     const progress = encodeJson("progress", JSON.stringify(value) ?? "0", MAX_PROGRESS_BYTES);
-    await this.#edit(id, "updateProgress", (machine) => machine.updateProgress({ queue: this.queue, id, progress }));
+    await this.#edit(id, "updateProgress", (machine) =>
+      machine.updateProgress({ queue: this.queue, id, progress }, this.#ofJob),
+    );
   }
 
   async addLog(id: string, row: string, keepLogs?: number): Promise<number> {
     const request = { queue: this.queue, id, line: cut(String(row), MAX_LINE_LENGTH), keep: keepLogs || undefined };
-    const { count, isFull } = await this.#edit(id, "addLog", (machine) => machine.log(request));
-    if (isFull) this.link.warn("log-full", `Job "${id}" ${LOG_IS_FULL}`);
-    return count;
+    try {
+      const { count, isFull } = await this.#edit(id, "addLog", (machine) => machine.log(request, this.#ofJob));
+      if (isFull) this.link.warn("log-full", `Job "${id}" ${LOG_IS_FULL}`);
+      return count;
+    } catch (error) {
+      // An error would let the job fail, although only finishing jobs makes room.
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      this.link.warn("log-dropped", `A line of the log of job "${id}" was dropped. ${error.message}`);
+      return (await this.getJobLogs(id, 0, 0, true)).count;
+    }
   }
 
   async clearLogs(id: string, keepLogs = 0): Promise<void> {

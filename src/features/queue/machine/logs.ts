@@ -34,9 +34,6 @@ export const logCommands = {
     const { line, keep = Number.POSITIVE_INFINITY, token } = request;
     const job = state.findJob(request);
     if (job?.data === undefined || (token !== undefined && token !== (job as OpenJob).taken?.token)) return null;
-    // The worker of an attempt drops a rejected line, which leaves the reserve for taking and finishing jobs. For other
-    // senders, a rejection would fail the job.
-    if (token === undefined) context.useReserve();
     const { lines, bytes } = job.log ?? NO_LINES;
     const log = trimmed({ lines: [...lines, line], bytes: bytes + sizeOfLine(line) }, Math.min(keep, MAX_LOG_LINES));
     amend(openQueue(state, request.queue, context), { ...job, log }, context);
