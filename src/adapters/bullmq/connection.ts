@@ -13,7 +13,7 @@ import { encodeText } from "../../platform/codec/bytes.ts";
 import { messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { encodeBase64 } from "../../platform/runtime/http.ts";
-import { notSupported } from "./errors.ts";
+import { createRedisClient } from "./redis-client.ts";
 import { DEFAULT_PREFIX, toQueueName } from "./translate.ts";
 
 export type Machine = ClientOf<typeof queues>;
@@ -127,12 +127,8 @@ export abstract class Connection extends EventEmitter {
   }
 
   /** BullMQ's backend for Redis has its connection here. */
-  get client(): Promise<never> {
-    const refusal = Promise.reject(
-      notSupported("a client of Redis", "Call the methods of the queue, or use Conclave's client for keys and locks."),
-    );
-    refusal.catch(() => {}); // Some libraries only look whether the property exists.
-    return refusal;
+  get client(): Promise<object> {
+    return Promise.resolve(createRedisClient(this.conclave));
   }
 
   async waitUntilReady(): Promise<void> {
