@@ -12,6 +12,7 @@ import { translateRejections } from "../../features/shared/rejections.ts";
 import { encodeText } from "../../platform/codec/bytes.ts";
 import { messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
+import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { encodeBase64 } from "../../platform/runtime/http.ts";
 import { createRedisClient } from "./redis-client.ts";
 import { DEFAULT_PREFIX, toQueueName } from "./translate.ts";
@@ -100,6 +101,13 @@ export class QueueLink {
   }
 }
 
+/** The value with which a worker or listener is present. */
+interface Appearance {
+  readonly name: string;
+  readonly address: string;
+  readonly sinceMs: number;
+}
+
 export abstract class Connection extends EventEmitter {
   readonly qualifiedName: string;
   /** The keys in Redis. No job is addressed by a key here. */
@@ -167,8 +175,11 @@ export abstract class Connection extends EventEmitter {
    * after the first attempt, so that a failure delays no job.
    */
   protected async appear(name: string): Promise<void> {
-    const { closed } = this.link;
-    const enter = () => this.conclave.presence(this.#topic, { value: name, signal: closed });
+    const { closed, queues } = this.link;
+    // A space would end the field in the list of clients, so the address has no-break spaces.
+    const address = (queues.environment.processName ?? "unknown").replaceAll(" ", "\u00a0");
+    const value: Appearance = { name, address, sinceMs: programTimeMs() };
+    const enter = () => this.conclave.presence(this.#topic, { value, signal: closed });
     const warn = (error: unknown): void => {
       if (closed.aborted) return;
       this.link.warn("not-listed", `getWorkers and getQueueEvents miss this process. ${messageOf(error)}`);
@@ -179,7 +190,11 @@ export abstract class Connection extends EventEmitter {
   /** Returns the workers and listeners of the queue, in the format of Redis's `CLIENT LIST`. */
   async getClientList(): Promise<string[]> {
     const presence = await this.conclave.presence(this.#topic);
-    const lines = presence.members.map(({ id, value }) => `id=${id} name=${value}`);
+    const lines = presence.members.map(({ id, value }) => {
+      const { name, address, sinceMs = 0 }: Partial<Appearance> = value ?? {};
+      const age = Math.max(0, Math.floor((programTimeMs() - sinceMs) / 1_000));
+      return `id=${id} addr=${address} age=${age} name=${name}`;
+    });
     await presence.close();
     return [lines.join("\n")];
   }
