@@ -39,7 +39,7 @@ import { jobTimer, transition } from "./transition.ts";
 
 type ActiveJob = OpenJob & { readonly taken: NonNullable<OpenJob["taken"]> };
 
-interface Extension extends OfTakenJob {
+export interface Extension extends OfTakenJob {
   /** Default: `visibilityTimeoutMs` of the attempt. */
   readonly durationMs?: number | undefined;
 }
