@@ -37,6 +37,8 @@ interface Request {
 interface Watch {
   readonly taker: string;
   readonly ended: AbortController;
+  /** True while BullMQ waits. It stops without a sign, for example after `pause(true)` or a `getNextJob` without a job. */
+  isAwaited?: boolean;
   /** Set when a job is available. The next request then goes out in the name of this taker. */
   lease?: LeaseHandle;
   error?: unknown;
@@ -84,10 +86,12 @@ export class Fetcher {
     this.#watch ??= this.#startWatch();
     const watch = this.#watch;
     const { signal } = watch.ended;
+    watch.isAwaited = true;
     for (const untilMs = clock.nowMs() + timeoutMs; !signal.aborted && clock.nowMs() < untilMs; ) {
       await sleep(clock, isDateReplaced() ? FAKE_TIME_INTERVAL_MS : untilMs - clock.nowMs(), signal);
       if (!signal.aborted && isDateReplaced()) await this.#endFakeDelays();
     }
+    watch.isAwaited = false;
     if (watch.error === undefined) return watch.lease !== undefined && watch === this.#watch;
     if (watch === this.#watch) this.#watch = null;
     throw watch.error;
@@ -116,8 +120,10 @@ export class Fetcher {
     });
     waiting.then(
       ({ lease }) => {
-        if (ended.signal.aborted) void lease.release();
-        else watch.lease = lease;
+        // Without an answer to its notification, the cluster would skip all workers of this client.
+        if (watch === this.#watch && !watch.isAwaited) this.#watch = null;
+        if (watch === this.#watch) watch.lease = lease;
+        else void lease.release();
         ended.abort();
       },
       (error: unknown) => {

@@ -72,6 +72,19 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
 
+test("a worker that has stopped waiting does not keep the other workers of its process from being notified", async () => {
+  await using system = await start();
+  const { queue, work, calls } = system;
+  const waiting = (count: number) =>
+    eventually("the wait", () => calls.filter((name) => name === "changes").length === count);
+  const manual = work(null, { drainDelay: 0.001 });
+  for (const token of ["finds none", "waits in vain"]) await manual.getNextJob(token);
+  await waiting(1);
+  const worker = work(async () => {});
+  await waiting(2);
+  await Promise.all([once(worker, "completed"), queue.add("a", {})]);
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;
