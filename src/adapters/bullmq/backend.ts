@@ -187,7 +187,7 @@ export class Backend extends Schedulers implements IQueueBackend {
 
   /**
    * Ends an attempt, and takes the next job if `fetchesNext` is set. Both commands leave at once, so they take one round
-   * trip, and share their batches with those of the worker's other jobs. An attempt that has to be looked up ends first.
+   * trip, and share their batches with those of the worker's other jobs. An unknown attempt has to end first.
    */
   async #endAndFetch(
     ending: Promise<void>,

@@ -106,7 +106,8 @@ export abstract class Schedulers extends Producer {
   ): Omit<SeriesRequest, "previous"> {
     const [jobId, timestamp] = [`repeat:${id}:${timeMs}`, programTimeMs()];
     const repeat = { ...options.repeat, offset: options.repeat?.offset ?? undefined }; // Redis stores no null.
-    const previous = options.prevMillis !== undefined && { prevMillis: timeMs }; // The worker computes the next time from this one.
+    // For a pattern, the worker computes the next time from `prevMillis`.
+    const previous = options.prevMillis !== undefined && { prevMillis: timeMs };
     const opts = { ...options, ...previous, repeat, jobId, timestamp, delay: Math.max(0, timeMs - timestamp) };
     const job = toEntry({ name, data, opts, timestamp, repeatJobKey: id }, jobId);
     return { queue: this.queue, id, timeMs, job: { ...job, id: jobId } };

@@ -145,6 +145,8 @@ test("a job scheduler can be upserted after its next job was promoted and has ru
     (await queue.getDelayed()).map(({ data }) => data),
     [2],
   );
+  const [next] = await queue.getDelayed();
+  assert.is(next?.id, `repeat:yearly:${next?.opts.prevMillis}`, "the worker computes the next time from prevMillis");
 });
 
 test("a job whose result is too large completes without it, unless it has a parent", async () => {

@@ -36,7 +36,7 @@ export function findWaitingParent(state: State, { parent: link }: StoredJob): Pa
 
 export const hasDependencies = ({ jobs }: Children): boolean => jobs.some(({ onFailure }) => onFailure !== undefined);
 
-/** Returns true for a job of a flow, which keeps its position when it waits again. Dependencies and their parents do not. */
+/** Returns true if a job keeps its position when it waits again: a job of a flow does, and a dependency does not. */
 export const keepsPosition = ({ parent, children }: StoredJob): boolean =>
   parent === undefined ? children !== undefined && !hasDependencies(children) : parent.onFailure === undefined;
 

@@ -85,7 +85,7 @@ export function enqueued(job: OpenJob, delayMs: number, context: Context, at = c
   return { ...job, taken: undefined, dueMs, dueAfterMs, delayMs: wholeMs, position };
 }
 
-/** Returns a parent that no longer waits for its children. After dependencies, it goes first, unless it has a priority. */
+/** Returns a parent that no longer waits. A parent of dependencies goes first, unless it has a priority. */
 export function released(parent: OpenJob, delayMs: number, context: Context): OpenJob {
   const next = enqueued(parent, delayMs, context);
   const isFirst = delayMs === 0 && !parent.options.priority && !keepsPosition(parent);

@@ -2,42 +2,26 @@
 
 import { setTimeout } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
-import type { JobsOptions } from "bullmq";
 import type { Redis } from "ioredis";
-import { type FlowNode, TICK_MS } from "./calls.ts";
-import type { JobView, QueueEvent, QueueView, WorkerSettings } from "./side.ts";
-import { DEDUPLICATION_IDS } from "./side.ts";
-
-/** A call with its target. */
-export interface Step {
-  readonly name: string;
-  readonly args: unknown;
-  readonly queue: string;
-  /** The id of the job, for a call on a job. */
-  readonly id?: string;
-  readonly token: "right" | "wrong" | "0";
-  /** The object through which the job is read and changed. */
-  readonly via: "worker" | "queue";
-}
-
-/** The result of a call, its events, and the state after it. */
-export interface Observation {
-  result: unknown;
-  queues: (Omit<QueueView, "jobs"> & { events: QueueEvent[] })[];
-  jobs: JobView[];
-}
-
-/** A call, and the state on Redis before it. */
-interface Situation extends Step, Omit<Observation, "result"> {
-  readonly job: JobView | undefined;
-  readonly nowMs: number;
-  readonly settings: WorkerSettings;
-  /** The names of the queues. */
-  readonly names: readonly string[];
-}
+import { TICK_MS } from "./calls.ts";
+import { DEDUPLICATION_IDS, type JobView, type QueueEvent } from "./side.ts";
+import {
+  addedBy,
+  ancestorsOf,
+  argsOf,
+  byKey,
+  detachedBy,
+  eventsOf,
+  hasOpenChildren,
+  isFinished,
+  isScheduled,
+  jobsIn,
+  type Observation,
+  parentOf,
+  type Situation,
+} from "./situation.ts";
 
 interface Difference {
-  readonly reason: string;
   /** Returns true if the call must be left out, because the states would differ from then on. */
   avoids?(situation: Situation): boolean;
   /** Deletes the part of an observation that differs. */
@@ -47,50 +31,7 @@ interface Difference {
 }
 
 const ENDS = ["moveToCompleted", "moveToFailed", "moveToDelayed", "moveToWait", "moveToWaitingChildren"];
-
 const CLEARING = ["clean", "drain", "obliterate"];
-
-const argsOf = ({ args }: Step) => (args ?? {}) as Record<string, unknown>;
-const jobsIn = ({ jobs, queue }: Situation, state: unknown): JobView[] =>
-  jobs.filter((job) => job.queue === queue && job.state === state);
-const hasOpenChildren = ({ dependencies: { unprocessed = [], failed = [] } }: JobView): boolean =>
-  unprocessed.length + failed.length > 0;
-const byKey = (a: JobView, b: JobView): number => a.key.localeCompare(b.key);
-
-const eventsOf = ({ queues }: Observation): QueueEvent[][] => queues.map(({ events }) => events);
-const parentOf = ({ jobs }: Situation, child: JobView | undefined): JobView | undefined =>
-  jobs.find(({ key }) => key === child?.parentKey);
-
-const isScheduled = ({ queues, names }: Situation, job: JobView): boolean =>
-  queues[names.indexOf(job.queue)]?.schedulers.some(({ key, next }) => job.id === `repeat:${key}:${next}`) === true;
-const isFinished = ({ state }: JobView): boolean => state === "completed" || state === "failed";
-
-function ancestorsOf(situation: Situation, job: JobView | undefined): JobView[] {
-  const parent = parentOf(situation, job);
-  return parent === undefined ? [] : [parent, ...ancestorsOf(situation, parent)];
-}
-
-/** Returns the jobs that a call can take from their parents. */
-function detachedBy(situation: Situation): JobView[] {
-  const { name, job, jobs, queue, settings } = situation;
-  const { type } = argsOf(situation);
-  if (name === "clean") return jobsIn(situation, type === "wait" ? "waiting" : type);
-  if (name === "drain") return ["waiting", "prioritized", "delayed"].flatMap((state) => jobsIn(situation, state));
-  if (name === "obliterate") return jobs.filter((one) => one.queue === queue);
-  if (job === undefined) return [];
-  if (name === "removeUnprocessedChildren") return jobs.filter(({ parentKey }) => parentKey === job.key);
-  if (name === "remove" || name === "removeChildDependency") return [job];
-  const hasRetention = ![undefined, false].includes((job.opts.removeOnFail ?? settings.removeOnFail) as boolean);
-  return name === "moveToFailed" && hasRetention ? [job, ...jobsIn(situation, "failed")] : [];
-}
-
-/** Returns the jobs that a call adds, each with the name of its queue. */
-function addedBy({ name, args, queue, names }: Situation): { readonly queue: string; readonly opts: JobsOptions }[] {
-  const flatten = (node: FlowNode): FlowNode[] => [node, ...(node.children ?? []).flatMap(flatten)];
-  if (name === "addBulk") return (args as JobsOptions[]).map((opts) => ({ queue, opts }));
-  const nodes = ["add", "addChild", "addFlow"].includes(name) ? flatten(args as FlowNode) : [];
-  return nodes.map((node) => ({ queue: names[node.queue] ?? queue, opts: node.opts }));
-}
 
 /** Deletes the items of a list that pass a test. */
 const drop = <T>(all: T[], isDropped: (item: T) => boolean): T[] =>
@@ -104,8 +45,8 @@ function sortSome<T>(all: T[], isSorted: (item: T) => boolean, compare: (a: T, b
 
 /** Conclave does these things differently on purpose. The reference lists them. */
 const DELIBERATE: readonly Difference[] = [
+  // The count of `removeOnComplete` and `removeOnFail` applies only to the jobs with an equal option.
   {
-    reason: "The count of `removeOnComplete` and `removeOnFail` applies only to the jobs with an equal option.",
     avoids(situation) {
       const { name, job, via, settings } = situation;
       if (job === undefined || (name !== "moveToCompleted" && name !== "moveToFailed")) return false;
@@ -119,15 +60,14 @@ const DELIBERATE: readonly Difference[] = [
       return hasCount && jobsIn(situation, state).some((other) => !isDeepStrictEqual(retentionOf(other), own));
     },
   },
+  // `retryJobs` and `promoteJobs` keep the priorities of jobs. Redis ignores them.
   {
-    reason: "`retryJobs` and `promoteJobs` keep the priorities of jobs. Redis ignores them.",
     avoids: (situation) =>
       ["retryJobs", "promoteJobs"].includes(situation.name) &&
       jobsIn(situation, argsOf(situation)["state"] ?? "delayed").some(({ priority }) => priority > 0),
   },
+  // Active jobs, and jobs that wait for children, are not listed by the time at which they entered that state.
   {
-    reason:
-      "Active jobs, and jobs that wait for children, are not listed by the time at which they entered that state.",
     avoids: (situation) =>
       situation.name === "getRanges" &&
       ["active", "waiting-children"].some(
@@ -137,17 +77,16 @@ const DELIBERATE: readonly Difference[] = [
       for (const state of ["active", "waiting-children"]) sortSome(jobs, (job) => job.state === state, byKey);
     },
   },
+  // If the cluster refuses the end of an attempt, the worker has already taken the next job, and gives it back.
   {
-    reason:
-      "If the cluster refuses the end of an attempt, the worker has already taken the next job, and gives it back.",
     avoids: (situation) => {
       const { name, job, token } = situation;
       const isRefused = job?.state !== "active" || (name === "moveToCompleted" && hasOpenChildren(job));
       return argsOf(situation)["fetchNext"] === true && token === "right" && isRefused;
     },
   },
+  // The job that `keepLastIfActive` keeps is added at once, and not when the active job has finished.
   {
-    reason: "The job that `keepLastIfActive` keeps is added at once, and not when the active job has finished.",
     avoids: (situation) =>
       addedBy(situation).some(({ queue, opts: { deduplication } }) => {
         const { holders = [] } = situation.queues[situation.names.indexOf(queue)] ?? {};
@@ -155,9 +94,8 @@ const DELIBERATE: readonly Difference[] = [
         return jobsIn({ ...situation, queue }, "active").some(({ id }) => id === holder);
       }),
   },
+  // A flow is rejected as a whole if a child has another parent. Redis adds the rest, which then waits forever.
   {
-    reason:
-      "A flow is rejected as a whole if a child has another parent. Redis adds the rest, which then waits forever.",
     avoids(situation) {
       if (situation.name !== "addFlow") return false;
       const keys = addedBy(situation).map(({ queue, opts }, i) => `bull:${queue}:${opts.jobId ?? `new ${i}`}`);
@@ -166,8 +104,8 @@ const DELIBERATE: readonly Difference[] = [
       return new Set(keys).size < keys.length || situation.jobs.some(hasParent);
     },
   },
+  // A job can't become its own descendant.
   {
-    reason: "A job can't become its own descendant.",
     avoids(situation) {
       const added = addedBy(situation).map(({ queue, opts }) => `bull:${queue}:${opts.jobId}`);
       const root = situation.name === "addFlow" ? added.shift() : undefined;
@@ -175,35 +113,36 @@ const DELIBERATE: readonly Difference[] = [
       return job !== undefined && [job, ...ancestorsOf(situation, job)].some(({ key }) => added.includes(key));
     },
   },
+  // The event of a child comes before the event that it causes for its parent. Redis emits it afterwards.
   {
-    reason: "The event of a child comes before the event that it causes for its parent. Redis emits it afterwards.",
     mask(observation, situation) {
       if (situation.job === undefined) return;
       const parents = [situation.job, ...detachedBy(situation)].map(({ parent }) => parent?.id);
-      const isOfParent = ({ jobId }: QueueEvent): number => Number(jobId !== undefined && jobId !== situation.id && parents.includes(`${jobId}`));
+      const isOfParent = ({ jobId }: QueueEvent): number =>
+        Number(jobId !== undefined && jobId !== situation.id && parents.includes(`${jobId}`));
       for (const events of eventsOf(observation)) events.sort((a, b) => isOfParent(a) - isOfParent(b));
     },
   },
+  // The delay of a parent counts from the cluster's time at which its children have finished.
   {
-    reason: "The delay of a parent counts from the cluster's time at which its children have finished.",
     mask(observation, { jobs, name }) {
       const isParent = (id: unknown): boolean => jobs.some((job) => job.id === id && job.state === "waiting-children");
       for (const event of eventsOf(observation).flat())
         if (name === "addFlow" || isParent(event["jobId"])) delete event["delay"];
     },
   },
+  // `drained` is also emitted if jobs are delayed, or the queue is paused or limited. Redis then omits it for a running
+  // worker.
   {
-    reason:
-      "`drained` is also emitted if jobs are delayed, or the queue is paused or limited. Redis then omits it for a running worker.",
     mask({ queues }, situation) {
       for (const { events, counts, isPaused, isLimited } of argsOf(situation)["fetchNext"] ? queues : []) {
         if (counts["delayed"] || isPaused || isLimited) drop(events, ({ event }) => event === "drained");
       }
     },
   },
+  // `clean` looks for `limit` jobs that it can remove, and returns them in the order in which they would start. Redis
+  // looks at only `limit` jobs.
   {
-    reason:
-      "`clean` looks for `limit` jobs that it can remove, and returns them in the order in which they would start. Redis looks at only `limit` jobs.",
     avoids(situation) {
       const { type, limit, ticks } = argsOf(situation) as { type: string; limit: number; ticks: number };
       const isKept = (job: JobView): boolean =>
@@ -220,8 +159,8 @@ const DELIBERATE: readonly Difference[] = [
       if (name === "clean" && Array.isArray(result)) result.sort();
     },
   },
+  // `moveToWaitingChildren` always checks the lock first. Redis checks it only if the job has to wait.
   {
-    reason: "`moveToWaitingChildren` always checks the lock first. Redis checks it only if the job has to wait.",
     avoids(situation) {
       const { name, job, token, args } = situation;
       if (name !== "moveToWaitingChildren" || job === undefined || (job.state === "active" && token !== "wrong"))
@@ -229,34 +168,32 @@ const DELIBERATE: readonly Difference[] = [
       return args !== undefined || !job.dependencies.unprocessed?.length || Boolean(job.dependencies.failed?.length);
     },
   },
+  // A scheduler whose job has run early keeps its next time when it is upserted. Redis overwrites the earlier job.
   {
-    reason:
-      "A scheduler whose job has run early keeps its next time when it is upserted. Redis overwrites the earlier job.",
     avoids(situation) {
       const { id, kind } = argsOf(situation);
       const isOwn = ({ queue, repeatJobKey }: JobView): boolean => queue === situation.queue && repeatJobKey === id;
-      const hasRunEarly = (job: JobView): boolean =>
-        job.opts.prevMillis !== undefined && !isScheduled(situation, job);
+      const hasRunEarly = (job: JobView): boolean => job.opts.prevMillis !== undefined && !isScheduled(situation, job);
       return kind === "pattern" && situation.jobs.filter(isOwn).some(hasRunEarly);
     },
   },
+  // A parent whose last child is removed keeps its priority and its delay. Redis ignores both.
   {
-    reason: "A parent whose last child is removed keeps its priority and its delay. Redis ignores both.",
     avoids: (situation) =>
       detachedBy(situation)
         .flatMap((job) => ancestorsOf(situation, job).slice(0, CLEARING.includes(situation.name) ? undefined : 1))
         .some(({ state, priority, delay }) => state === "waiting-children" && priority + delay > 0),
   },
+  // A parent whose last child is cleared from another queue has the event `waiting`. Redis emits none.
   {
-    reason: "A parent whose last child is cleared from another queue has the event `waiting`. Redis emits none.",
     mask(observation, { name }) {
       if (CLEARING.includes(name))
         for (const events of eventsOf(observation)) drop(events, ({ prev }) => prev === "waiting-children");
     },
   },
+  // `obliterate` deletes everything. Redis leaves parents with children in other queues, deduplication ids, and the
+  // rate limit.
   {
-    reason:
-      "`obliterate` deletes everything. Redis leaves parents with children in other queues, deduplication ids, and the rate limit.",
     avoids: (situation) =>
       situation.name === "obliterate" &&
       jobsIn(situation, "waiting-children").some(({ dependencies }) =>
@@ -267,18 +204,18 @@ const DELIBERATE: readonly Difference[] = [
       await redis.del(["limiter", ...DEDUPLICATION_IDS.map((id) => `de:${id}`)].map((key) => `bull:${queue}:${key}`));
     },
   },
+  // `rateLimit` also stops the workers that have no `limiter`. Redis ignores it for them.
   {
-    reason: "`rateLimit` also stops the workers that have no `limiter`. Redis ignores it for them.",
     avoids: ({ name, settings }) => name === "rateLimit" && settings.limiter === undefined,
   },
+  // The cluster ends a delay as soon as it is over. In Redis, a job stays delayed until a worker asks for one.
   {
-    reason:
-      "The cluster ends a delay as soon as it is over. In Redis, a job stays delayed until a worker asks for one.",
     avoids: (situation) =>
       addedBy(situation).some(({ opts }) => opts.deduplication?.reschedule && opts.delay === undefined),
   },
+  // Adding a child to its own parent again changes nothing. Redis takes the new rule for a failure, and waits again for
+  // a failed child.
   {
-    reason: "Adding a child to its own parent again changes nothing. Redis takes the new rule for a failure, and waits again for a failed child.",
     avoids(situation) {
       const [{ queue, opts } = { queue: "", opts: {} }] = situation.name === "addChild" ? addedBy(situation) : [];
       const old = situation.jobs.find((job) => job.queue === queue && job.id === opts.jobId);
@@ -287,57 +224,60 @@ const DELIBERATE: readonly Difference[] = [
       return old.state === "failed" || ruleOf(old.opts) !== ruleOf(opts);
     },
   },
+  // A worker can complete its attempt again after another object has completed it, because that looks like a resent
+  // command.
   {
-    reason: "A worker can complete its attempt again after another object has completed it, because that looks like a resent command.",
     avoids: ({ name, job, token, via }) =>
-      name === "moveToCompleted" && token === "right" && via === "worker" && (job?.state ?? "completed") === "completed",
+      name === "moveToCompleted" &&
+      token === "right" &&
+      via === "worker" &&
+      (job?.state ?? "completed") === "completed",
   },
 ];
 
-/** Redis has leftovers or accidents here, on which no program can rely. */
+/** These are bugs or implementation details of BullMQ's backend for Redis, which Conclave does not copy. */
 const QUIRKS: readonly Difference[] = [
+  // Only a worker with a token can take the next job. Otherwise Redis fails halfway, or sets no lock.
   {
-    reason: "Only a worker with a token can take the next job. Otherwise Redis fails halfway, or sets no lock.",
     avoids: (situation) =>
       argsOf(situation)["fetchNext"] === true && (situation.via === "queue" || situation.token === "0"),
   },
+  // Redis keeps the lock of an attempt that the token "0" has ended, until the lock expires.
   {
-    reason: 'Redis keeps the lock of an attempt that the token "0" has ended, until the lock expires.',
     async repair(redis, { name, token, job, queue }) {
       if (token !== "0" || job === undefined || !ENDS.includes(name)) return;
       if ((await redis.lpos(`bull:${queue}:active`, job.id)) === null) await redis.del(`${job.key}:lock`);
     },
   },
+  // Unlike `promote`, `promoteJobs` leaves the `delay` of its jobs in Redis.
   {
-    reason: "Unlike `promote`, `promoteJobs` leaves the `delay` of its jobs in Redis.",
     async repair(redis, situation) {
       if (situation.name !== "promoteJobs") return;
       for (const { key } of jobsIn(situation, "delayed")) await redis.hset(key, "delay", 0);
     },
   },
+  // `obliterate` deletes the stream of events in Redis, so a listener can miss the events of that millisecond.
   {
-    reason:
-      "`obliterate` deletes the stream of events in Redis, so a listener can miss the events of that millisecond.",
     repair: (_, { name }) => (name === "obliterate" ? setTimeout(2) : undefined),
     mask({ queues }, { name, queue, names }) {
       if (name === "obliterate") queues[names.indexOf(queue)]?.events.splice(0);
     },
   },
+  // Redis returns the keys of children in no particular order.
   {
-    reason: "Redis returns the keys of children in no particular order.",
     mask({ jobs }) {
       for (const { dependencies } of jobs)
         for (const keys of [dependencies.unprocessed, dependencies.failed]) keys?.sort();
     },
   },
+  // The calls for the global concurrency return the number of fields that Redis has created or deleted.
   {
-    reason: "The calls for the global concurrency return the number of fields that Redis has created or deleted.",
     mask(observation, { name }) {
       if (name.endsWith("GlobalConcurrency") && typeof observation.result === "number") observation.result = 1;
     },
   },
+  // Redis orders the jobs that have gone to the front of one priority by their ids.
   {
-    reason: "Redis orders the jobs that have gone to the front of one priority by their ids.",
     avoids(situation) {
       const { name, job } = situation;
       const { lifo, priority: given } = argsOf(situation);
@@ -346,17 +286,16 @@ const QUIRKS: readonly Difference[] = [
       return first !== undefined && job !== undefined && first.id < job.id;
     },
   },
+  // Redis refuses to remove the last job of a scheduler even after that job has finished.
   {
-    reason: "Redis refuses to remove the last job of a scheduler even after that job has finished.",
     avoids: (situation) =>
       situation.name === "remove" &&
       situation.job !== undefined &&
       isFinished(situation.job) &&
       isScheduled(situation, situation.job),
   },
+  // Redis removes children in no particular order, and lets each parent wait for a moment before it removes it.
   {
-    reason:
-      "Redis removes children in no particular order, and lets each parent wait for a moment before it removes it.",
     mask(observation, situation) {
       const { name, job, jobs } = situation;
       if (
@@ -373,27 +312,25 @@ const QUIRKS: readonly Difference[] = [
       }
     },
   },
+  // In a paused queue, Redis does not find the waiting job that `upsertJobScheduler` has to replace.
   {
-    reason: "In a paused queue, Redis does not find the waiting job that `upsertJobScheduler` has to replace.",
     avoids: (situation) =>
       situation.name === "upsertJobScheduler" &&
       situation.queues[situation.names.indexOf(situation.queue)]?.isPaused === true &&
       jobsIn(situation, "waiting").some((job) => isScheduled(situation, job)),
   },
+  // With the token "0", Redis stores the error of a job that is not active, and `moveToWait` does not fail for it.
   {
-    reason:
-      'With the token "0", Redis stores the error of a job that is not active, and `moveToWait` does not fail for it.',
     avoids: ({ name, token, job }) =>
       ["moveToFailed", "moveToWait"].includes(name) && token === "0" && job !== undefined && job.state !== "active",
   },
+  // `drain` damages the list of waiting jobs in Redis if it has the job of a scheduler.
   {
-    reason: "`drain` damages the list of waiting jobs in Redis if it has the job of a scheduler.",
     avoids: (situation) =>
-      situation.name === "drain" &&
-      jobsIn(situation, "waiting").some((job) => isScheduled(situation, job)),
+      situation.name === "drain" && jobsIn(situation, "waiting").some((job) => isScheduled(situation, job)),
   },
+  // Redis says that a delayed parent comes from `waiting-children` when a failed child ends its delay.
   {
-    reason: "Redis says that a delayed parent comes from `waiting-children` when a failed child ends its delay.",
     mask(observation, situation) {
       const parent = parentOf(situation, situation.job);
       if (situation.name !== "moveToFailed" || parent?.state !== "delayed") return;

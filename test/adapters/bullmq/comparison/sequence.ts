@@ -11,11 +11,12 @@ import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { createDate, replace } from "../../../support/virtual-time.ts";
 import type { Backends } from "./backends.ts";
 import { ALL_TOPICS, type CallType, callsOf, TICK_MS, workerSettings } from "./calls.ts";
-import { DIFFERENCES, type Observation, type Step } from "./differences.ts";
+import { DIFFERENCES } from "./differences.ts";
 import { type JobView, type QueueObjects, Side, type Topic, type WorkerSettings } from "./side.ts";
+import type { Observation, Step } from "./situation.ts";
 
 /** A call before its job is chosen. It still makes sense after earlier calls were deleted from its sequence. */
-interface Call {
+export interface Call {
   readonly name: string;
   readonly args: unknown;
   /** Chooses the job or the queue. */

@@ -94,7 +94,7 @@ export class QueueObjects {
       Promise.all(
         topics.includes("deduplication") ? DEDUPLICATION_IDS.map((id) => queue.getDeduplicationJobId(id)) : [],
       ),
-      topics.includes("limits") && queue.isPaused(),
+      queue.isPaused(),
       topics.includes("limits") ? queue.getRateLimitTtl() : 0,
     ]);
     const jobs = (await Promise.all(STATES.filter((state) => counts[state] !== 0).map(viewJobs))).flat();
