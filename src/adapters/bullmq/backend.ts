@@ -27,10 +27,12 @@ import {
   type Report,
 } from "../../features/queue/records.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
+import { translateRejections } from "../../features/shared/rejections.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
+import { mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
-import type { Options } from "./connection.ts";
+import type { Machine, Options } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { EventStream } from "./events.ts";
 import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
@@ -44,6 +46,8 @@ type NextJob = [job: JobJson | null, id: string | null, throttledMs: number, due
 interface Held extends Partial<Record<"removeOnComplete" | "removeOnFail", Retention>> {
   readonly attempt: OfTakenJob;
   readonly label: string;
+  /** The number of times that the job had stalled before. */
+  readonly stalls: number;
 }
 
 /** The token with which BullMQ ends an attempt without having its lock. */
@@ -54,6 +58,17 @@ const MAX_REMEMBERED = 10_000;
 const ERROR_PAUSE_MS = 1_000;
 /** The cluster's statistics cover an hour. */
 const MAX_DATA_POINTS = 60;
+
+/** Reports a failed attempt. If the quota has no room for its error, stores only the beginning of the message. */
+async function nack(machine: Machine, request: Report & Omit<Failure, "cause">): Promise<boolean> {
+  try {
+    return (await translateRejections(machine.nack(request))) !== null;
+  } catch (error) {
+    if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+    const brief = { ...request, reason: cut(request.reason ?? "", BRIEF_REASON_LENGTH), stack: undefined };
+    return (await machine.nack(brief)) !== null;
+  }
+}
 
 export class Backend extends Schedulers implements IQueueBackend {
   readonly minimumBlockTimeout = 0.001;
@@ -120,12 +135,8 @@ export class Backend extends Schedulers implements IQueueBackend {
       if (record.hasStalled) JSON.parse(job.data); // With invalid JSON, BullMQ would drop the job, and it would stall again.
     } catch (error) {
       this.link.warn("job-invalid", `Job "${record.id}" can't start. ${messageOf(error)}`);
-      await this.#nack({
-        ...attempt,
-        delayMs: 0,
-        reason: cut(messageOf(error), MAX_REASON_LENGTH),
-        isUnrecoverable: true,
-      });
+      const failure = { delayMs: 0, reason: cut(messageOf(error), MAX_REASON_LENGTH), isUnrecoverable: true };
+      await this.link.insist((machine) => nack(machine, { ...attempt, ...failure }));
       return this.#start(await this.#fetcher.fetch(label), label);
     }
     if (record.cause === "stalled") await this.#noteStall(record, job);
@@ -133,6 +144,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     this.#held.set(job.id, {
       attempt,
       label,
+      stalls: record.stalls,
       removeOnComplete: job.opts.removeOnComplete,
       removeOnFail: job.opts.removeOnFail,
     });
@@ -153,7 +165,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   }
 
   /**
-   * Sends a command that ends an attempt.
+   * Sends a command that ends an attempt, until the cluster answers.
    *
    * @param send returns false if the cluster has refused
    * @param check throws if the job's children explain a refusal
@@ -163,26 +175,31 @@ export class Backend extends Schedulers implements IQueueBackend {
     id: string,
     label: string,
     operation: string,
-    send: (held: Held) => Promise<boolean>,
+    send: (machine: Machine, held: Held) => Promise<boolean>,
     check?: (record: JobRecordView) => void,
   ): Promise<void> {
     const known = this.#held.get(id);
-    let held = known?.label === label ? known : undefined;
-    while (held === undefined || !(await send(held))) {
-      const record = await this.link.insist(() => this.findJob(id));
-      if (record !== null) check?.(record);
-      held = this.#toHeld(record, label);
-      if (held !== undefined) continue;
-      if (known?.label === label && this.#held.get(id) === known) this.#held.delete(id);
-      const lock = record?.taken !== undefined ? "otherLock" : label === ANY_TOKEN ? "otherState" : "noLock";
-      throw bullError(record === null ? "noJob" : lock, id, operation);
-    }
-    if (this.#held.get(id)?.attempt.token === held.attempt.token) this.#held.delete(id);
+    const held = known?.label === label ? known : await this.#findHeld(id, label);
+    let isAnswerLost = false;
+    const noteLoss = (error: unknown): never => {
+      isAnswerLost ||= mayHaveEffect(error);
+      throw error;
+    };
+    const isDone = held !== undefined && (await this.link.insist((machine) => send(machine, held).catch(noteLoss)));
+    const record = isDone ? null : await this.link.insist(() => this.findJob(id));
+    if (record !== null) check?.(record);
+    if (this.#held.get(id)?.attempt.token === held?.attempt.token) this.#held.delete(id);
+    // The cluster refuses a repetition. Unless the job has stalled, the command without an answer has ended the attempt.
+    if (isDone || (isAnswerLost && (record === null || record.stalls === held?.stalls))) return;
+    const lock = record?.taken !== undefined ? "otherLock" : label === ANY_TOKEN ? "otherState" : "noLock";
+    throw bullError(record === null ? "noJob" : lock, id, operation);
   }
 
-  #toHeld(record: JobRecordView | null, label: string): Held | undefined {
+  /** Looks up an attempt that another object has started, or that this one has forgotten. */
+  async #findHeld(id: string, label: string): Promise<Held | undefined> {
+    const record = await this.link.insist(() => this.findJob(id));
     const isOwn = record?.taken !== undefined && (label === ANY_TOKEN || label === record.taken.label);
-    return isOwn ? { attempt: toAttempt(this.queue, record), label } : undefined;
+    return isOwn ? { attempt: toAttempt(this.queue, record), label, stalls: record.stalls } : undefined;
   }
 
   /**
@@ -224,7 +241,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const { id = "" } = job;
     const [json, at] = [JSON.stringify(value), programTimeMs()];
-    const ack = (held: Held): Promise<boolean> => {
+    const ack = (_: Machine, held: Held): Promise<boolean> => {
       const request = { ...held.attempt, at, keep: this.#keepOf(held, "removeOnComplete", retention) };
       return this.#ack(request, json, job.parentKey !== undefined);
     };
@@ -240,7 +257,7 @@ export class Backend extends Schedulers implements IQueueBackend {
    * BullMQ repeat work that is done. Only the attempt of a child fails then, because its parent needs the result.
    */
   async #ack(request: Report, json: string | undefined, hasParent: boolean): Promise<boolean> {
-    const send = (ack: Ack) => this.link.insist(() => this.#completions.ack(ack, { ended: this.link.closed }));
+    const send = (ack: Ack) => translateRejections(this.#completions.ack(ack, { ended: this.link.closed }));
     try {
       return await send(json === undefined ? request : { ...request, result: encodeJson("result", json) });
     } catch (error) {
@@ -260,35 +277,24 @@ export class Backend extends Schedulers implements IQueueBackend {
     fields?: Record<string, string>,
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const end = { ...toFailure({ ...fields, failedReason }), delayMs: 0, isUnrecoverable: true, at: programTimeMs() };
-    const ending = this.#end(id, token, "moveToFinished", (held) =>
-      this.#nack({ ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) }),
+    const ending = this.#end(id, token, "moveToFinished", (machine, held) =>
+      nack(machine, { ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) }),
     );
     return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: end.at };
   }
 
-  /** Reports a failed attempt. If the quota has no room for its error, stores only the beginning of the message. */
-  async #nack(request: Report & Omit<Failure, "cause">): Promise<boolean> {
-    try {
-      return (await this.link.insist((machine) => machine.nack(request))) !== null;
-    } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-      const brief = { ...request, reason: cut(request.reason ?? "", BRIEF_REASON_LENGTH), stack: undefined };
-      return (await this.link.insist((machine) => machine.nack(brief))) !== null;
-    }
-  }
-
   retryJob(id: string, lifo: boolean, token = ANY_TOKEN, options: RetryJobOpts = {}): Promise<void> {
     const failure = { ...toFailure(options.fieldsToUpdate), delayMs: 0, isFirst: Boolean(lifo) };
-    return this.#end(id, token, "retryJob", ({ attempt }) => this.#nack({ ...attempt, ...failure }));
+    return this.#end(id, token, "retryJob", (machine, { attempt }) => nack(machine, { ...attempt, ...failure }));
   }
 
   /** Ends an attempt that has failed and has a back-off, or one that the job has ended itself with `skipAttempt`. */
   async moveToDelayed(id: string, at: number, delay: number, token = ANY_TOKEN, options: MoveToDelayedOpts = {}) {
     const end = { delayMs: toDelayMs(delay), at: Math.floor(at) };
-    const ending = this.#end(id, token, "moveToDelayed", ({ attempt }) =>
+    const ending = this.#end(id, token, "moveToDelayed", (machine, { attempt }) =>
       options.skipAttempt
-        ? this.link.insist((machine) => machine.moveToDelayed({ ...attempt, ...end }))
-        : this.#nack({ ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
+        ? machine.moveToDelayed({ ...attempt, ...end })
+        : nack(machine, { ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
     );
     const next = await this.#endAndFetch(ending, id, token, options.fetchNext);
     return next?.[0] ? next : [];
@@ -296,8 +302,8 @@ export class Backend extends Schedulers implements IQueueBackend {
 
   /** Returns the time for which the worker has to pause. */
   async moveJobFromActiveToWait(id: string, token = ANY_TOKEN): Promise<number> {
-    await this.#end(id, token, "moveJobFromActiveToWait", ({ attempt }) =>
-      this.link.insist((machine) => machine.moveToDelayed({ ...attempt, delayMs: 0, isFirst: true })),
+    await this.#end(id, token, "moveJobFromActiveToWait", (machine, { attempt }) =>
+      machine.moveToDelayed({ ...attempt, delayMs: 0, isFirst: true }),
     );
     return Math.ceil((await this.tally()).throttle?.leftMs ?? 0);
   }
@@ -306,18 +312,18 @@ export class Backend extends Schedulers implements IQueueBackend {
     const operation = "moveToWaitingChildren";
     const child = options.child && { queue: toQueueName(options.child.queue), id: options.child.id };
     let isWaiting = false;
-    await this.#end(id, token ?? ANY_TOKEN, operation, async ({ attempt }) => {
-      const answer = await this.link.insist((machine) => machine.waitForChildren({ ...attempt, child }));
+    await this.#end(id, token ?? ANY_TOKEN, operation, async (machine, { attempt }) => {
+      const answer = await machine.waitForChildren({ ...attempt, child });
       if (answer === "aborted") throw bullError("failedChildren", id, operation);
-      isWaiting = answer === "waiting";
-      return isWaiting || answer === "no-children";
+      isWaiting = answer !== "no-children";
+      return answer === "waiting" || answer === "no-children";
     });
     return isWaiting;
   }
 
   async extendLock(id: string, token: string, duration: number): Promise<number> {
     const known = this.#held.get(id);
-    const held = known?.label === token ? known : this.#toHeld(await this.link.insist(() => this.findJob(id)), token);
+    const held = known?.label === token ? known : await this.#findHeld(id, token);
     if (held === undefined || token === ANY_TOKEN) return 0;
     const request = { ...held.attempt, durationMs: toLockMs(duration) };
     return Number((await this.link.insist((machine) => machine.extend(request))) === "extended");

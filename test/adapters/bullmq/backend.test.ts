@@ -12,6 +12,7 @@ import { createBackend } from "../../../src/adapters/bullmq.ts";
 import { Client } from "../../../src/features/client.ts";
 import type { QueueClientOptions } from "../../../src/features/queue/context.ts";
 import { type JoinOptions, join } from "../../../src/index.ts";
+import { ConclaveError } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { eventually } from "../../support/network.ts";
@@ -27,6 +28,8 @@ const codeOf = (call: Promise<unknown>): Promise<unknown> =>
     ({ code }) => code,
   );
 
+type Hook = (send: () => Promise<unknown>) => Promise<unknown>;
+
 /** Starts a node, with a queue "work" of BullMQ. `calls` has the names of the calls that its client has made for queues. */
 async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
   const environment = { ...realEnvironment, disk: new MemoryDisk() };
@@ -35,9 +38,14 @@ async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
   const { client } = node;
   const calls: string[] = [];
   const queues = Client.queuesOf(client) as QueueClientOptions;
+  const hooks = new Map<string, Hook>();
   const methods = Object.entries(queues.machine()).map(([name, call]) => [
     name,
-    (...args: never[]) => calls.push(name) && (call as (...args: never[]) => unknown)(...args),
+    (...args: never[]) => {
+      const [hook, send] = [hooks.get(name), () => (call as (...args: never[]) => Promise<unknown>)(...args)];
+      calls.push(name);
+      return hook === undefined ? send() : hook(send);
+    },
   ]);
   queues.machine = () => Object.fromEntries(methods);
   const backend = createBackend(client);
@@ -47,6 +55,8 @@ async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
     [Symbol.asyncDispose]: () => Promise.all(opened.map((one) => one.close(true))).then(() => node.close()),
     client,
     calls,
+    /** Replaces the calls with a name. */
+    hooks,
     queue: open(new Queue("work", OPTIONS, backend)),
     flows: open(new FlowProducer(OPTIONS, backend)),
     listen: (lastEventId = "$") => open(new QueueEvents("work", { ...OPTIONS, lastEventId }, backend)),
@@ -84,6 +94,35 @@ test("a worker that has stopped waiting does not keep the other workers of its p
   await waiting(2);
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
+
+for (const [ending, options, expected] of [
+  ["is retried at once", { attempts: 2 }, ["failed", "completed"]],
+  ["has a back-off", { attempts: 2, backoff: 1 }, ["failed", "completed"]],
+  ["is removed", { removeOnFail: true }, ["failed"]],
+] as const) {
+  test(`a failure counts once if its answer is lost, and the job ${ending}`, async () => {
+    await using system = await start();
+    const { queue, work, hooks } = system;
+    const { id = "" } = await queue.add("a", {}, options);
+    const isDue = eventually("the end of the back-off", async () => {
+      return (await queue.getJob(id))?.attemptsMade !== 0 && (await queue.getDelayedCount()) === 0;
+    });
+    hooks.set("claim", async (send) => {
+      hooks.set("claim", (next) => isDue.then(next));
+      return send();
+    });
+    hooks.set("nack", async (send) => {
+      hooks.delete("nack");
+      await Promise.all([send(), isDue]);
+      throw new ConclaveError("UNKNOWN_OUTCOME", "The answer was lost.");
+    });
+    const events: string[] = [];
+    const worker = work(async ({ attemptsMade }) => assert.is(attemptsMade, 1));
+    for (const event of ["failed", "completed", "error"] as const) worker.on(event, () => events.push(event));
+    await eventually("the events", () => events.length >= expected.length);
+    assert.equal(events, expected);
+  });
+}
 
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
