@@ -48,6 +48,8 @@ interface Held extends Partial<Record<"removeOnComplete" | "removeOnFail", Reten
   readonly label: string;
   /** The number of times that the job had stalled before. */
   readonly stalls: number;
+  /** Set when the worker begins to end the attempt. */
+  isEnding?: true;
 }
 
 /** The token with which BullMQ ends an attempt without having its lock. */
@@ -180,6 +182,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   ): Promise<void> {
     const known = this.#held.get(id);
     const held = known?.label === label ? known : await this.#findHeld(id, label);
+    if (held !== undefined) held.isEnding = true;
     let isAnswerLost = false;
     const noteLoss = (error: unknown): never => {
       isAnswerLost ||= mayHaveEffect(error);
@@ -329,10 +332,11 @@ export class Backend extends Schedulers implements IQueueBackend {
     return Number((await this.link.insist((machine) => machine.extend(request))) === "extended");
   }
 
-  /** Returns the ids of the jobs that the worker has lost. */
+  /** Returns the ids of the jobs that the worker has lost. After an outage, the end of a job can overtake its renewal. */
   async extendLocks(ids: string[], tokens: string[], duration: number): Promise<string[]> {
+    const held = ids.map((id) => this.#held.get(id));
     const extended = await Promise.all(ids.map((id, i) => this.extendLock(id, tokens[i] ?? "", duration)));
-    return ids.filter((_, i) => extended[i] === 0);
+    return ids.filter((_, i) => extended[i] === 0 && !held[i]?.isEnding);
   }
 
   /** `QueueEvents` calls this when it begins to run, which is the time from which it wants events. */

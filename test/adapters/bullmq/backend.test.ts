@@ -124,6 +124,20 @@ for (const [ending, options, expected] of [
   });
 }
 
+test("a worker does not report a lost lock if its renewal arrives after the end of the job", async () => {
+  await using system = await start();
+  const { queue, work, hooks } = system;
+  const manual = work(null);
+  await queue.add("a", {});
+  const job = await manual.getNextJob("token");
+  hooks.set("extend", (send) =>
+    Promise.resolve()
+      .then(() => job.moveToCompleted(1, "token", false))
+      .then(send),
+  );
+  assert.equal(await manual.extendJobLocks(["1"], ["token"], 30_000), []);
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;
