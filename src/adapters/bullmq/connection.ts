@@ -11,7 +11,7 @@ import type { JobRecordView } from "../../features/queue/machine/primitives/read
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { encodeText } from "../../platform/codec/bytes.ts";
 import { messageOf } from "../../platform/errors.ts";
-import { retryUntilAvailable } from "../../platform/retry.ts";
+import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { encodeBase64 } from "../../platform/runtime/http.ts";
 import { createRedisClient } from "./redis-client.ts";
@@ -19,6 +19,9 @@ import { DEFAULT_PREFIX, toQueueName } from "./translate.ts";
 
 export type Machine = ClientOf<typeof queues>;
 export type Options = QueueBaseOptions & Partial<Omit<WorkerOptions, "connection">>;
+
+/** `getJobs` asks for all its jobs at once. With 100,000 open queries, they and all other calls would time out. */
+const MAX_OPEN_READS = 64;
 
 /** A queue of the cluster, for the parts of the backend that are not among its layers. */
 export class QueueLink {
@@ -28,6 +31,9 @@ export class QueueLink {
   readonly #closed = new AbortController();
   /** Resolves when the most recent command of this object has ended. */
   #lastCommand: Promise<unknown> | undefined;
+  /** The queries without an answer, by their number. Each waits for the one that is `MAX_OPEN_READS` before it. */
+  readonly #openReads = new Map<number, Promise<unknown>>();
+  #readCount = 0;
 
   constructor(queues: QueueClientOptions, queue: string) {
     this.queues = queues;
@@ -70,8 +76,16 @@ export class QueueLink {
 
   /** Sends a query. As on one connection to Redis, it sees the earlier commands, even if the program has not awaited them. */
   async read<T>(query: (machine: Machine) => Promise<T>): Promise<T> {
-    await this.#lastCommand?.catch(() => {});
-    return translateRejections(query(this.queues.machine()));
+    const number = this.#readCount++;
+    const reading = Promise.all([
+      this.#openReads.get(number - MAX_OPEN_READS),
+      this.#lastCommand?.catch(() => {}),
+    ]).then(() => translateRejections(query(this.queues.machine())));
+    // If the cluster is unavailable, the waiting queries fail too, because their timeouts would add up.
+    const ended = reading.catch((error: unknown) => (isRetryable(error) ? Promise.reject(error) : undefined));
+    ended.catch(() => {});
+    this.#openReads.set(number, ended);
+    return reading.finally(() => this.#openReads.delete(number));
   }
 
   /** Repeats a call of a worker until the cluster answers, or the signal is aborted. It must be safe to repeat. */

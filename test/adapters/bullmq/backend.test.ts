@@ -138,6 +138,17 @@ test("a worker does not report a lost lock if its renewal arrives after the end 
   assert.equal(await manual.extendJobLocks(["1"], ["token"], 30_000), []);
 });
 
+test("getJobs reads a bounded number of jobs at once, and fails as a whole if the cluster does not answer", async () => {
+  await using system = await start();
+  const { queue, hooks, calls } = system;
+  const jobs = await queue.addBulk(Array.from({ length: 200 }, () => ({ name: "a", data: {} })));
+  hooks.set("record", () => Promise.reject(new ConclaveError("TIMEOUT", "The cluster did not answer.")));
+  const codes = await Promise.all(jobs.map(({ id = "" }) => codeOf(queue.getJob(id))));
+  assert.equal([[...new Set(codes)], calls.filter((name) => name === "record").length], [["TIMEOUT"], 64]);
+  hooks.clear();
+  assert.is((await queue.getJobs()).length, 200);
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;
