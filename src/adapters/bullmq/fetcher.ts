@@ -3,9 +3,10 @@
  * Requests of the same turn of the event loop share one command, and the cluster ends a wait with a notification.
  */
 
+import type { RateLimiterOptions } from "bullmq";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Claimed, ClaimedJob, ClaimRequest } from "../../features/queue/machine/primitives/claim.ts";
-import { type OfTakenJob, takerOf } from "../../features/queue/records.ts";
+import { type JobRateLimit, type OfTakenJob, takerOf } from "../../features/queue/records.ts";
 import { toContinuation } from "../../features/queue/repetition.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
 import { RETURNED_MS, WAITS_FOR_COPY } from "../../features/queue/worker/take.ts";
@@ -49,6 +50,11 @@ const DEFAULT_LOCK_MS = 30_000;
 const FAKE_TIME_INTERVAL_MS = 5;
 
 export const toLockMs = (duration = DEFAULT_LOCK_MS): number => Math.min(Math.max(duration, MIN_TTL_MS), MAX_TTL_MS);
+
+const toRateLimit = ({ max, duration }: RateLimiterOptions): JobRateLimit => ({
+  max: Math.min(Math.ceil(max), Number.MAX_SAFE_INTEGER),
+  durationMs: Math.max(1, Math.floor(duration)),
+});
 
 export const toAttempt = (
   queue: string,
@@ -165,8 +171,8 @@ export class Fetcher {
       taker: watch?.taker ?? queues.environment.random.id(),
       labels,
       visibilityTimeoutMs: toLockMs(lockDuration),
-      processedBy: name,
-      rateLimit: limiter && { max: Math.ceil(limiter.max), durationMs: Math.max(1, Math.floor(limiter.duration)) },
+      processedBy: name ? String(name) : undefined,
+      rateLimit: limiter ? toRateLimit(limiter) : undefined,
     };
     try {
       const claimed = await this.#link.insist(async (machine) => {

@@ -9,7 +9,7 @@ import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { Connection } from "./connection.ts";
 import { notSupported } from "./errors.ts";
-import { toJobJson, toJobKey, toRange, toReturnValue } from "./translate.ts";
+import { type GivenId, toJobJson, toJobKey, toRange, toReturnValue } from "./translate.ts";
 
 type Kind = Pick<Selection, "state" | "isPrioritized">;
 type Dependencies = Awaited<ReturnType<IQueueBackend["getDependencies"]>>;
@@ -85,11 +85,18 @@ export abstract class Getters extends Connection {
     return record.state === "failed" ? [2, record.reason ?? ""] : [0, ""];
   }
 
-  async getDeduplicationJobId(id: string): Promise<string | null> {
+  async getDeduplicationJobId(given: GivenId): Promise<string | null> {
+    const id = String(given);
     return isName(id) ? this.link.read((machine) => machine.deduplication({ queue: this.queue, id })) : null;
   }
 
-  async getJobLogs(id: string, start: number, end: number, asc: boolean): Promise<{ logs: string[]; count: number }> {
+  async getJobLogs(
+    given: GivenId,
+    start: number,
+    end: number,
+    asc: boolean,
+  ): Promise<{ logs: string[]; count: number }> {
+    const id = String(given);
     const [first, last] = asc ? [start, end] : [-end - 1, -start - 1];
     const within = (index: number, min: number): number => Math.min(Math.max(index, min), MAX_LOG_LINES);
     const request = {

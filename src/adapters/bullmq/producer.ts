@@ -19,7 +19,7 @@ import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Machine } from "./connection.ts";
 import { bullError, CODES, notSupported } from "./errors.ts";
 import { Getters, toKind } from "./getters.ts";
-import { cut, toDelayMs, toLinkedEntry, toQueueName } from "./translate.ts";
+import { cut, type GivenId, toDelayMs, toLinkedEntry, toQueueName } from "./translate.ts";
 
 type FlowEntries = Parameters<IQueueBackend["addFlow"]>[0];
 
@@ -159,15 +159,17 @@ export abstract class Producer extends Getters {
     await this.#edit(id, "updateData", (machine) => machine.updateData({ queue: this.queue, id, data }, this.#ofJob));
   }
 
-  async updateProgress(id: string, value: JobProgress): Promise<void> {
+  async updateProgress(given: GivenId, value: JobProgress): Promise<void> {
+    const id = String(given);
     const progress = encodeJson("progress", JSON.stringify(value) ?? "0", MAX_PROGRESS_BYTES);
     await this.#edit(id, "updateProgress", (machine) =>
       machine.updateProgress({ queue: this.queue, id, progress }, this.#ofJob),
     );
   }
 
-  async addLog(id: string, row: string, keepLogs?: number): Promise<number> {
-    const request = { queue: this.queue, id, line: cut(String(row), MAX_LINE_LENGTH), keep: keepLogs || undefined };
+  async addLog(given: GivenId, row: string, keepLogs?: number): Promise<number> {
+    const [id, keep] = [String(given), Number(keepLogs) || undefined];
+    const request = { queue: this.queue, id, line: cut(String(row), MAX_LINE_LENGTH), keep };
     try {
       const { count, isFull } = await this.#edit(id, "addLog", (machine) => machine.log(request, this.#ofJob));
       if (isFull) this.link.warn("log-full", `Job "${id}" ${LOG_IS_FULL}`);
@@ -180,8 +182,8 @@ export abstract class Producer extends Getters {
     }
   }
 
-  async clearLogs(id: string, keepLogs = 0): Promise<void> {
-    await this.link.send((machine) => machine.trimLog({ queue: this.queue, id, keep: keepLogs }));
+  async clearLogs(id: GivenId, keepLogs = 0): Promise<void> {
+    await this.link.send((machine) => machine.trimLog({ queue: this.queue, id: String(id), keep: keepLogs }));
   }
 
   async changeDelay(id: string, delay: number): Promise<void> {
@@ -210,7 +212,7 @@ export abstract class Producer extends Getters {
     await this.#edit(id, "reprocessJob", (machine) => machine.requeue(request), state);
   }
 
-  async remove(given: string, removeChildren: boolean): Promise<number> {
+  async remove(given: GivenId, removeChildren: boolean): Promise<number> {
     const id = String(given);
     if (!isJobId(id)) return 1;
     const request = { queue: this.queue, id, scope: removeChildren ? "tree" : "job" } as const;
@@ -238,7 +240,8 @@ export abstract class Producer extends Getters {
     return answer === "detached";
   }
 
-  async removeDeduplicationKey(id: string, job?: string): Promise<number> {
+  async removeDeduplicationKey(given: GivenId, job?: string): Promise<number> {
+    const id = String(given);
     const request = { queue: this.queue, id, job };
     return Number(isName(id) && (await this.link.sendOneInTurn((machine) => machine.releaseDeduplication(request))));
   }
@@ -345,7 +348,7 @@ export abstract class Producer extends Getters {
   }
 
   async setRateLimit(durationMs: number): Promise<void> {
-    await this.link.send((machine) => machine.throttle({ queue: this.queue, durationMs }));
+    await this.link.send((machine) => machine.throttle({ queue: this.queue, durationMs: Number(durationMs) }));
   }
 
   async removeRateLimitKey(): Promise<number> {

@@ -9,7 +9,7 @@ import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { bullError } from "./errors.ts";
 import { Producer } from "./producer.ts";
-import { toEntry, toRange } from "./translate.ts";
+import { type GivenId, toEntry, toRange } from "./translate.ts";
 
 /** What a scheduler stores. `data` and `opts` are JSON. */
 interface Template extends RepeatableOptions {
@@ -40,13 +40,18 @@ function nextTimeOf(
 
 export abstract class Schedulers extends Producer {
   async addJobScheduler(
-    id: string,
+    givenId: GivenId,
     patternMs: number,
     data: string,
     templateOptions: JobsOptions,
-    repetition: RepeatableOptions,
+    given: RepeatableOptions,
     jobOptions: JobsOptions,
   ): Promise<[string, number]> {
+    const id = String(givenId);
+    // An interval from an environment variable is text, which `+` would join instead of add.
+    const repetition = given.every
+      ? { ...given, every: Number(given.every), offset: Number(given.offset ?? 0) }
+      : given;
     const { every } = repetition;
     return this.link.sendInTurn(async (machine) => {
       for (let skipped = 0; ; ) {
@@ -114,19 +119,21 @@ export abstract class Schedulers extends Producer {
   }
 
   /** Returns 0 if the scheduler was removed, and 1 if there was none. */
-  async removeJobScheduler(id: string): Promise<number> {
+  async removeJobScheduler(given: GivenId): Promise<number> {
+    const id = String(given);
     return Number(
       !(isName(id) && (await this.link.sendOneInTurn((machine) => machine.removeSeries({ queue: this.queue, id })))),
     );
   }
 
   /** Returns the fields of a scheduler as a flat list of names and values, and the time of its next job. */
-  async getJobScheduler(id: string): Promise<[string[] | null, string | null]> {
+  async getJobScheduler(given: GivenId): Promise<[string[] | null, string | null]> {
+    const id = String(given);
     const series = isName(id) ? await this.link.read((machine) => machine.series({ queue: this.queue, id })) : null;
     if (series === null) return [null, null];
     const fields = Object.entries({ ...JSON.parse(series.template), ic: series.count });
-    const given = fields.filter(([name, value]) => value !== null && (value !== "{}" || name === "name"));
-    return [given.flat().map(String), `${series.timeMs}`];
+    const stored = fields.filter(([name, value]) => value !== null && (value !== "{}" || name === "name"));
+    return [stored.flat().map(String), `${series.timeMs}`];
   }
 
   async getJobSchedulerData(id: string): Promise<Record<string, string>> {

@@ -32,17 +32,20 @@ const toQualifiedName = (queue: string): string => (queue.includes(":") ? queue 
 
 export const toJobKey = ({ queue, id }: OfJob): string => `${toQualifiedName(queue)}:${id}`;
 
+/** An id as a program passes it. Redis turns a number into text, and programs without types rely on that. */
+export type GivenId = string | number;
+
 export type Retention = boolean | number | BullKeepJobs | undefined;
 
 /** BullMQ keeps a finished job forever, unless an option says otherwise. */
 export function toKeepJobs(retention: Retention): KeepJobs {
-  const { count = -1, age }: { count?: number; age?: number } =
+  const { count, age }: { count?: number | null | undefined; age?: number | null } =
     typeof retention === "object"
       ? (retention ?? {})
-      : { count: retention === true ? 0 : retention === false ? -1 : (retention ?? -1) };
+      : { count: retention === true ? 0 : retention === false ? -1 : retention };
   return {
-    ...(count >= 0 && { count: Math.floor(toBounded(count)) }),
-    ...(age !== undefined && { ageMs: toBounded(age * 1_000) }),
+    ...((count ?? -1) >= 0 && { count: Math.floor(toBounded(Number(count))) }),
+    ...(age !== undefined && age !== null && { ageMs: toBounded(age * 1_000) }),
   };
 }
 
@@ -117,8 +120,8 @@ export function toLinkedEntry(job: JobJson, id: string | undefined, awaitsChildr
       ttlMs: toBounded(deduplication.ttl ?? 0),
       extend: Boolean(deduplication.extend),
       replace: Boolean(deduplication.replace),
-      followsActive: deduplication.keepLastIfActive,
-      reschedules: deduplication.reschedule,
+      followsActive: deduplication.keepLastIfActive ?? undefined,
+      reschedules: deduplication.reschedule ?? undefined,
     },
   };
 }

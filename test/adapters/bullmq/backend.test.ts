@@ -149,6 +149,26 @@ test("getJobs reads a bounded number of jobs at once, and fails as a whole if th
   assert.is((await queue.getJobs()).length, 200);
 });
 
+test("as in Redis, an id can be a number, a number can be text, and null is no option", async () => {
+  await using system = await start();
+  const { queue, work } = system;
+  const [one, seven, minute, none] = [1, 7, "60000", null] as never[] as [never, never, never, never];
+  const deduplication = { id: seven, keepLastIfActive: none };
+  await queue.add("a", {}, { deduplication, removeOnComplete: { age: none, count: none } });
+  await queue.updateJobProgress(one, 50);
+  await queue.addJobLog(one, "line", "5" as never);
+  assert.equal([(await queue.getJobLogs(one)).logs, await queue.getDeduplicationJobId(seven)], [["line"], "1"]);
+  assert.is(await queue.removeDeduplicationKey(seven), 1);
+  await queue.upsertJobScheduler(seven, { every: minute });
+  work(async () => {}, { name: seven, limiter: none });
+  await eventually("both jobs", async () => (await queue.getCompletedCount()) === 2);
+  const { next = Number.NaN } = (await queue.getJobScheduler(seven)) ?? {};
+  assert.ok(next <= Date.now() + 60_000);
+  assert.is(await queue.removeJobScheduler(seven), true);
+  await queue.rateLimit(minute);
+  assert.ok((await queue.getRateLimitTtl()) > 0);
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;
