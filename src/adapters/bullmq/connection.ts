@@ -10,7 +10,7 @@ import type { queues } from "../../features/queue/machine/machine.ts";
 import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { encodeText } from "../../platform/codec/bytes.ts";
-import { messageOf } from "../../platform/errors.ts";
+import { hasCode, messageOf } from "../../platform/errors.ts";
 import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { encodeBase64 } from "../../platform/runtime/http.ts";
@@ -193,11 +193,15 @@ export abstract class Connection extends EventEmitter {
     // A space would end the field in the list of clients, so the address has no-break spaces.
     const address = (queues.environment.processName ?? "unknown").replaceAll(" ", "\u00a0");
     const value: Appearance = { name, address, sinceMs: programTimeMs() };
-    const enter = () => this.conclave.presence(this.#topic, { value, signal: closed });
     const warn = (error: unknown): void => {
       if (closed.aborted) return;
       this.link.warn("not-listed", `getWorkers and getQueueEvents miss this process. ${messageOf(error)}`);
     };
+    // A full topic gets no further attempt, because each attempt loads all 1,000 members.
+    const enter = () =>
+      this.conclave
+        .presence(this.#topic, { value, signal: closed })
+        .catch((error: unknown) => (hasCode(error, "BUSY") ? warn(error) : Promise.reject(error)));
     await enter().catch(() => void this.link.insist(enter).catch(warn));
   }
 

@@ -169,6 +169,14 @@ test("as in Redis, an id can be a number, a number can be text, and null is no o
   assert.ok((await queue.getRateLimitTtl()) > 0);
 });
 
+test("a listener that can't be listed because its queue has too many does not try again", async () => {
+  await using system = await start();
+  const { client, listen } = system;
+  client.presence = () => Promise.reject(new ConclaveError("BUSY", "The topic has 1,000 members."));
+  const [[warning]] = await Promise.all([once(process, "warning"), listen().waitUntilReady()]);
+  assert.match(warning.message, "getQueueEvents miss this process");
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;
