@@ -12,7 +12,7 @@
  * `producer.ts`, `schedulers.ts`, and `backend.ts` for workers and events. `translate.ts` converts jobs and names.
  */
 
-import type { BackendFactory, IQueueBackend } from "bullmq";
+import type { BackendFactory, RedisQueueBackend } from "bullmq";
 import { Client } from "../features/client.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { Backend } from "./bullmq/backend.ts";
@@ -35,7 +35,7 @@ import { Backend } from "./bullmq/backend.ts";
  *
  * @throws ConclaveError `NOT_SUPPORTED` for a client of etcd, which has no queues; `INVALID_ARGUMENT`
  */
-export function createBackend(client: Client): BackendFactory<IQueueBackend> {
+export function createBackend(client: Client): BackendFactory<RedisQueueBackend> {
   if (typeof client?.lock !== "function") {
     throw invalidArgument(
       "createBackend needs a client: pass `(await join()).client`, or the result of `await connect()`.",
@@ -47,5 +47,8 @@ export function createBackend(client: Client): BackendFactory<IQueueBackend> {
       "A client of etcd has no queues. Use `join`, or `connect` to Conclave's nodes.",
     );
   }
-  return (name, options, role = {}) => new Backend(client, name, options, role.withBlockingConnection === true);
+  const factory: BackendFactory = (name, options, role = {}) =>
+    new Backend(client, name, options, role.withBlockingConnection === true);
+  // `Queue` and `Worker<Data>` default to the type of Redis's backend, and would not compile with any other type.
+  return factory as BackendFactory<RedisQueueBackend>;
 }

@@ -57,7 +57,7 @@ async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
     calls,
     /** Replaces the calls with a name. */
     hooks,
-    queue: open(new Queue("work", OPTIONS, backend)),
+    queue: open(new Queue<Job["data"]>("work", OPTIONS, backend)),
     flows: open(new FlowProducer(OPTIONS, backend)),
     listen: (lastEventId = "$") => open(new QueueEvents("work", { ...OPTIONS, lastEventId }, backend)),
     work: (run: Processor | string | null, more: Partial<WorkerOptions> = {}) =>
