@@ -94,7 +94,8 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/guides/how-to/run-a-singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
   "src/guides/how-to/replace-bullmq.md": [
     {
-      begin: "// start.mjs",
+      begin: "// conclave.mjs",
+      after: 'await import("./main.js");',
       before: `import { writeFileSync } from "node:fs";
         writeFileSync("package.json", "{}");
         writeFileSync("main.js", 'new (require("bullmq").Queue)("a").add("b").then(({ id }) => console.log("job", id));');`,
@@ -275,6 +276,7 @@ test("every JavaScript program in a guide is tested", () => {
     const isTested = (code: string, all: readonly string[]): boolean =>
       NAMED_FILE.test(code) ||
       ENDING_PROGRAM.test(code) ||
+      code.startsWith("// start.mjs") || // It has only imports.
       code.includes("createRedisBackend") || // See test/adapters/bullmq/switch.test.ts.
       all.some((other) => other.includes(`"./${/^\/\/ (\S+)\n/.exec(code)?.[1]}"`)) || // Another program loads it.
       (PROGRAMS[guide] ?? []).some(({ begin }) => code.startsWith(begin));

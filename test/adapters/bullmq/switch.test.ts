@@ -66,8 +66,14 @@ test.slow("the guide's script moves schedulers and long delays in both direction
   assert.is((await once(oldWorker, "completed"))[0].name, "now");
   await oldWorker.close();
 
-  await move(MOVE.replace(/const (from|to) =/g, (_, name) => `const ${name === "to" ? "from" : "to"} =`));
+  const back = MOVE.replace(/const (from|to) =/g, (_, name) => `const ${name === "to" ? "from" : "to"} =`);
+  await move(back);
   assert.equal([await stateOf(redis), await stateOf(conclave)], [before, { jobs: [], schedulers: [] }]);
+
+  // Both backends have another job with this id.
+  await conclave.add("other", 5, { delay: DAY_MS, jobId: "order-7" });
+  await move(back);
+  assert.equal((await stateOf(conclave)).jobs, [["other", 5, 0]]);
 });
 
 test.run();

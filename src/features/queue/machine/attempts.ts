@@ -50,6 +50,9 @@ const STALLED = {
   cause: "stalled",
 } as const;
 
+/** The stall of a taker that counts the attempts itself. Only the next taker can let the job fail, so it goes first. */
+const LOCK_EXPIRED = { ...STALLED, reason: "its worker has died, or has not renewed its lock", isFirst: true } as const;
+
 export const takerCommands = {
   /**
    * Restarts the visibility timeout of a job, and confirms its start. A cancelled job is not extended, so that it ends
@@ -110,8 +113,7 @@ export const takerCommands = {
     if (taken.isUnconfirmed || isScheduleWaiting(queue, job, context)) removeTaker(queue, taken.taker, context);
     else {
       const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledTaker: taken.taker } as const;
-      // If only a taker can let the job fail, the next taker has to see it soon.
-      failAttempt(queue, { ...job, taken, ...stall }, { ...STALLED, isFirst: taken.maxAttempts === null }, context);
+      failAttempt(queue, { ...job, taken, ...stall }, taken.maxAttempts === null ? LOCK_EXPIRED : STALLED, context);
     }
   },
 };
