@@ -5,6 +5,7 @@ import { isJobId, MAX_BULK_SIZE, MAX_LOG_LINES } from "../../features/queue/mach
 import type { DependencyView, JobRecordView } from "../../features/queue/machine/primitives/read.ts";
 import type { Selection } from "../../features/queue/machine/primitives/selection.ts";
 import { JOB_STATES } from "../../features/queue/records.ts";
+import { MAX_EVENT_VALUE_BYTES } from "../../features/queue/transitions.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { Connection } from "./connection.ts";
@@ -75,7 +76,11 @@ export abstract class Getters extends Connection {
   }
 
   async isFinished(id: string, withValue = false): Promise<number | [number, string]> {
-    const [status, value] = this.#toEnd(id, await this.findJob(id));
+    const record = await this.link.record(String(id));
+    // The event with a large result takes a further query. A job that `removeOnComplete` has removed would be reported
+    // as missing before that event arrives.
+    const isFound = record?.data !== undefined || (record?.result?.byteLength ?? 0) > MAX_EVENT_VALUE_BYTES;
+    const [status, value] = this.#toEnd(id, isFound ? record : null);
     return withValue ? [status, value] : status;
   }
 

@@ -313,6 +313,16 @@ test("a listener continues after lastEventId, and reports an id of Redis", async
   assert.is((await once(listen("1700000000000-0"), "error"))[0].code, "INVALID_ARGUMENT");
 });
 
+test("waitUntilFinished returns the large result of a removed job while its event is still on the way", async () => {
+  await using system = await start();
+  const { queue, work, listen, hooks } = system;
+  const events = listen();
+  hooks.set("job", () => new Promise(() => {}));
+  const worker = work(async () => "x".repeat(5_000));
+  const [, job] = await Promise.all([once(worker, "completed"), queue.add("a", {}, { removeOnComplete: true })]);
+  assert.is((await job.waitUntilFinished(events)).length, 5_000);
+});
+
 test("an event has a result that is too large for the cluster's changes", async () => {
   await using system = await start();
   const { queue, work, listen } = system;
