@@ -116,16 +116,21 @@ export class Backend extends Schedulers implements IQueueBackend {
 
   /** BullMQ asks for a job after the score 0. After Infinity, it only waits again, so an idle worker does not poll. */
   async waitForJob(timeoutSeconds: number): Promise<{ member: string; score: number }> {
-    return { member: "0", score: (await this.#fetcher.wait(timeoutSeconds * 1_000)) ? 0 : Number.POSITIVE_INFINITY };
+    const hasJob = await this.#fetcher.wait(timeoutSeconds * 1_000).catch((error) => this.#throwAfterPause(error));
+    return { member: "0", score: hasJob ? 0 : Number.POSITIVE_INFINITY };
   }
 
   async moveToActive(token: string): Promise<NextJob> {
     try {
       return await this.#start(await this.#fetcher.fetch(token), token);
     } catch (error) {
-      await sleep(this.link.queues.environment.clock, ERROR_PAUSE_MS, this.link.closed);
-      throw error;
+      return this.#throwAfterPause(error);
     }
+  }
+
+  async #throwAfterPause(error: unknown): Promise<never> {
+    await sleep(this.link.queues.environment.clock, ERROR_PAUSE_MS, this.link.closed);
+    throw error;
   }
 
   async #start({ job: record, throttledMs }: Fetched, label: string): Promise<NextJob> {

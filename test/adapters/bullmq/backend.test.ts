@@ -177,6 +177,22 @@ test("a listener that can't be listed because its queue has too many does not tr
   assert.match(warning.message, "getQueueEvents miss this process");
 });
 
+test("a worker pauses after a wait that fails for good, instead of reporting the error ten times a second", async () => {
+  await using system = await start();
+  const { work, hooks } = system;
+  const backend = work(null).getBackend();
+  const refusal = Promise.withResolvers<void>();
+  hooks.set("awaitJob", async () => {
+    refusal.resolve();
+    throw new ConclaveError("FORBIDDEN", "The secret was revoked.");
+  });
+  const waiting = codeOf(backend.waitForJob(60));
+  await refusal.promise;
+  assert.is(await Promise.race([waiting, new Promise((resolve) => setImmediate(resolve, "pauses"))]), "pauses");
+  await backend.close();
+  assert.is(await waiting, "FORBIDDEN");
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;
