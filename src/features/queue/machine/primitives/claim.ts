@@ -44,7 +44,10 @@ export const claimCommands = {
     const before = currentThrottle(queue, context);
     const asked = { ...request, count: request.labels.length, wait: false, maxAttempts: null };
     const { jobs } = takeUpTo(state, asked, max - (before?.starts ?? 0), context);
-    const started = queue.transitions.filter(([type]) => type === "started").length;
+    // A parent that a dependency has aborted is taken only to fail, so the throttle does not count it.
+    const started = queue.transitions.filter(
+      ([type, id]) => type === "started" && queue.job(id)?.children?.abortedBy === undefined,
+    ).length;
     if (rateLimit !== undefined && started > 0) {
       const { starts = 0, untilMs = context.elapsedMs + rateLimit.durationMs } = before ?? {};
       queue.update({ throttle: { untilMs, starts: starts + started, isFull: starts + started >= max } });
