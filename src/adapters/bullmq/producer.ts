@@ -203,12 +203,12 @@ export abstract class Producer extends Getters {
   }
 
   async retryFinishedJob<T, R, N extends string>(
-    { id = "", opts }: MinimalJob<T, R, N>,
+    { id = "", opts, priority = opts.priority }: MinimalJob<T, R, N> & { readonly priority?: number },
     state: "failed" | "completed",
     options: RetryOptions = {},
   ): Promise<void> {
     const resets = { resetsAttempts: options.resetAttemptsMade, resetsStarts: options.resetAttemptsStarted };
-    const request = { queue: this.queue, id, state, isFirst: Boolean(opts.lifo && !opts.priority), ...resets };
+    const request = { queue: this.queue, id, state, isFirst: Boolean(opts.lifo && !priority), ...resets };
     await this.#edit(id, "reprocessJob", (machine) => machine.requeue(request), state);
   }
 
