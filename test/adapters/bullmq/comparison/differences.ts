@@ -337,6 +337,13 @@ const QUIRKS: readonly Difference[] = [
       for (const event of eventsOf(observation).flat()) if (event["jobId"] === parent.id) delete event["prev"];
     },
   },
+  // Redis marks a parent for failure even if that parent has already completed.
+  {
+    avoids: (situation) =>
+      situation.name === "moveToFailed" &&
+      situation.job?.parent?.fpof === true &&
+      parentOf(situation, situation.job)?.state === "completed",
+  },
 ];
 
 export const DIFFERENCES = [...DELIBERATE, ...QUIRKS];
