@@ -102,7 +102,7 @@ for (const [ending, options, expected] of [
 ] as const) {
   test(`a failure counts once if its answer is lost, and the job ${ending}`, async () => {
     await using system = await start();
-    const { queue, work, hooks } = system;
+    const { queue, work, hooks, calls } = system;
     const { id = "" } = await queue.add("a", {}, options);
     const isDue = eventually("the end of the back-off", async () => {
       return (await queue.getJob(id))?.attemptsMade !== 0 && (await queue.getDelayedCount()) === 0;
@@ -120,7 +120,7 @@ for (const [ending, options, expected] of [
     const worker = work(async ({ attemptsMade }) => assert.is(attemptsMade, 1));
     for (const event of ["failed", "completed", "error"] as const) worker.on(event, () => events.push(event));
     await eventually("the events", () => events.length >= expected.length);
-    assert.equal(events, expected);
+    assert.equal([events, calls.filter((name) => name === "nack").length], [expected, 2]);
   });
 }
 
@@ -351,8 +351,8 @@ test("an event has a result that is too large for the cluster's changes", async 
 test("what is not supported fails with an alternative", async () => {
   await using system = await start();
   const { queue } = system;
-  const { client } = queue.getBackend() as unknown as { client: Promise<unknown> };
-  assert.equal([await codeOf(queue.trimEvents(10)), await codeOf(client)], ["NOT_SUPPORTED", "NOT_SUPPORTED"]);
+  const reading = queue.getBackend().client.then((redis) => redis.get("key"));
+  assert.equal([await codeOf(queue.trimEvents(10)), await codeOf(reading)], ["NOT_SUPPORTED", "NOT_SUPPORTED"]);
   assert.throws(() => createBackend(Promise.resolve() as never), /needs a client/);
 });
 
