@@ -74,7 +74,7 @@ async function nack(machine: Machine, request: Report & Omit<Failure, "cause">):
 
 export class Backend extends Schedulers implements IQueueBackend {
   readonly minimumBlockTimeout = 0.001;
-  readonly #fetcher = new Fetcher(this.link, this.options);
+  readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
   readonly #completions = new Completions(this.link.queues, this.queue, this.link.defer);
   readonly #held = new Map<string, Held>();
   /** The ids of the jobs that this worker has taken after they had stalled, until BullMQ asks for them. */
@@ -122,7 +122,7 @@ export class Backend extends Schedulers implements IQueueBackend {
 
   async moveToActive(token: string): Promise<NextJob> {
     try {
-      return await this.#start(await this.#fetcher.fetch(token), token);
+      return await this.#start(await this.#fetcher.fetchForSlot(token), token);
     } catch (error) {
       return this.#throwAfterPause(error);
     }

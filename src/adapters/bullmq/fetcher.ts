@@ -5,6 +5,7 @@
 
 import type { RateLimiterOptions } from "bullmq";
 import type { LeaseHandle } from "../../client/lease.ts";
+import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { Claimed, ClaimedJob, ClaimRequest } from "../../features/queue/machine/primitives/claim.ts";
 import { type JobRateLimit, type OfTakenJob, takerOf } from "../../features/queue/records.ts";
 import { toContinuation } from "../../features/queue/repetition.ts";
@@ -19,6 +20,7 @@ import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/abort.ts";
 import { isDateReplaced, programTimeMs } from "../../platform/runtime/clock.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
+import { JobsAhead } from "./ahead.ts";
 import type { Options, QueueLink } from "./connection.ts";
 
 /** A job, or the time for which the rate limit lets none start. */
@@ -30,6 +32,8 @@ export interface Fetched {
 interface Request {
   /** BullMQ's token for the attempt. */
   readonly label: string;
+  /** True if BullMQ will ask for further jobs when it has this one, see `ahead.ts`. */
+  readonly fillsSlots: boolean;
   resolve(fetched: Fetched): void;
   reject(error: unknown): void;
 }
@@ -71,11 +75,16 @@ export class Fetcher {
   readonly #link: QueueLink;
   readonly #options: Options;
   readonly #add: (request: Request, bytes: number) => void;
+  readonly #ahead: JobsAhead;
+  /** The number of requests without an answer. */
+  #open = 0;
   #watch: Watch | null = null;
   /** Aborted by `interrupt`, and then replaced. */
   #interrupted = new AbortController();
 
-  constructor(link: QueueLink, options: Options) {
+  /** @param countHeld returns the number of jobs that the worker has */
+  constructor(link: QueueLink, options: Options, countHeld: () => number) {
+    this.#ahead = new JobsAhead(link, Math.floor(options.concurrency ?? 1), () => countHeld() + this.#open);
     this.#link = link;
     this.#options = options;
     this.#add = collect((requests) => void this.#serve(requests), link.defer);
@@ -83,7 +92,26 @@ export class Fetcher {
 
   /** Takes the next job, if one can start now. Waits while the cluster is unavailable. */
   fetch(label: string): Promise<Fetched> {
-    return new Promise((resolve, reject) => this.#add({ label, resolve, reject }, 0));
+    return this.#request(label, false);
+  }
+
+  /** Like `fetch`, for a call of `moveToActive`, with which a worker also fills its free slots. */
+  fetchForSlot(label: string): Promise<Fetched> {
+    const isNew = this.#ahead.isNew(label);
+    return this.#request(label, isNew, isNew ? this.#ahead.take(label) : undefined);
+  }
+
+  async #request(label: string, fillsSlots: boolean, job?: ClaimedJob): Promise<Fetched> {
+    this.#open++;
+    try {
+      return await new Promise((resolve, reject) => {
+        const request = { label, fillsSlots, resolve, reject };
+        if (job === undefined) this.#add(request, 0);
+        else this.#deliver(job, request);
+      });
+    } finally {
+      this.#open--;
+    }
   }
 
   /** Returns true when a job is probably available, and false after the time or at an interruption. */
@@ -98,13 +126,17 @@ export class Fetcher {
       if (!signal.aborted && isDateReplaced()) await this.#endFakeDelays();
     }
     watch.isAwaited = false;
-    if (watch.error === undefined) return watch.lease !== undefined && watch === this.#watch;
+    const hasJob = watch.lease !== undefined && watch === this.#watch;
+    if (hasJob) this.#ahead.expectNewToken();
+    if (watch.error === undefined) return hasJob;
     if (watch === this.#watch) this.#watch = null;
     throw watch.error;
   }
 
-  /** Ends the wait, and the requests that the cluster has failed to answer. */
+  /** Ends the wait and the requests that the cluster has failed to answer, and gives back the jobs that were taken ahead. */
   interrupt(): void {
+    this.#ahead.giveBack();
+    this.#ahead.expectNewToken();
     this.#interrupted.abort();
     this.#interrupted = new AbortController();
     this.#watch?.ended.abort();
@@ -147,12 +179,15 @@ export class Fetcher {
     try {
       if (isDateReplaced()) await this.#endFakeDelays();
       while (requests.length > 0) {
-        const { jobs, hasMore, throttledMs } = await this.#claim(
-          requests.map(({ label }) => label),
-          signal,
-        );
-        const served = requests.splice(0, jobs.length);
-        for (const [i, job] of jobs.entries()) this.#deliver(job, served[i] as Request);
+        const labels = requests.map(({ label }) => label);
+        const filling = signal.aborted ? undefined : requests.findLast(({ fillsSlots }) => fillsSlots);
+        const ahead =
+          filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, MAX_TAKE_COUNT - labels.length);
+        const { jobs, hasMore, throttledMs } = await this.#claim([...labels, ...ahead], signal);
+        for (const [i, request] of requests.splice(0, jobs.length).entries())
+          this.#deliver(jobs[i] as ClaimedJob, request);
+        if (jobs.length > labels.length) this.#ahead.keep(jobs.slice(labels.length));
+        if (signal.aborted) this.#ahead.giveBack();
         if (hasMore && !signal.aborted) continue;
         for (const { resolve } of requests.splice(0)) resolve({ throttledMs });
       }

@@ -42,7 +42,7 @@ export function toKeepJobs(retention: Retention): KeepJobs {
   const { count, age }: { count?: number | null | undefined; age?: number | null } =
     typeof retention === "object"
       ? (retention ?? {})
-      : { count: retention === true ? 0 : retention === false ? -1 : retention };
+      : { count: typeof retention === "number" ? retention : retention ? 0 : -1 };
   return {
     ...((count ?? -1) >= 0 && { count: Math.floor(toBounded(Number(count))) }),
     ...(age !== undefined && age !== null && { ageMs: toBounded(age * 1_000) }),

@@ -193,6 +193,23 @@ test("a worker pauses after a wait that fails for good, instead of reporting the
   assert.is(await waiting, "FORBIDDEN");
 });
 
+test("a worker fills its slots with one command, and gives back the jobs for slots that it no longer has", async () => {
+  await using system = await start();
+  const { queue, work, calls } = system;
+  await queue.addBulk(Array.from({ length: 30 }, () => ({ name: "a", data: {} })));
+  const tokens = new Map<string, string>();
+  const hang: Processor = ({ id = "" }, token = "") => new Promise(() => tokens.set(id, token));
+  work(hang, { concurrency: 10 });
+  await eventually("ten jobs", () => tokens.size === 10);
+  assert.is(calls.filter((name) => name === "claim").length, 1);
+  await (await queue.getJob("10"))?.moveToCompleted(null, tokens.get("10") ?? "", false);
+
+  work(hang, { concurrency: 10 }).concurrency = 2;
+  await eventually("two more jobs", async () => tokens.size === 12 && (await queue.getActiveCount()) === 11);
+  const [next] = await queue.getWaiting();
+  assert.equal([next?.id, next?.attemptsStarted], ["13", 0]);
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;
