@@ -17,6 +17,7 @@ import {
   type OnFailure,
   type ParentLink,
   STACK_SEPARATOR,
+  withoutUndefined,
 } from "../../features/queue/records.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 
@@ -81,7 +82,7 @@ export function toEntry({ name, data, opts, timestamp, repeatJobKey }: NewJob, i
   // The delay counts from the option `timestamp`, if the program has given one.
   const dueAt = options.timestamp && delay > 0 ? Math.ceil(timestamp + Number(delay)) : undefined;
   const delayMs = delay > 0 ? toDelayMs(dueAt === undefined ? delay : dueAt - programTimeMs()) : 0;
-  return {
+  return withoutUndefined({
     id: id || undefined,
     name: String(name ?? "").toWellFormed(),
     data: encodeJsonData(data),
@@ -95,7 +96,7 @@ export function toEntry({ name, data, opts, timestamp, repeatJobKey }: NewJob, i
     removeOnComplete: toKeepJobs(options.removeOnComplete),
     removeOnFail: toKeepJobs(options.removeOnFail),
     metadata: JSON.stringify(metadata),
-  };
+  });
 }
 
 /** A worker of BullMQ computes the back-off itself. This is for Conclave's workers, which know no custom strategy. */

@@ -5,7 +5,15 @@ import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import type { DeduplicationOptions } from "./machine/deduplication.ts";
-import type { Backoff, JobLimits, JobState, KeepJobs, QueueLimits, SentOptions } from "./records.ts";
+import {
+  type Backoff,
+  type JobLimits,
+  type JobState,
+  type KeepJobs,
+  type QueueLimits,
+  type SentOptions,
+  withoutUndefined,
+} from "./records.ts";
 
 /** The options of a job. They can also be the defaults of a queue, and the options of a schedule. */
 export interface JobOptions {
@@ -361,13 +369,6 @@ export function toSelectedGroup(group: JobOptions["group"]): string | undefined 
 
 /** Clamps a duration to the range that the machine accepts, so a negative delay becomes 0. NaN stays NaN. */
 export const toDuration = (ms: number): number => Math.min(Math.max(0, ms), Number.MAX_SAFE_INTEGER);
-
-/** Returns a copy without the properties that are undefined, which would take memory in each job. */
-export function withoutUndefined<T extends object>(object: T): T {
-  const copy = {} as T;
-  for (const key in object) if (object[key] !== undefined) copy[key] = object[key];
-  return copy;
-}
 
 /**
  * Merges the options of a job with the defaults of its queue, and converts them to the form that the cluster expects.

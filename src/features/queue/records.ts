@@ -501,3 +501,10 @@ export const MAX_FLOW_DEPTH = 100;
 export const TOO_DEEP = `A flow can have at most ${MAX_FLOW_DEPTH} levels. Let a job add the next flow when it runs.`;
 /** The highest priority number, which is the same as in BullMQ. */
 export const MAX_PRIORITY = 2 ** 21;
+
+/** Returns a copy without the properties that are undefined, which would take room in each job and message. */
+export function withoutUndefined<T extends object>(object: T): T {
+  const copy = {} as T;
+  for (const key in object) if (object[key] !== undefined) copy[key] = object[key];
+  return copy;
+}

@@ -28,7 +28,6 @@ import {
   toDuration,
   toId,
   toSentOptions,
-  withoutUndefined,
 } from "../options.ts";
 import {
   byteLengthOf,
@@ -41,6 +40,7 @@ import {
   type SentOptions,
   type SimilarJob,
   TOO_DEEP,
+  withoutUndefined,
 } from "../records.ts";
 
 /**

@@ -11,6 +11,7 @@ import {
   type OpenJob,
   type StoredJob,
   stateOfAny,
+  withoutUndefined,
 } from "../../records.ts";
 import { outcomeOf } from "../children.ts";
 import { type Cursor, cursorOf } from "../job-list.ts";
@@ -110,14 +111,15 @@ export function recordOf(job: StoredJob) {
   const { taken, delayMs } = job as Partial<OpenJob>;
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   const { name, priority, metadata } = options;
-  return {
-    ...{ id, serial, name, priority, metadata, data, attempts, starts, stalls, delayMs, progress, result, resultError },
-    ...{ reason, cause, stack, parent, processedAt, processedBy, finishedAt },
+  // biome-ignore format: one line for each kind of field
+  return withoutUndefined({
+    id, serial, name, priority, metadata, data, attempts, starts, stalls, delayMs, progress, result, resultError,
+    reason, cause, stack, parent, processedAt, processedBy, finishedAt,
     state: stateOfAny(job),
     createdAt: createdAtOf(job),
     /** The options of a job that was added without metadata. */
     options: metadata === undefined ? { ...options, text: undefined } : undefined,
     taken: taken && { taker: taken.taker, token: taken.token, label: taken.label },
     children: children && { pending: children.pending, aborts: children.aborts, abortedBy: children.abortedBy },
-  };
+  });
 }
