@@ -1,5 +1,6 @@
 /**
- * A backend for BullMQ 6. `Queue`, `Worker`, `QueueEvents` and `FlowProducer` then keep their jobs in Conclave's queues.
+ * A backend for BullMQ 6. `Queue`, `Worker`, `QueueEvents` and `FlowProducer` then keep their jobs in Conclave's
+ * queues.
  *
  * ```ts
  * import { setDefaultBackendFactory } from "bullmq";

@@ -1,8 +1,8 @@
 /**
  * The last layer of the backend: the attempts of workers, and the events for `QueueEvents`.
  *
- * BullMQ names an attempt by a token of its own, which the cluster stores as the attempt's label. Commands name it by its
- * fencing token, so a worker that has lost its job can't end the next attempt.
+ * BullMQ names an attempt by a token of its own, which the cluster stores as the attempt's label. Commands name it by
+ * its fencing token, so a worker that has lost its job can't end the next attempt.
  */
 
 import type {
@@ -158,7 +158,9 @@ export class Backend extends Schedulers implements IQueueBackend {
     return [job, job.id, 0, 0];
   }
 
-  /** Tells BullMQ to let a job fail instead of running it, if it has stalled too often. A scheduler's job has no limit. */
+  /**
+   * Tells BullMQ to let a job fail instead of running it, if it has stalled too often. A scheduler's job has no limit.
+   */
   async #noteStall({ id, stalls }: ClaimedJob, job: JobJson): Promise<void> {
     if (this.#stalled.length < MAX_REMEMBERED) this.#stalled.push(id);
     if (stalls <= (this.options.maxStalledCount ?? 1)) return;
@@ -196,6 +198,9 @@ export class Backend extends Schedulers implements IQueueBackend {
     const isDone = held !== undefined && (await this.link.insist((machine) => send(machine, held).catch(noteLoss)));
     const record = isDone ? null : await this.link.insist(() => this.findJob(id));
     if (record !== null) check?.(record);
+    // The last child can have finished since the refusal.
+    if (held !== undefined && record?.taken?.token === held.attempt.token)
+      throw bullError("pendingChildren", id, operation);
     if (this.#held.get(id)?.attempt.token === held?.attempt.token) this.#held.delete(id);
     // The cluster refuses a repetition. Unless the job has stalled, the command without an answer has ended the attempt.
     if (isDone || (isAnswerLost && (record === null || record.stalls === held?.stalls))) return;
@@ -211,8 +216,8 @@ export class Backend extends Schedulers implements IQueueBackend {
   }
 
   /**
-   * Ends an attempt, and takes the next job if `fetchesNext` is set. Both commands leave at once, so they take one round
-   * trip, and share their batches with those of the worker's other jobs. An unknown attempt has to end first.
+   * Ends an attempt, and takes the next job if `fetchesNext` is set. Both commands leave at once, so they take one
+   * round trip, and share their batches with those of the worker's other jobs. An unknown attempt has to end first.
    */
   async #endAndFetch(
     ending: Promise<void>,
@@ -261,8 +266,8 @@ export class Backend extends Schedulers implements IQueueBackend {
   }
 
   /**
-   * Completes a job. If its result is too large or has no room, the job completes without it, because an error would make
-   * BullMQ repeat work that is done. Only the attempt of a child fails then, because its parent needs the result.
+   * Completes a job. If its result is too large or has no room, the job completes without it, because an error would
+   * make BullMQ repeat work that is done. Only the attempt of a child fails then, because its parent needs the result.
    */
   async #ack(request: Report, json: string | undefined, hasParent: boolean): Promise<boolean> {
     const send = (ack: Ack) => translateRejections(this.#completions.ack(ack, { ended: this.link.closed }));
@@ -337,7 +342,9 @@ export class Backend extends Schedulers implements IQueueBackend {
     return Number((await this.link.insist((machine) => machine.extend(request))) === "extended");
   }
 
-  /** Returns the ids of the jobs that the worker has lost. After an outage, the end of a job can overtake its renewal. */
+  /**
+   * Returns the ids of the jobs that the worker has lost. After an outage, the end of a job can overtake its renewal.
+   */
   async extendLocks(ids: string[], tokens: string[], duration: number): Promise<string[]> {
     const held = ids.map((id) => this.#held.get(id));
     const extended = await Promise.all(ids.map((id, i) => this.extendLock(id, tokens[i] ?? "", duration)));

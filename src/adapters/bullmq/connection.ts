@@ -58,8 +58,8 @@ export class QueueLink {
   }
 
   /**
-   * Like `send`, for work that can take several commands. It starts after the earlier work for this queue, and later work
-   * waits until it has ended, or has called `release`.
+   * Like `send`, for work that can take several commands. It starts after the earlier work for this queue, and later
+   * work waits until it has ended, or has called `release`.
    */
   sendInTurn<T>(work: (machine: Machine, release: () => void) => Promise<T>): Promise<T> {
     const { callOrder, machine } = this.queues;
@@ -74,7 +74,10 @@ export class QueueLink {
     return this.#track(translateRejections(callOrder.start(this.queue, {}, () => command(machine()))));
   }
 
-  /** Sends a query. As on one connection to Redis, it sees the earlier commands, even if the program has not awaited them. */
+  /**
+   * Sends a query. As on one connection to Redis, it sees the earlier commands, even if the program has not awaited
+   * them.
+   */
   async read<T>(query: (machine: Machine) => Promise<T>): Promise<T> {
     const number = this.#readCount++;
     const reading = Promise.all([

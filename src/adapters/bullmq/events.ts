@@ -97,7 +97,9 @@ export class EventStream {
   readonly opened: Promise<number>;
   #entries: AsyncGenerator<StreamEntry[], void> | undefined;
 
-  /** The calls that this client makes for the queue from now on wait for `opened`, so that the stream has their events. */
+  /**
+   * The calls that this client makes for the queue from now on wait for `opened`, so that the stream has their events.
+   */
   constructor(link: QueueLink, onError: (error: Error) => void) {
     this.#link = link;
     this.#onError = onError;

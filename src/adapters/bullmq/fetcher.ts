@@ -38,11 +38,15 @@ interface Request {
   reject(error: unknown): void;
 }
 
-/** A taker that waits in the cluster. It stays there across BullMQ's calls, so that an idle worker sends no commands. */
+/**
+ * A taker that waits in the cluster. It stays there across BullMQ's calls, so that an idle worker sends no commands.
+ */
 interface Watch {
   readonly taker: string;
   readonly ended: AbortController;
-  /** True while BullMQ waits. It stops without a sign, for example after `pause(true)` or a `getNextJob` without a job. */
+  /**
+   * True while BullMQ waits. It stops without a sign, for example after `pause(true)` or a `getNextJob` without a job.
+   */
   isAwaited?: boolean;
   /** Set when a job is available. The next request then goes out in the name of this taker. */
   lease?: LeaseHandle;
@@ -133,7 +137,10 @@ export class Fetcher {
     throw watch.error;
   }
 
-  /** Ends the wait and the requests that the cluster has failed to answer, and gives back the jobs that were taken ahead. */
+  /**
+   * Ends the wait and the requests that the cluster has failed to answer, and gives back the jobs that were taken
+   * ahead.
+   */
   interrupt(): void {
     this.#ahead.giveBack();
     this.#ahead.expectNewToken();

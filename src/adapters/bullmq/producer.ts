@@ -139,8 +139,8 @@ export abstract class Producer extends Getters {
   }
 
   /**
-   * The options for the calls that a running job makes. As with Redis, they outlast an outage. Programs often do not await
-   * them, so a timeout would end the process.
+   * The options for the calls that a running job makes. As with Redis, they outlast an outage. Programs often do not
+   * await them, so a timeout would end the process.
    */
   get #ofJob(): CallOptions {
     return this.isWorker ? { timeoutMs: Number.POSITIVE_INFINITY } : {};

@@ -1,6 +1,6 @@
 /**
- * The layer of the backend for job schedulers. Each is a series of the queue, see `machine/primitives/series.ts`. BullMQ
- * computes the times of cron patterns, and leaves those of intervals to its backend.
+ * The layer of the backend for job schedulers. Each is a series of the queue, see `machine/primitives/series.ts`.
+ * BullMQ computes the times of cron patterns, and leaves those of intervals to its backend.
  */
 
 import type { JobsOptions, RepeatableOptions } from "bullmq";
@@ -11,7 +11,7 @@ import { bullError } from "./errors.ts";
 import { Producer } from "./producer.ts";
 import { type GivenId, toEntry, toRange } from "./translate.ts";
 
-/** What a scheduler stores. `data` and `opts` are JSON. */
+/** The stored fields of a scheduler. `data` and `opts` are JSON. */
 interface Template extends RepeatableOptions {
   readonly data: string;
   readonly opts: string;
@@ -82,7 +82,9 @@ export abstract class Schedulers extends Producer {
     });
   }
 
-  /** Adds the job after the one that a worker has taken. Returns null if that was not the scheduler's most recent job. */
+  /**
+   * Adds the job after the one that a worker has taken. Returns null if that was not the scheduler's most recent job.
+   */
   updateJobSchedulerNextMillis(
     id: string,
     patternMs: number,

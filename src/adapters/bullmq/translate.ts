@@ -64,7 +64,9 @@ function toParentKeys({ queue, id, isOptional, onFailure = isOptional ? "ignore"
   return { id, queueKey: toQualifiedName(queue), ...(onFailure !== "wait" && { [FLAGS[onFailure]]: true }) };
 }
 
-/** The options of a job as they are stored. `jobId: true` stands for its own id, so that jobs can share their options. */
+/**
+ * The options of a job as they are stored. `jobId: true` stands for its own id, so that jobs can share their options.
+ */
 type Metadata = Omit<JobsOptions, "jobId" | "repeatJobKey"> & {
   jobId?: string | true | undefined;
   repeatJobKey?: string | undefined;
@@ -179,7 +181,9 @@ export function toJobJson(record: JobRecordView): JobJson {
 export const toReturnValue = (id: string, result: JobRecordView["result"]): string =>
   decodeJson(`result of job "${id}"`, result) ?? "null";
 
-/** Returns the error of an attempt within the cluster's limits. The oldest stacks go first, and a cut text ends in "…". */
+/**
+ * Returns the error of an attempt within the cluster's limits. The oldest stacks go first, and a cut text ends in "…".
+ */
 export function toFailure(fields: { readonly failedReason?: unknown; readonly stacktrace?: string } = {}) {
   const { failedReason, stacktrace = "[]" } = fields;
   const stacks = (JSON.parse(stacktrace) as unknown[]).map(String);

@@ -189,8 +189,8 @@ export interface Queue<T> {
   /** Ends the delay of a job, like `changeDelay(id, 0)`. */
   promote(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that priority.
-   * The children that the job already has keep their priorities. Returns false if no job has this id.
+   * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that
+   * priority. The children that the job already has keep their priorities. Returns false if no job has this id.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, also for an `ordered` job; `QUOTA_EXCEEDED`
    */

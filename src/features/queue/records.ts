@@ -167,8 +167,8 @@ export interface StallRisk {
 }
 
 /**
- * What a parent does when a child fails for good. A child with such a rule is a *dependency*: the cluster never lets its
- * parent fail, and removing it only detaches it. See `dependencies.ts`.
+ * The rule for a parent whose child fails for good. A child with such a rule is a *dependency*: the cluster never lets
+ * its parent fail, and removing it only detaches it. See `dependencies.ts`.
  *
  * - `wait`: the parent keeps waiting, until the child is retried and completes, or is removed.
  * - `ignore`: the child counts as finished.

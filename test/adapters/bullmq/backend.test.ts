@@ -1,4 +1,4 @@
-/** What the backend for BullMQ does where Redis has no counterpart. `comparison.test.ts` covers the rest. */
+/** Tests the backend for BullMQ where Redis has no counterpart. `comparison.test.ts` covers the rest. */
 
 // @node-only
 
@@ -30,7 +30,9 @@ const codeOf = (call: Promise<unknown>): Promise<unknown> =>
 
 type Hook = (send: () => Promise<unknown>) => Promise<unknown>;
 
-/** Starts a node, with a queue "work" of BullMQ. `calls` has the names of the calls that its client has made for queues. */
+/**
+ * Starts a node, with a queue "work" of BullMQ. `calls` has the names of the calls that its client has made for queues.
+ */
 async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
   const environment = { ...realEnvironment, disk: new MemoryDisk() };
   const peers = { a: `ws://127.0.0.1:${await freePort()}` };
@@ -149,7 +151,7 @@ test("getJobs reads a bounded number of jobs at once, and fails as a whole if th
   assert.is((await queue.getJobs()).length, 200);
 });
 
-test("as in Redis, an id can be a number, a number can be text, and null is no option", async () => {
+test("as in Redis, an id can be a number, a number can be text, and null stands for a missing option", async () => {
   await using system = await start();
   const { queue, work } = system;
   const [one, seven, minute, none] = [1, 7, "60000", null] as never[] as [never, never, never, never];
@@ -391,7 +393,7 @@ test.slow("a sandboxed processor reports progress and logs, in a process and in 
   }
 });
 
-test.slow("a flow can have 10,000 jobs, and no more", async () => {
+test.slow("a flow can have at most 10,000 jobs", async () => {
   await using system = await start();
   const { queue, flows, work } = system;
   const children = Array.from({ length: 9_999 }, (_, data) => ({ queueName: "work", name: "child", data }));

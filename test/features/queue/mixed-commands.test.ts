@@ -1,4 +1,6 @@
-/** Any mix of the queue's commands keeps its rules. The simulator's feature `queue-commands` does the same with faults. */
+/**
+ * Any mix of the queue's commands keeps its rules. The simulator's feature `queue-commands` does the same with faults.
+ */
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";

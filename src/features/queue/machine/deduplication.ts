@@ -128,7 +128,9 @@ export const jobWithKey = (
   which: "oldest" | "newest",
 ): OpenJob | undefined => queue?.identified.ofIdentity({ deduplicationId: key, options: {} }, which);
 
-/** Returns the id of the job that holds a deduplication id: the job whose `ttlMs` runs, or the oldest unfinished job. */
+/**
+ * Returns the id of the job that holds a deduplication id: the job whose `ttlMs` runs, or the oldest unfinished job.
+ */
 export const holderOf = ({ deduplications, queues }: State, { queue, id: key }: OfJob): string | null =>
   deduplications.get(queue, key)?.job ?? jobWithKey(queues.get(queue), key, "oldest")?.id ?? null;
 

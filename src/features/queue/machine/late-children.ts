@@ -89,8 +89,8 @@ export interface Growth {
 }
 
 /**
- * Counts new descendants in the ancestors of a job. Returns the job's own `children` with the new count, which the caller
- * has to store. Some commands visit a whole flow, so its size must be bounded.
+ * Counts new descendants in the ancestors of a job. Returns the job's own `children` with the new count, which the
+ * caller has to store. Some commands visit a whole flow, so its size must be bounded.
  *
  * @throws Rejection `TOO_LARGE`
  */

@@ -122,7 +122,7 @@ export interface SeriesRow extends Row {
   readonly timeMs: number;
   /** The number of jobs so far. A job that was replaced does not count. */
   readonly count: number;
-  /** What the clients need to compute the next job. The cluster does not read it. */
+  /** The text from which the clients compute the next job. The cluster does not read it. */
   readonly template: string;
 }
 

@@ -107,12 +107,13 @@ export interface Job<T> {
   /** Gives the job back, to run again after a delay. This attempt does not count. @throws ConclaveError `LOST` */
   moveToDelayed(options: MoveToDelayedOptions): Promise<void>;
   /**
-   * Adds children to this job, and gives the job back until they have finished. This attempt does not count. The function
-   * then runs again from its start, and `getChildren` returns all children so far. The children are like those of `push`,
-   * but can't be `ordered`. They are added together with the end of the attempt, so a crash never adds them twice.
+   * Adds children to this job, and gives the job back until they have finished. This attempt does not count. The
+   * function then runs again from its start, and `getChildren` returns all children so far. The children are like those
+   * of `push`, but can't be `ordered`. They are added together with the end of the attempt, so a crash never adds them
+   * twice.
    *
-   * @throws ConclaveError `INVALID_ARGUMENT`, also for an empty array; `TOO_LARGE`, `QUOTA_EXCEEDED`, `BUSY`. After these
-   * errors no child was added, and the attempt continues. `LOST`; `ABORTED` if the job was cancelled
+   * @throws ConclaveError `INVALID_ARGUMENT`, also for an empty array; `TOO_LARGE`, `QUOTA_EXCEEDED`, `BUSY`. After
+   * these errors no child was added, and the attempt continues. `LOST`; `ABORTED` if the job was cancelled
    */
   waitForChildren(children: readonly ChildJob[]): Promise<void>;
   /**

@@ -4,7 +4,10 @@ import type { Pushed } from "../../../../src/features/queue/machine/deduplicatio
 import type { BulkEntry } from "../../../../src/features/queue/machine/producers.ts";
 import type { FeatureContext } from "./feature.ts";
 
-/** An acknowledgement that a client repeats is counted again, and so is a duplicate in `add`. Jobs that a schedule adds count only when they end. */
+/**
+ * An acknowledgement that a client repeats is counted again, and so is a duplicate in `add`. Jobs that a schedule adds
+ * count only when they end.
+ */
 export function countJobs({ log, count }: FeatureContext): void {
   log.on("queues", (event) => {
     if (event.type !== "command" || event.result.type !== "done") return;

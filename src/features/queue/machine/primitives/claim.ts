@@ -2,8 +2,8 @@
  * The commands for workers that separate taking a job from waiting for one, count attempts themselves, and bring their
  * own rate limit.
  *
- * Such a rate limit is a *throttle*. It has fixed periods, and applies only to the workers that send it, so it ends with
- * the last of them. The limits of `setLimits` are stored, and apply to all workers.
+ * A worker's own rate limit is a *throttle*. It has fixed periods, and applies only to the workers that send it, so it
+ * ends with the last of them. The limits of `setLimits` are stored, and apply to all workers.
  */
 
 import type { AssignedJob, Dated, JobLimits, JobRateLimit, OfJob, OfTaker, OpenJob } from "../../records.ts";
@@ -63,8 +63,8 @@ export const claimCommands = {
   },
 
   /**
-   * Records a taker as idle, unless a job is available. Returns the revision after which its notification comes, or null
-   * if it need not wait. The taker answers the notification with `claim`.
+   * Records a taker as idle, unless a job is available. Returns the revision after which its notification comes, or
+   * null if it need not wait. The taker answers the notification with `claim`.
    */
   awaitJob(state: State, request: OfTaker & { readonly client: string }, context: Context): number | null {
     const queue = openQueue(state, request.queue, context);

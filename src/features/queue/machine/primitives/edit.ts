@@ -29,7 +29,9 @@ export interface RequeueOptions {
 }
 
 export interface TreeRequest extends OfJob {
-  /** `tree` is the job with all its descendants. `pending-children` leaves the job, and all that are active or finished. */
+  /**
+   * `tree` is the job with all its descendants. `pending-children` leaves the job, and all that are active or finished.
+   */
   readonly scope: "job" | "tree" | "pending-children";
 }
 

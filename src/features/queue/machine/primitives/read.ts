@@ -75,7 +75,9 @@ export const readQueries = {
     };
   },
 
-  /** A page of a job's children from the index `first` on, each with its outcome, and the number of all its children. */
+  /**
+   * A page of a job's children from the index `first` on, each with its outcome, and the number of all its children.
+   */
   dependencies(state: State, request: OfJob & { readonly first: number; readonly withResults: boolean }) {
     const children = state.findJob(request)?.children;
     const page: DependencyView[] = [];

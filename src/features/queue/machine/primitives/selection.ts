@@ -8,7 +8,9 @@ export interface Selection extends Pick<OfJob, "queue"> {
   readonly state: JobState;
   /** Selects only the jobs with a priority above 0, or only the others. */
   readonly isPrioritized?: boolean | undefined;
-  /** Waiting and delayed jobs come in the order in which they will start, and others oldest first. This reverses that. */
+  /**
+   * Waiting and delayed jobs come in the order in which they will start, and others oldest first. This reverses that.
+   */
   readonly isReversed?: boolean | undefined;
   /** Selects only the jobs that were added, most recently started, or finished by this time, whichever came last. */
   readonly until?: number | undefined;

@@ -20,7 +20,7 @@ interface Previous {
 }
 
 export interface SeriesRequest extends OfJob {
-  /** What the client has read. Null if the series did not exist. */
+  /** The job that the client has read. Null if the series did not exist. */
   readonly previous: Previous | null;
   /** Given to create or change the series, which replaces a job that has not started. Left out to continue it. */
   readonly template?: string | undefined;

@@ -1,6 +1,6 @@
 /**
- * Clients that send random commands directly to the machine of queues. This covers the commands that only the adapter for
- * BullMQ uses, because BullMQ itself has real timers, and can't run in a simulation.
+ * Clients that send random commands directly to the machine of queues. This covers the commands that only the adapter
+ * for BullMQ uses, because BullMQ itself has real timers, and can't run in a simulation.
  */
 
 import type { CommandOptions } from "../../../../../src/client/options.ts";
