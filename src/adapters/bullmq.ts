@@ -14,7 +14,8 @@
  */
 
 import type { BackendFactory, RedisQueueBackend } from "bullmq";
-import { Client } from "../features/client.ts";
+import type { Client } from "../features/client.ts";
+import { queuesByClient } from "../features/queue/context.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { Backend } from "./bullmq/backend.ts";
 
@@ -42,7 +43,7 @@ export function createBackend(client: Client): BackendFactory<RedisQueueBackend>
       "createBackend needs a client: pass `(await join()).client`, or the result of `await connect()`.",
     );
   }
-  if (Client.queuesOf(client) === undefined) {
+  if (queuesByClient.get(client) === undefined) {
     throw new ConclaveError(
       "NOT_SUPPORTED",
       "A client of etcd has no queues. Use `join`, or `connect` to Conclave's nodes.",

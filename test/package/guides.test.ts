@@ -95,10 +95,9 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/guides/how-to/replace-bullmq.md": [
     {
       begin: "// conclave.mjs",
-      after: 'await import("./main.js");',
+      after: 'await import("./main.cjs");',
       before: `import { writeFileSync } from "node:fs";
-        writeFileSync("package.json", "{}");
-        writeFileSync("main.js", 'new (require("bullmq").Queue)("a").add("b").then(({ id }) => console.log("job", id));');`,
+        writeFileSync("main.cjs", 'new (require("bullmq").Queue)("a").add("b").then(({ id }) => console.log("job", id));');`,
       check: (_url, running) => running.text(/^job 1$/m),
     },
   ],

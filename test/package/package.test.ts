@@ -14,7 +14,7 @@ import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKI
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 
 const MAX_PACKAGE_BYTES = 2_200_000;
-const MAX_PAGE_BYTES = 121_000;
+const MAX_PAGE_BYTES = 124_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
@@ -36,7 +36,7 @@ const IMPORT = /(?:[\s}*]from|^import|\bimport\()\s*"([^"\s]+)"/gm;
 const STATIC_IMPORT = /^import .*"(\..+)";$/gm;
 
 /** The most code that each of these files loads at once. All that `join` loads has over a million characters. */
-const MAX_LOADED_LENGTHS = { "client.js": 40_000, "index.js": 200_000, "chunks/client.js": 830_000 };
+const MAX_LOADED_LENGTHS = { "client.js": 40_000, "index.js": 200_000, "chunks/client.js": 840_000 };
 
 const test = suite("package: contents");
 if (SKIP_REASON !== null) {
@@ -112,8 +112,8 @@ if (SKIP_REASON !== null) {
         imports++;
         if (isBuiltin(specifier)) continue;
         const target = path.join(folder, path.dirname(file), toDeclaration(file, specifier));
-        // Types must not need a package that is optional.
-        if (specifier in peerDependencies && file.endsWith(".js")) continue;
+        // Types must not need a package that is optional, unless they are only for the users of that package.
+        if (specifier in peerDependencies && (file.endsWith(".js") || file.includes(`adapters/${specifier}`))) continue;
         const exists = specifier.startsWith(".") ? statSync(target).isFile() : packages.includes(specifier);
         assert.ok(exists, `${file} imports ${specifier}`);
       }

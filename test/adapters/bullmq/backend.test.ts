@@ -9,8 +9,7 @@ import * as path from "node:path";
 import { FlowProducer, type Job, type Processor, Queue, QueueEvents, Worker, type WorkerOptions } from "bullmq";
 import * as assert from "uvu/assert";
 import { createBackend } from "../../../src/adapters/bullmq.ts";
-import { Client } from "../../../src/features/client.ts";
-import type { QueueClientOptions } from "../../../src/features/queue/context.ts";
+import { type QueueClientOptions, queuesByClient } from "../../../src/features/queue/context.ts";
 import { type JoinOptions, join } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
@@ -39,7 +38,7 @@ async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
   const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false, ...options });
   const { client } = node;
   const calls: string[] = [];
-  const queues = Client.queuesOf(client) as QueueClientOptions;
+  const queues = queuesByClient.get(client) as QueueClientOptions;
   const hooks = new Map<string, Hook>();
   const methods = Object.entries(queues.machine()).map(([name, call]) => [
     name,
