@@ -203,7 +203,7 @@ test.slow("a flow grows to 10,000 jobs, whose parent reads its children in pages
   assert.equal([answer?.count, Number(answer?.page.length) < 2_500], [9_990, true]);
 });
 
-test.slow("children are added once, wherever the connection or the leader fails", () =>
+test.virtual.slow("children are added once, wherever the connection or the leader fails", () =>
   withClients(async ([client], cluster) => {
     const queue = client.queue("faults", { visibilityTimeoutMs: 20_000 });
     const outcomes = new Set<string>();
