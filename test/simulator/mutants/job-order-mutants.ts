@@ -27,7 +27,11 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     ...BURSTS,
     caughtBy: ["order-kept"],
     edits: [
-      { file: "features/queue/machine/wake.ts", find: "reserved === undefined || keepsPosition(job) ?", replace: "true ?" },
+      {
+        file: "features/queue/machine/wake.ts",
+        find: "reserved === undefined || keepsPosition(job) ?",
+        replace: "true ?",
+      },
     ],
   },
   {

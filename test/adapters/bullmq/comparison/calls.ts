@@ -204,7 +204,10 @@ const TOPICS: Readonly<Record<Topic, Record<string, CallType>>> = {
     changeDelay: onJob(["delayed"], 3, delay, ({ job }, ms) => job.changeDelay(ms)),
     updateData: onJob(STATES, 2, value, ({ job }, data) => job.updateData(data)),
     updateProgress: onJob(STATES, 2, value, ({ job }, progress) => job.updateProgress(progress as number)),
-    log: onJob(STATES, 5, one("", "one", "two"), ({ side, queue, job }, line) => { side.logged.add(queue.toKey(job.id as string)); return job.log(line); }),
+    log: onJob(STATES, 5, one("", "one", "two"), ({ side, queue, job }, line) => {
+      side.logged.add(queue.toKey(job.id as string));
+      return job.log(line);
+    }),
     clearLogs: onJob(STATES, 1, one(undefined, 1, 2), ({ job }, keep) => job.clearLogs(keep)),
     getJobLogs: onJob(STATES, 2, fc.tuple(index, index, flag), ({ job, queue }, range) =>
       queue.getJobLogs(job.id as string, ...range),
