@@ -191,6 +191,8 @@ export class Fetcher {
         const ahead =
           filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, MAX_TAKE_COUNT - labels.length);
         const { jobs, hasMore, throttledMs } = await this.#claim([...labels, ...ahead], signal);
+        // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
+        await new Promise<void>(this.#link.defer);
         for (const [i, request] of requests.splice(0, jobs.length).entries())
           this.#deliver(jobs[i] as ClaimedJob, request);
         if (jobs.length > labels.length) this.#ahead.keep(jobs.slice(labels.length));

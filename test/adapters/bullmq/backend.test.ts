@@ -211,6 +211,21 @@ test("a worker fills its slots with one command, and gives back the jobs for slo
   assert.equal([next?.id, next?.attemptsStarted], ["13", 0]);
 });
 
+test("add resolves before its job starts, even if the worker's request shares its commit", async () => {
+  await using system = await start();
+  const { queue, work } = system;
+  const worker = work(null);
+  const order: string[] = [];
+  worker.on("active", () => order.push("started"));
+  await queue.resume(); // Opens the session.
+  // The worker's request leaves in the same turn of the event loop, just after the job.
+  const added = new Promise((resolve) => setImmediate(resolve)).then(
+    async () => (await queue.add("a", {})) && order.push("added"),
+  );
+  await Promise.all([added, worker.getNextJob("token", { block: false })]);
+  assert.equal(order, ["added", "started"]);
+});
+
 test("calls of add share a command, and an invalid job fails alone", async () => {
   await using system = await start();
   const { queue, calls } = system;

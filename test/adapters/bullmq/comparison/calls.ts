@@ -7,7 +7,7 @@ import { DEDUPLICATION_IDS, HOUR_MS, type QueueObjects, type Side, STATES, type 
 /** The time by which the program's clock advances with each call. */
 export const TICK_MS = 10;
 
-/** What a call acts on. `job` is set for the calls that have `states`. */
+/** The subject of a call. `job` is set for the calls that have `states`. */
 export interface Target extends Pick<QueueObjects, "queue" | "worker"> {
   readonly side: Side;
   readonly job: Job;
