@@ -323,13 +323,14 @@ test.slow("when the quota is used up, add fails, and workers finish every job", 
 test("a worker that has lost its lock can't end the next attempt, and a job that stalls too often fails", async () => {
   await using system = await start();
   const { queue, work, listen } = system;
-  const [events, manual] = [listen(), work(null, { lockDuration: 200, maxStalledCount: 1 })];
+  const [events, manual] = [listen(), work(null, { maxStalledCount: 1 })];
   await queue.add("a", {}, { attempts: 5 });
-  const [first] = await Promise.all([manual.getNextJob("one"), once(events, "stalled")]);
-  const stalledAgain = once(events, "stalled");
-  await manual.getNextJob("two");
+  const stall = (job: Job, token: string) => Promise.all([once(events, "stalled"), job.extendLock(token, 10)]);
+  const first = await manual.getNextJob("one");
+  await stall(first, "one");
+  const second = await manual.getNextJob("two");
   assert.is.not(await codeOf(first.moveToCompleted("late", "one")), "succeeds");
-  await stalledAgain;
+  await stall(second, "two");
   const [job] = await once(
     work(async () => assert.unreachable()),
     "failed",
