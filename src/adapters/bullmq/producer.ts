@@ -90,7 +90,7 @@ export abstract class Producer extends Getters {
   #openBatch(): Batch {
     const jobs: LinkedEntry[] = [];
     const added = this.link.sendInTurn(async (machine, release) => {
-      await undefined;
+      await undefined; // Lets the other calls of this tick join the batch.
       if (this.#batch?.jobs === jobs) this.#batch = undefined;
       const adding = machine.add({ queue: this.queue, jobs });
       release();
@@ -100,7 +100,7 @@ export abstract class Producer extends Getters {
     return this.#batch;
   }
 
-  /** As with Redis, a job that can't be added does not keep the others from being added. */
+  /** As with Redis, a missing parent does not keep the other jobs out. Any other error ends the call at its batch. */
   async addJobs(
     jobs: { job: JobJson; jobId: string }[],
     onAdded?: (index: number, id: string) => void,
