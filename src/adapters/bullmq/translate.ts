@@ -19,6 +19,7 @@ import {
   STACK_SEPARATOR,
   withoutUndefined,
 } from "../../features/queue/records.ts";
+import { shorten } from "../../platform/errors.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 
 export const DEFAULT_PREFIX = "bull";
@@ -194,8 +195,9 @@ export function toFailure(fields: { readonly failedReason?: unknown; readonly st
   };
 }
 
+/** Like `shorten`, but the "…" counts toward the length, which the cluster checks. */
 export const cut = (text: string, maxLength: number): string =>
-  (text.length <= maxLength ? text : `${text.slice(0, maxLength - 1)}…`).toWellFormed();
+  shorten(text, text.length > maxLength ? maxLength - 1 : maxLength);
 
 /** Converts a range as Redis takes it: `end` is included, and a negative index counts from the end. */
 export function toRange(start: number, end: number, count: number): { readonly skip: number; readonly limit: number } {
