@@ -117,7 +117,7 @@ const BLOCKING = /\b(?!(?:trace|hkdf|generateKeyPair|query|request)Sync\b)\w+Syn
 /** The files that may block, each with the beginnings of the paths that may import it. */
 const BLOCKING_FILES: Readonly<Record<string, readonly string[]>> = {
   "join/thread/exit.ts": ["join/thread/start.ts"], // Only while the process exits.
-  "platform/runtime/direct-disk.ts": ["tools/cli/", "join/thread/serve.ts"],
+  "platform/runtime/disk/direct-disk.ts": ["tools/cli/", "join/thread/serve.ts"],
   // test/join/stalled-disk.test.ts checks that `join` and `connect` use its other function.
   "platform/security/secret-files.ts": ["platform/security/", "join/environment.ts"],
 };
@@ -206,13 +206,13 @@ test("the Raft core imports nothing from other folders or packages", () => {
 const PURE_IMPORTS = [
   "platform/byte-size.ts",
   ...["platform/brand.ts", "platform/errors.ts", "platform/limits.ts", "platform/options.ts", "platform/stack.ts"],
-  ...["platform/codec/", "platform/runtime/tree.ts", "platform/security/rights.ts"],
+  ...["platform/codec/", "platform/runtime/collections/tree.ts", "platform/security/rights.ts"],
   ...["raft/", "transport/protocol/", "transport/link/hello.ts", "valibot"],
 ];
 /** Further imports of single files. None of them can influence the state. */
 const MACHINE_EXCEPTIONS: Readonly<Record<string, string>> = {
   "machine/digest.ts": "node:crypto",
-  "machine/command-runner.ts": "platform/runtime/tracing.ts",
+  "machine/command-runner.ts": "platform/runtime/process/tracing.ts",
   "features/key-value/checks.ts": "client/options.ts",
 };
 

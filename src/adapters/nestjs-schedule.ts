@@ -26,7 +26,7 @@ import {
 import { isName } from "../features/shared/checks.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
-import { sleep } from "../platform/runtime/abort.ts";
+import { sleep } from "../platform/runtime/async/abort.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
 import type { EtcdClient } from "./etcd/client.ts";
 

@@ -23,7 +23,7 @@ import {
 } from "../features/schedule/client.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
-import { bindCallbacks } from "../platform/runtime/async-context.ts";
+import { bindCallbacks } from "../platform/runtime/async/async-context.ts";
 import { toDate } from "../platform/runtime/clock.ts";
 import type { EtcdClient } from "./etcd/client.ts";
 

@@ -13,7 +13,7 @@
 import { actors } from "../features/actors/machine/machine.ts";
 import { Rejection } from "../machine/typed/definition.ts";
 import { ConclaveError, messageOf } from "../platform/errors.ts";
-import { type TraceContexts, type TracingChannel, tracing } from "../platform/runtime/tracing.ts";
+import { type TraceContexts, type TracingChannel, tracing } from "../platform/runtime/process/tracing.ts";
 
 interface Context {
   getValue(key: symbol): unknown;

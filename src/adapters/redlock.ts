@@ -23,7 +23,7 @@ import { brandClass } from "../platform/brand.ts";
 import { hasCode, invalidArgument, messageOf } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
-import { sleep } from "../platform/runtime/abort.ts";
+import { sleep } from "../platform/runtime/async/abort.ts";
 import { standardClock, standardRandom } from "../platform/runtime/clock.ts";
 
 /** `using` extends a lock no more often than this, whatever its threshold. */

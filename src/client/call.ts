@@ -1,9 +1,9 @@
 /** Tracks the pending calls of a client. A call ends exactly once: with a result, at its deadline, or by an abort. */
 
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
-import { onAbort } from "../platform/runtime/abort.ts";
-import { Alarm } from "../platform/runtime/alarm.ts";
-import { List, type ListNode } from "../platform/runtime/collections.ts";
+import { onAbort } from "../platform/runtime/async/abort.ts";
+import { Alarm } from "../platform/runtime/async/alarm.ts";
+import { List, type ListNode } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { abortedError, closedError } from "./errors.ts";
 

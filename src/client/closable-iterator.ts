@@ -1,7 +1,7 @@
 /** Async iterators whose `return` takes effect at once, even while `next` waits. */
 
 import { ConclaveError } from "../platform/errors.ts";
-import { linkAbort } from "../platform/runtime/abort.ts";
+import { linkAbort } from "../platform/runtime/async/abort.ts";
 
 const RETURNED = new ConclaveError("ABORTED", "The consumer ended the iteration.");
 

@@ -9,7 +9,7 @@ import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
 import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
 import { isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { TraceContexts } from "../platform/runtime/tracing.ts";
+import type { TraceContexts } from "../platform/runtime/process/tracing.ts";
 import { fitsInBatch } from "../transport/protocol/batch-limits.ts";
 import { type CommandBatch, encodeBatch, isTraceparent, sessionSecretOf } from "../transport/protocol/entry.ts";
 import { decodeOutcomes, type Outcome } from "../transport/protocol/outcome.ts";

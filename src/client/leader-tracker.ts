@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError } from "../platform/errors.ts";
-import { Alarm } from "../platform/runtime/alarm.ts";
+import { Alarm } from "../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { Closing } from "../transport/link/index.ts";
 import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/mailbox/index.ts";

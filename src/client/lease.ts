@@ -13,10 +13,10 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { ConclaveError, hasCode } from "../platform/errors.ts";
-import { exposeSignal, linkAbort } from "../platform/runtime/abort.ts";
-import { ShortLivedSet } from "../platform/runtime/collections.ts";
+import { exposeSignal, linkAbort } from "../platform/runtime/async/abort.ts";
+import { ShortLivedSet } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
-import { MAX_BLOCK_MS, warn } from "../platform/runtime/warning.ts";
+import { MAX_BLOCK_MS, warn } from "../platform/runtime/process/warning.ts";
 import type { Lease } from "./options.ts";
 
 /** The fraction by which the client's clock may run slower than the leader's clock. */

@@ -6,7 +6,7 @@
 import { ByteReader } from "../platform/codec/bytes.ts";
 import { busy, ConclaveError, hasCode, invalidArgument } from "../platform/errors.ts";
 import { Backoff, isRetryable } from "../platform/retry.ts";
-import { isAborted, linkAbort } from "../platform/runtime/abort.ts";
+import { isAborted, linkAbort } from "../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import {
   decodeLeaseResult,

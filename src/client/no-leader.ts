@@ -1,7 +1,7 @@
 /** Explains why a client has found no leader, and decides whether its secret is the reason. */
 
 import { ConclaveError } from "../platform/errors.ts";
-import { warn } from "../platform/runtime/warning.ts";
+import { warn } from "../platform/runtime/process/warning.ts";
 import { isRejectionCode, REJECTION_CODES, REVOKED, type RejectionCode } from "../platform/security/security.ts";
 import type { Search, Source } from "./leader-search.ts";
 

@@ -7,9 +7,9 @@
 
 import { decodeUntrusted } from "../platform/codec/value-codec.ts";
 import type { OptionTypes } from "../platform/options.ts";
-import { onAbort } from "../platform/runtime/abort.ts";
-import { Alarm } from "../platform/runtime/alarm.ts";
-import { bindContext } from "../platform/runtime/async-context.ts";
+import { onAbort } from "../platform/runtime/async/abort.ts";
+import { Alarm } from "../platform/runtime/async/alarm.ts";
+import { bindContext } from "../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { TopicNotification } from "../transport/protocol/topics.ts";
 import { callListener } from "./call-listener.ts";

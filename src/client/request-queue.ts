@@ -9,9 +9,9 @@
 import { ConclaveError, hasCode, retryAfterMs } from "../platform/errors.ts";
 import { MAX_CLIENT_BATCH_BYTES, MAX_CLIENT_WINDOW_BYTES } from "../platform/limits.ts";
 import { Backoff, isNodeFault, isRetryable, mayHaveEffect } from "../platform/retry.ts";
-import { Alarm } from "../platform/runtime/alarm.ts";
+import { Alarm } from "../platform/runtime/async/alarm.ts";
 import { runSoon } from "../platform/runtime/clock.ts";
-import { List, type ListNode } from "../platform/runtime/collections.ts";
+import { List, type ListNode } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { AskOptions } from "../transport/mailbox/index.ts";
 import { ANSWER_TYPES, type AnswerTo, type NodeRequest } from "../transport/protocol/node.ts";

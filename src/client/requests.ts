@@ -2,7 +2,7 @@
  * Sends single requests to the nodes, and creates the queues for requests that must stay in order or share messages.
  */
 
-import { List } from "../platform/runtime/collections.ts";
+import { List } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { AnswerTo, NodeRequest } from "../transport/protocol/node.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";

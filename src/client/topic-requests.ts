@@ -4,7 +4,7 @@ import { hasCode, retryAfterMs } from "../platform/errors.ts";
 import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import { warn } from "../platform/runtime/warning.ts";
+import { warn } from "../platform/runtime/process/warning.ts";
 import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
 import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
 import { type CallStart, Calls, type CallsOptions, type OpenOptions } from "./call.ts";

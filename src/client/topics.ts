@@ -6,8 +6,8 @@ import { decodeUntrusted, encodeValue, MIN_REJECTED_BYTES } from "../platform/co
 import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../platform/limits.ts";
 import type { OptionTypes } from "../platform/options.ts";
-import { onAbort } from "../platform/runtime/abort.ts";
-import { bindCallbacks } from "../platform/runtime/async-context.ts";
+import { onAbort } from "../platform/runtime/async/abort.ts";
+import { bindCallbacks } from "../platform/runtime/async/async-context.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {

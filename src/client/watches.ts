@@ -6,7 +6,7 @@
 
 import { hasCode } from "../platform/errors.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
-import { linkAbort } from "../platform/runtime/abort.ts";
+import { linkAbort } from "../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";

@@ -3,8 +3,8 @@
 import { machineOf } from "../features/machines.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import { resolver as realResolver } from "../platform/runtime/network/resolver.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
-import { resolver as realResolver } from "../platform/runtime/resolver.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import { startClusterOfReplicas } from "../server/discovery/bootstrap.ts";
 import { parseDiscover } from "../server/discovery/search.ts";

@@ -4,7 +4,7 @@ import { type Client, connect as connectToAddresses } from "../client.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "../features/options.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
-import { bindCallbacks, withoutContext } from "../platform/runtime/async-context.ts";
+import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import { connectToOneHost } from "./one-host/client.ts";
 import type { FollowOptions } from "./options.ts";

@@ -5,9 +5,9 @@
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
-import { bindCallbacks, withoutContext } from "../platform/runtime/async-context.ts";
+import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
-import { warn } from "../platform/runtime/warning.ts";
+import { warn } from "../platform/runtime/process/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";

@@ -2,7 +2,7 @@
 
 import { Client } from "../features/client.ts";
 import { type Network, NO_SOCKET } from "../platform/runtime/environment.ts";
-import { readOptionalVariable } from "../platform/runtime/permissions.ts";
+import { readOptionalVariable } from "../platform/runtime/process/permissions.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { FOLLOWER_STATUS, NODE_ID, NODE_URL } from "./takeover/node.ts";

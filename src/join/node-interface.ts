@@ -4,8 +4,8 @@ import type { NodeStatus } from "../client.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import type { Environment, Network } from "../platform/runtime/environment.ts";
-import type { Loopback } from "../platform/runtime/loopback.ts";
-import type { SharedNetwork } from "../platform/runtime/shared-server.ts";
+import type { Loopback } from "../platform/runtime/network/loopback.ts";
+import type { SharedNetwork } from "../platform/runtime/network/shared-server.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
 

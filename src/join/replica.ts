@@ -3,11 +3,11 @@
 import type { Config } from "../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
-import { sleep } from "../platform/runtime/abort.ts";
+import { sleep } from "../platform/runtime/async/abort.ts";
 import type { Environment, Random, Resolver } from "../platform/runtime/environment.ts";
-import { requirePermissions } from "../platform/runtime/permissions.ts";
+import { resolver as realResolver } from "../platform/runtime/network/resolver.ts";
+import { requirePermissions } from "../platform/runtime/process/permissions.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
-import { resolver as realResolver } from "../platform/runtime/resolver.ts";
 import { redact } from "../platform/security/redact.ts";
 import {
   hostIn,

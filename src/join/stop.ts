@@ -1,7 +1,7 @@
 /** Makes a replica give its vote away before its process ends. If that fails, the replica emits `vote-kept`. */
 
+import { onProcessStop } from "../platform/runtime/process/signals.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
-import { onProcessStop } from "../platform/runtime/signals.ts";
 import { harmless } from "../transport/mailbox/index.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";

@@ -1,6 +1,6 @@
 /** The sessions of all clients, which are part of the replicated state. `session.ts` describes a single session. */
 
-import { emptyTree } from "../platform/runtime/tree.ts";
+import { emptyTree } from "../platform/runtime/collections/tree.ts";
 import type { Principal } from "../platform/security/rights.ts";
 import { type CommandBatch, processOf } from "../transport/protocol/entry.ts";
 import type { Outcome } from "../transport/protocol/outcome.ts";

@@ -1,7 +1,7 @@
 /** Retries: the table that says for each error code whether to try again, and the back-off that says when. */
 
 import { ConclaveError, type ErrorCode, retryAfterMs } from "./errors.ts";
-import { isAborted, sleep } from "./runtime/abort.ts";
+import { isAborted, sleep } from "./runtime/async/abort.ts";
 import type { ClientEnvironment } from "./runtime/environment.ts";
 
 /**

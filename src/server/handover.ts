@@ -1,6 +1,6 @@
 /** Passes leadership on before a node stops, so that the cluster needs no election timeout. */
 
-import { sleep } from "../platform/runtime/abort.ts";
+import { sleep } from "../platform/runtime/async/abort.ts";
 import { getConfiguration, getVoters, hasQuorum } from "../raft/index.ts";
 import type { NodeContext } from "./context.ts";
 

@@ -7,7 +7,7 @@
  */
 
 import type { MachineWarning } from "../machine/index.ts";
-import { Alarm } from "../platform/runtime/alarm.ts";
+import { Alarm } from "../platform/runtime/async/alarm.ts";
 import type { Entry } from "../raft/index.ts";
 import type { NodeContext } from "./context.ts";
 

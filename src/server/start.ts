@@ -3,7 +3,7 @@
  */
 
 import type { ConclaveError } from "../platform/errors.ts";
-import { sleep } from "../platform/runtime/abort.ts";
+import { sleep } from "../platform/runtime/async/abort.ts";
 import type { Disk, FolderLock } from "../platform/runtime/environment.ts";
 import { fenceDisk, IdentityFile, toDiskError, waitForDescriptors } from "../storage/index.ts";
 import { harmless, normalUrl } from "../transport/mailbox/index.ts";

@@ -3,7 +3,7 @@
  * connections. An operation that fails for this reason has had no effect, so it is safe to repeat.
  */
 
-import { sleep } from "../platform/runtime/abort.ts";
+import { sleep } from "../platform/runtime/async/abort.ts";
 import type { Clock, Disk } from "../platform/runtime/environment.ts";
 import { isNoDescriptorError } from "./files.ts";
 

@@ -11,7 +11,7 @@
  * | `payloads-0000000000000042-TAG` | data, results and stacks of jobs, which snapshots refer to. With `.part`: being received | `payload-format.ts` |
  * | `new-cluster-ID.snap` | the first snapshot of a forced new cluster | `force-new-cluster.ts` |
  * | `diverged-0000000000000042` | empty: the state of this node differed from that of the majority at entry 42, so the node does not start | `snapshot-store.ts` |
- * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/data-lock.ts` |
+ * | `lock`, `lock.*` | the process that uses the directory | `platform/runtime/disk/data-lock.ts` |
  * | `*.new` | a file that is being written, or that a crash has left unfinished | |
  *
  * A backup is a file of its own: `backup-file.ts`.

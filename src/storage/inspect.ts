@@ -1,8 +1,8 @@
 /** Describes the data directory of a node without changing it and without starting the node. */
 
 import { invalidArgument, messageOf } from "../platform/errors.ts";
+import type { OnProgress } from "../platform/runtime/async/progress.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
-import type { OnProgress } from "../platform/runtime/progress.ts";
 import { readFile, toDiskError } from "./files.ts";
 import { clusterSaltOf, type NodeIdentity, nodeSaltOf, readIdentity } from "./identity.ts";
 import {

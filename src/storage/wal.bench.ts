@@ -5,9 +5,9 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { bench, do_not_optimize, group } from "mitata";
 import { standardClock } from "../platform/runtime/clock.ts";
-import { disk as realDisk } from "../platform/runtime/disk.ts";
+import { disk as realDisk } from "../platform/runtime/disk/disk.ts";
+import { MemoryDisk } from "../platform/runtime/disk/memory-disk.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
-import { MemoryDisk } from "../platform/runtime/memory-disk.ts";
 import { RESERVE_BYTES, Wal } from "./wal.ts";
 import { type Batch, encodeFrame } from "./wal-format.ts";
 

@@ -15,7 +15,7 @@ import {
 import * as assert from "uvu/assert";
 import { recordSpans } from "../../src/adapters/opentelemetry.ts";
 import { defineActor, type Job, join } from "../../src/index.ts";
-import { tracing } from "../../src/platform/runtime/tracing.ts";
+import { tracing } from "../../src/platform/runtime/process/tracing.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { whenAborted } from "../features/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";

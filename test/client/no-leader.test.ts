@@ -7,7 +7,7 @@ import { WebSocket } from "ws";
 import { createSearch, stepSearch } from "../../src/client/leader-search.ts";
 import { noLeaderError } from "../../src/client/no-leader.ts";
 import { type ConnectOptions, realEnvironment } from "../../src/index.ts";
-import { network as browserNetwork } from "../../src/platform/runtime/browser-network.ts";
+import { network as browserNetwork } from "../../src/platform/runtime/network/browser-network.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { suite } from "../support/suite.ts";

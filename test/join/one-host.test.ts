@@ -21,7 +21,7 @@ import {
 } from "../../src/index.ts";
 import { offerSecret, requestSecret } from "../../src/join/one-host/secret-exchange.ts";
 import { Takeover } from "../../src/join/takeover/takeover.ts";
-import { findOwner, lockFolder } from "../../src/platform/runtime/data-lock.ts";
+import { findOwner, lockFolder } from "../../src/platform/runtime/disk/data-lock.ts";
 import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { joinWithHooks } from "../../src/join/join.ts";
-import type { StopActions } from "../../src/platform/runtime/signals.ts";
+import type { StopActions } from "../../src/platform/runtime/process/signals.ts";
 import { addressOf, getVoters, type Replicas, until, withReplicas } from "../server/discovery/replicas.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

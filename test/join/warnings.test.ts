@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { warnOfFailures } from "../../src/join/warnings.ts";
-import { warningOutput } from "../../src/platform/runtime/warning.ts";
+import { warningOutput } from "../../src/platform/runtime/process/warning.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("join: warnings");

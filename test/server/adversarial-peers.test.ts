@@ -10,7 +10,7 @@ import * as process from "node:process";
 import * as assert from "uvu/assert";
 import { type ConnectOptions, connect as connectClient } from "../../src/client.ts";
 import type { Listener } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network.ts";
+import { network } from "../../src/platform/runtime/network/network.ts";
 import { logIndex, term } from "../../src/raft/index.ts";
 import { FIRST_FREE_KIND, join, LinkKind, parseFrames } from "../../src/transport/link/frame.ts";
 import { CloseCode } from "../../src/transport/link/index.ts";

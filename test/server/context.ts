@@ -2,9 +2,9 @@
 
 import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
-import { createAbortableTimers } from "../../src/platform/runtime/abort.ts";
+import { createAbortableTimers } from "../../src/platform/runtime/async/abort.ts";
 import { standardRandom } from "../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import {
   type Configuration,

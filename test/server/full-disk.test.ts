@@ -3,7 +3,7 @@
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { type Client, realEnvironment } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";

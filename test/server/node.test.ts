@@ -5,7 +5,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { realEnvironment } from "../../src/index.ts";
 import { Replica } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/index.ts";
 import type { NodeDelivery, WakeUp } from "../../src/server/delivery-handler.ts";
 import { Recorder } from "../../src/server/monitoring/recorder.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { hasCode, type JoinOptions } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { bootstrap, hasCode, type NodeEvent, realEnvironment } from "../../src/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { startDirectory } from "../../src/server/directory/index.ts";
 import { readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { type Client, type ConclaveError, hasCode, type JoinOptions, type Queue, saveBackup } from "../../src/index.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { DiskSpace } from "../../src/platform/runtime/environment.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { realEnvironment } from "../../src/index.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { withNodes } from "./in-process.ts";

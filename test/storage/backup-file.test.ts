@@ -1,7 +1,7 @@
 /** The format of backups: the name of the cluster, followed by a snapshot. */
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { encodeBackupHeader, readBackup, verifyBackup } from "../../src/storage/backup-file.ts";
 import { clusterSaltOf } from "../../src/storage/identity.ts";
 import { SnapshotStore } from "../../src/storage/index.ts";

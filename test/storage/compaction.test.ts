@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { type Batch, IdentityFile, inspect, SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { runs, suite } from "../support/suite.ts";
 import { batch, entry, FOLDER, logOf, PlainLog, walOptions } from "./plain-log.ts";

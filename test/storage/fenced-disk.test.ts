@@ -1,7 +1,7 @@
 /** Two processes use one log, because another program has deleted the lock of the first. */
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { fenceDisk, Wal } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";

@@ -1,7 +1,7 @@
 /** Files that are replaced atomically have the old content or the new one, whatever happens. */
 
 import * as assert from "uvu/assert";
-import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { readFile, replaceFile, toDiskError } from "../../src/storage/files.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { PayloadHandle } from "../../src/platform/codec/payload.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { type SnapshotReceiver, SnapshotStore, totalBytesOf } from "../../src/storage/index.ts";
 import { codeOf, turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";

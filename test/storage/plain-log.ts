@@ -1,6 +1,6 @@
 /** A simple log in memory, with which tests compare the durable one. */
 
-import type { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import {
   type Batch,
   type EntryId,

@@ -2,7 +2,7 @@
 
 import type { SnapshotPiece } from "../../src/platform/codec/payload.ts";
 import { ConclaveError, hasCode } from "../../src/platform/errors.ts";
-import type { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import type { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { type SnapshotHeader, SnapshotStore } from "../../src/storage/index.ts";
 import { FOLDER } from "./plain-log.ts";
 

@@ -6,8 +6,8 @@ import * as path from "node:path";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteWriter } from "../../src/platform/codec/bytes.ts";
-import { disk as realDisk } from "../../src/platform/runtime/disk.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { disk as realDisk } from "../../src/platform/runtime/disk/disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { readSnapshot, SnapshotStore, verifySnapshot } from "../../src/storage/index.ts";
 import {
   addChunk,

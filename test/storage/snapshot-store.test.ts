@@ -1,7 +1,7 @@
 /** The snapshots of a node: each is complete or does not exist, whatever crash or error interrupts a change. */
 
 import * as assert from "uvu/assert";
-import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { type DiskOperation, MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { SnapshotStore } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";

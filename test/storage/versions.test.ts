@@ -3,7 +3,7 @@
 import { crc32 } from "node:zlib";
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { encodeBackupHeader, IdentityFile, inspect, verifyBackup } from "../../src/storage/index.ts";
 import { suite } from "../support/suite.ts";
 import { batchOf, FOLDER, openLog, SALT } from "./plain-log.ts";

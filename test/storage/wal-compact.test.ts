@@ -5,7 +5,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { type Batch, Wal } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, encodeSegmentHeader, type SegmentHeader } from "../../src/storage/wal-format.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";

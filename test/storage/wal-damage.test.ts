@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { Wal } from "../../src/storage/index.ts";
 import { decodeSegmentHeader, FRAME_HEADER_BYTES } from "../../src/storage/wal-format.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";

@@ -3,7 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { Batch, Wal, WalEntry } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { suite } from "../support/suite.ts";

@@ -13,7 +13,7 @@ import type {
   SocketHandlers,
   Timer,
 } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network.ts";
+import { network } from "../../src/platform/runtime/network/network.ts";
 import { afterTest } from "./suite.ts";
 import { sleep } from "./virtual-time.ts";
 

@@ -2,7 +2,7 @@
 
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
 import type { Clock } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network.ts";
+import { network } from "../../src/platform/runtime/network/network.ts";
 import {
   beginFrame,
   endFrame,

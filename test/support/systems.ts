@@ -5,7 +5,7 @@ import { ByteWriter } from "../../src/platform/codec/bytes.ts";
 import { ConclaveError } from "../../src/platform/errors.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
 import type { ClientEnvironment, Network } from "../../src/platform/runtime/environment.ts";
-import { network } from "../../src/platform/runtime/network.ts";
+import { network } from "../../src/platform/runtime/network/network.ts";
 import {
   type ActorContext,
   type ActorEvent,

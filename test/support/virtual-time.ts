@@ -9,13 +9,13 @@
 
 import { loadCroner } from "../../src/features/schedule/cron.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
-import { disk } from "../../src/platform/runtime/disk.ts";
+import { disk } from "../../src/platform/runtime/disk/disk.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { Clock, Disk, ListenOptions, Network, Random, Timer } from "../../src/platform/runtime/environment.ts";
-import { hostClock } from "../../src/platform/runtime/host-clock.ts";
-import { MemoryDisk } from "../../src/platform/runtime/memory-disk.ts";
-import { MemoryNetwork } from "../../src/platform/runtime/memory-network.ts";
-import { network } from "../../src/platform/runtime/network.ts";
-import { resolver } from "../../src/platform/runtime/resolver.ts";
+import { MemoryNetwork } from "../../src/platform/runtime/network/memory-network.ts";
+import { network } from "../../src/platform/runtime/network/network.ts";
+import { resolver } from "../../src/platform/runtime/network/resolver.ts";
+import { hostClock } from "../../src/platform/runtime/process/host-clock.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { Scheduler } from "../simulator/engine/scheduler.ts";

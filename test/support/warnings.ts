@@ -1,6 +1,6 @@
 /** The warnings of this process. */
 
-import { warningOutput } from "../../src/platform/runtime/warning.ts";
+import { warningOutput } from "../../src/platform/runtime/process/warning.ts";
 import { afterTest } from "./suite.ts";
 
 /**

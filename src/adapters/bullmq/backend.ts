@@ -30,7 +30,7 @@ import { Completions } from "../../features/queue/worker/completions.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { mayHaveEffect } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Machine, Options } from "./connection.ts";
 import { bullError } from "./errors.ts";

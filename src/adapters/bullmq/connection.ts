@@ -13,7 +13,7 @@ import { encodeText } from "../../platform/codec/bytes.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
-import { encodeBase64 } from "../../platform/runtime/http.ts";
+import { encodeBase64 } from "../../platform/runtime/network/http.ts";
 import { createRedisClient } from "./redis-client.ts";
 import { DEFAULT_PREFIX, toQueueName } from "./translate.ts";
 

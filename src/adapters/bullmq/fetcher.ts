@@ -17,7 +17,7 @@ import { translateRejection, translateRejections } from "../../features/shared/r
 import { nextChange } from "../../features/shared/watch-state.ts";
 import { isDamagedPayload } from "../../platform/codec/payload.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import { isDateReplaced, programTimeMs } from "../../platform/runtime/clock.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
 import { JobsAhead } from "./ahead.ts";

@@ -7,10 +7,10 @@ import { abortedError, closedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
-import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/abort.ts";
-import { Alarm } from "../../platform/runtime/alarm.ts";
+import { isAborted, linkAbort, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/http.ts";
+import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/network/http.ts";
 import { EtcdClock } from "./clock.ts";
 
 export interface GatewayOptions {

@@ -45,7 +45,7 @@ import {
 } from "../../features/key-value/transactions.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
-import { isAborted, onAbort, sleep } from "../../platform/runtime/abort.ts";
+import { isAborted, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { dueOf, ExpiryLeases, type SharedLeases, type TimedWrite } from "./expiry.ts";
 import type { Gateway, GatewayCallOptions } from "./gateway.ts";

@@ -11,7 +11,7 @@ import { checkInteger } from "../../features/shared/checks.ts";
 import { watchState } from "../../features/shared/watch-state.ts";
 import { hasCode, invalidArgument } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
-import { linkAbort, onAbort } from "../../platform/runtime/abort.ts";
+import { linkAbort, onAbort } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type EtcdLeases, leaseLost } from "./leases.ts";
 import { decodePlain, type OwnedRecords } from "./owned-records.ts";

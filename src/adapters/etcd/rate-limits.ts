@@ -14,7 +14,7 @@ import { updateRateLimit } from "../../features/rate-limit/machine.ts";
 import { translateRejection } from "../../features/shared/rejections.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { outcomeOf } from "../../platform/retry.ts";
-import { onAbort, sleep } from "../../platform/runtime/abort.ts";
+import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import { checkTimeout, tooManyCalls } from "./gateway.ts";
 import type { EtcdKeyValue, EtcdKeyValueOptions, Plan } from "./key-value.ts";
 

@@ -12,7 +12,7 @@ import type { EntryPage } from "../../features/shared/watch-state.ts";
 import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
-import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
+import { decodeBase64, encodeBase64 } from "../../platform/runtime/network/http.ts";
 import type { Gateway, GatewayCallOptions } from "./gateway.ts";
 
 /** The first character of the keys of locks, leases and key spaces. */

@@ -10,7 +10,7 @@ import { queues } from "../../features/queue/machine/machine.ts";
 import type { Descendant, NewJob } from "../../features/queue/machine/producers.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { busy, shorten } from "../../platform/errors.ts";
-import { linkAbort } from "../../platform/runtime/abort.ts";
+import { linkAbort } from "../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { SharedStorage } from "../../server/options.ts";
 import { decodeCall, encodeCall } from "../../transport/protocol/machine-calls.ts";

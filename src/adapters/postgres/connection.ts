@@ -7,9 +7,9 @@
 import { abortedError } from "../../client/errors.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff } from "../../platform/retry.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
+import { onAbort } from "../../platform/runtime/async/abort.ts";
 import type { Environment, Timer } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Driver, DriverClient, Row } from "./driver.ts";
 import { isConflict, isMissingTable, Timeout, toDatabaseError } from "./errors.ts";
 

@@ -21,7 +21,7 @@ import type {
   SocketHandlers,
   SocketOptions,
 } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { CloseCode } from "../../transport/link/index.ts";
 
 /** Distinguishes a ticket from the hello message with which any other connection begins. */

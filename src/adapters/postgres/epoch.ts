@@ -6,7 +6,7 @@
 
 import type { HeldNodeLock } from "../../join/takeover/takeover.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { onAbort, sleep } from "../../platform/runtime/abort.ts";
+import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Connection } from "./connection.ts";
 import { type Change, type Fence, type FileRange, type FileRow, fenceAfter, type Tables } from "./tables.ts";

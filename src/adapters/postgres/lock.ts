@@ -17,7 +17,7 @@
 
 import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import type { Environment, Network } from "../../platform/runtime/environment.ts";
 import { preferDirectLinks } from "./direct.ts";
 import { ENDED_SILENCE_MS, Epoch, MAX_SILENCE_MS } from "./epoch.ts";

@@ -1,7 +1,7 @@
 /** The table `messages`, which holds the rows of `relay.ts` until their receiver takes them. */
 
 import type { Clock } from "../../platform/runtime/environment.ts";
-import { decodeBase64 } from "../../platform/runtime/http.ts";
+import { decodeBase64 } from "../../platform/runtime/network/http.ts";
 import type { Connection } from "./connection.ts";
 
 export interface OutgoingRow {

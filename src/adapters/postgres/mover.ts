@@ -15,10 +15,10 @@ import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.t
 import { hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { isRetryable } from "../../platform/retry.ts";
-import { onAbort, sleep } from "../../platform/runtime/abort.ts";
+import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
-import { decodeBase64 } from "../../platform/runtime/http.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { decodeBase64 } from "../../platform/runtime/network/http.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { isTraceparent } from "../../transport/protocol/entry.ts";
 import { FIRST_COMMIT_DELAY_MS, type OutboxPage, type OutboxRow, type OutboxTable, type RowMark } from "./outbox.ts";
 

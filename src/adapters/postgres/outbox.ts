@@ -10,7 +10,7 @@ import { MAX_DATA_BYTES } from "../../features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { decodeBase64, encodeBase64 } from "../../platform/runtime/http.ts";
+import { decodeBase64, encodeBase64 } from "../../platform/runtime/network/http.ts";
 import type { Connection } from "./connection.ts";
 import { standbyError } from "./errors.ts";
 import { executeIn } from "./transaction.ts";

@@ -4,8 +4,8 @@
  */
 
 import { ByteWriter } from "../../platform/codec/bytes.ts";
+import { type Resolvers, withResolvers } from "../../platform/runtime/async/resolvers.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
-import { type Resolvers, withResolvers } from "../../platform/runtime/resolvers.ts";
 import type { Epoch } from "./epoch.ts";
 import type { FileRange } from "./tables.ts";
 

@@ -8,7 +8,7 @@
  */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import type {
   AcceptedSocket,
   Clock,
@@ -17,7 +17,7 @@ import type {
   SocketHandlers,
   Timer,
 } from "../../platform/runtime/environment.ts";
-import type { MemoryListener } from "../../platform/runtime/memory-network.ts";
+import type { MemoryListener } from "../../platform/runtime/network/memory-network.ts";
 import type { Channel } from "../../platform/security/admission.ts";
 import { CloseCode, isKeepAlive } from "../../transport/link/index.ts";
 import type { MessageTable, OutgoingRow } from "./messages.ts";

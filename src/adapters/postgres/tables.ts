@@ -12,7 +12,7 @@
 
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
-import { decodeBase64 } from "../../platform/runtime/http.ts";
+import { decodeBase64 } from "../../platform/runtime/network/http.ts";
 import { redact } from "../../platform/security/redact.ts";
 import { Connection, SESSION_LOCK } from "./connection.ts";
 import type { Driver } from "./driver.ts";

@@ -1,6 +1,6 @@
 /** The adapter of one namespace. It extends Socket.IO's own, which knows only the sockets of its server. */
 
-import { bindCallbacks } from "../../platform/runtime/async-context.ts";
+import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
 import type { RestoredSession } from "./history.ts";
 import type { Request, Room, Session, Target } from "./messages.ts";
 import type { AnswerHandlers, Replies, ServerGroup } from "./server-group.ts";

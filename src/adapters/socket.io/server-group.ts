@@ -5,7 +5,7 @@ import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { History, type HistoryOptions, type RestoredSession } from "./history.ts";
 import {
   decode,

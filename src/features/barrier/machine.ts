@@ -6,7 +6,7 @@
 import { sizeOfText } from "../../machine/size.ts";
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../machine/typed/definition.ts";
 import { NO_NAME, type Table, Tables } from "../../machine/typed/tables.ts";
-import { emptyTree } from "../../platform/runtime/tree.ts";
+import { emptyTree } from "../../platform/runtime/collections/tree.ts";
 import { args, COUNT, integer, NAME } from "../shared/arguments.ts";
 import { invalid, joinNames } from "../shared/checks.ts";
 import { maxRecentCount } from "../shared/recent-results.ts";

@@ -3,7 +3,7 @@
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { packPieces } from "../../machine/pieces.ts";
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
-import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
+import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { type Change, readChange, writeChange } from "./answers.ts";
 import { readValue, Tag, type Value, writeValue } from "./payloads.ts";
 import type { StoredEntry } from "./plan.ts";

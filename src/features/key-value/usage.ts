@@ -3,7 +3,7 @@
 import { COLON, sizeOfDeferred } from "../../machine/deferred-sizes.ts";
 import type { Share } from "../../machine/quota.ts";
 import { BINARY_BYTES, sizeOfText } from "../../machine/size.ts";
-import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
+import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { nameOf } from "../shared/checks.ts";
 import { hasTwoByteText, type StoredEntry } from "./plan.ts";
 import { groupOf } from "./spaces.ts";

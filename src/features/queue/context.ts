@@ -3,7 +3,7 @@
 import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import type { CallOrder } from "./caller/call-order.ts";
 import type { JobWatches } from "./caller/job-watches.ts";
 import type { queues } from "./machine/machine.ts";

@@ -6,8 +6,8 @@
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
-import { bindCallbacks } from "../../platform/runtime/async-context.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
+import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import type { Clock, Random } from "../../platform/runtime/environment.ts";
 import type { Lock } from "../lock/client.ts";

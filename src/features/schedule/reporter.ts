@@ -2,7 +2,7 @@
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { formatTime } from "../../platform/runtime/clock.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 
 /** The messages. Each completes the sentence `The run of the job "name" for <time> …`. */

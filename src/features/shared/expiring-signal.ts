@@ -3,7 +3,7 @@
  * late.
  */
 
-import { exposeSignal, linkAbort } from "../../platform/runtime/abort.ts";
+import { exposeSignal, linkAbort } from "../../platform/runtime/async/abort.ts";
 import type { Clock, Timer } from "../../platform/runtime/environment.ts";
 
 /**

@@ -2,7 +2,7 @@
 
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 
 /** The maximum number of `cause` links to follow, because causes can form a cycle. */

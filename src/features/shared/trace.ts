@@ -1,8 +1,8 @@
 /** Traces the time for which a client holds a lock. */
 
 import { hasCode } from "../../platform/errors.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
-import type { TracingChannel } from "../../platform/runtime/tracing.ts";
+import { onAbort } from "../../platform/runtime/async/abort.ts";
+import type { TracingChannel } from "../../platform/runtime/process/tracing.ts";
 
 /** Traces a span that ends when the holder's signal is aborted. The span has failed unless the reason is `RELEASED`. */
 export function traceUntilAborted<Context extends object>(

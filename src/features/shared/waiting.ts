@@ -2,7 +2,7 @@
 
 import { abortedError } from "../../client/errors.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
-import { linkAbort, onAbort } from "../../platform/runtime/abort.ts";
+import { linkAbort, onAbort } from "../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 
 interface WaitOptions {

@@ -1,7 +1,7 @@
 /** The clients with which scripts and commands reach the node of one host. */
 
 import type { Client } from "../../features/client.ts";
-import { beforePause } from "../../platform/runtime/signals.ts";
+import { beforePause } from "../../platform/runtime/process/signals.ts";
 import type { FollowOptions } from "../options.ts";
 import { followNode } from "../takeover/client.ts";
 import { type CommandOptions, noDataError } from "../takeover/data.ts";

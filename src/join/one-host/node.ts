@@ -1,7 +1,7 @@
 /** The node of one host: a cluster with one voter, which listens on a port that the system chooses. */
 
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { toDiskError } from "../../storage/index.ts";
 import { startEmbeddedNode, startOnThisThread } from "../embedded-node.ts";

@@ -10,11 +10,11 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
-import { parseOwner } from "../../platform/runtime/data-lock.ts";
-import { claimOwnership, type Owner, ownerState, waitForOwner } from "../../platform/runtime/data-lock-owner.ts";
-import { retryWhileInUse } from "../../platform/runtime/folders.ts";
+import { parseOwner } from "../../platform/runtime/disk/data-lock.ts";
+import { claimOwnership, type Owner, ownerState, waitForOwner } from "../../platform/runtime/disk/data-lock-owner.ts";
+import { retryWhileInUse } from "../../platform/runtime/disk/folders.ts";
 import type { ProcessWatch } from "../../server/options.ts";
 
 const FILE = /^live\.([\w-]+)(?:\.socket|\.listen)?$/;

@@ -10,8 +10,8 @@
 import { createHash, randomBytes } from "node:crypto";
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
-import { onAbort } from "../../platform/runtime/abort.ts";
-import { retryWhileInUse } from "../../platform/runtime/folders.ts";
+import { onAbort } from "../../platform/runtime/async/abort.ts";
+import { retryWhileInUse } from "../../platform/runtime/disk/folders.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 
 const HOST = "127.0.0.1";

@@ -5,7 +5,7 @@ import type { ElectOptions } from "../../features/lock/client.ts";
 import { ELECT_OPTIONS } from "../../features/lock/client.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
-import { linkAbort } from "../../platform/runtime/abort.ts";
+import { linkAbort } from "../../platform/runtime/async/abort.ts";
 
 interface Work {
   readonly name: string;

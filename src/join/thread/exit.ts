@@ -3,7 +3,7 @@
  * exit.
  */
 
-import { MAX_STOP_MS } from "../../platform/runtime/signals.ts";
+import { MAX_STOP_MS } from "../../platform/runtime/process/signals.ts";
 import type { Bridge } from "../../platform/runtime/thread/bridge.ts";
 import { LeaveResult, type ThreadFunctions } from "./protocol.ts";
 

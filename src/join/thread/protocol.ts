@@ -1,11 +1,11 @@
 /** The data and the functions that the program's thread and the node's thread offer each other. */
 
 import type { Config } from "../../platform/config/index.ts";
-import type { LockFile } from "../../platform/runtime/data-lock.ts";
-import type { thisProcess } from "../../platform/runtime/network.ts";
+import type { LockFile } from "../../platform/runtime/disk/data-lock.ts";
+import type { thisProcess } from "../../platform/runtime/network/network.ts";
+import type { TraceContexts } from "../../platform/runtime/process/tracing.ts";
 import type { SentError } from "../../platform/runtime/thread/bridge.ts";
 import type { SocketEnd, SocketFunctions } from "../../platform/runtime/thread/sockets.ts";
-import type { TraceContexts } from "../../platform/runtime/tracing.ts";
 import type { JoinHooks, JoinOptions } from "../options.ts";
 
 export interface ThreadData {

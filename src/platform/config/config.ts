@@ -5,7 +5,7 @@ import * as path from "node:path";
 import * as v from "valibot";
 import { decodeTextFile } from "../codec/text-file.ts";
 import { ConclaveError, messageOf } from "../errors.ts";
-import { ownFields } from "../runtime/own-fields.ts";
+import { ownFields } from "../security/own-fields.ts";
 import { mayHaveSecret, REDACTED, redact } from "../security/redact.ts";
 import { type Config, configSchema, findProblem } from "./schema.ts";
 

@@ -1,12 +1,12 @@
 /** The environment of a client in a browser. */
 
 import { invalidArgument } from "../errors.ts";
+import { ownFields } from "../security/own-fields.ts";
 import { SECURITY_DEFAULTS } from "../security/security.ts";
 import { type Credentials, TokenAuthenticator } from "../security/token-authenticator.ts";
-import { network } from "./browser-network.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import type { ClientEnvironment } from "./environment.ts";
-import { ownFields } from "./own-fields.ts";
+import { network } from "./network/browser-network.ts";
 
 /** A constant, so that the bundle for browsers leaves out the code for threads. */
 export const startJobThread = null;

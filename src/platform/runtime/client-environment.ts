@@ -2,14 +2,14 @@
 
 import { authorityCertificate } from "../security/certificate.ts";
 import { createSecurity, loadSecurityFiles, type SecurityOptions } from "../security/create-security.ts";
+import { ownFields } from "../security/own-fields.ts";
 import { hasSecretPrefix, isAccessSecret, parseSecret } from "../security/secret.ts";
 import { SECURITY_DEFAULTS, type Security } from "../security/security.ts";
 import { type Credentials, checkToken, TokenAuthenticator } from "../security/token-authenticator.ts";
 import { standardClock, standardRandom } from "./clock.ts";
 import type { ClientEnvironment } from "./environment.ts";
-import { network } from "./network.ts";
-import { ownFields } from "./own-fields.ts";
-import { PROCESS_NAME } from "./process-name.ts";
+import { network } from "./network/network.ts";
+import { PROCESS_NAME } from "./process/process-name.ts";
 
 export { startJobThread } from "./thread/job-thread.ts";
 

@@ -4,12 +4,12 @@ import { createSecurity } from "../security/create-security.ts";
 import { readSecretVariables } from "../security/secret-variables.ts";
 import type { Security } from "../security/security.ts";
 import { standardClock, standardRandom } from "./clock.ts";
-import { disk } from "./disk.ts";
+import { disk } from "./disk/disk.ts";
 import type { Environment } from "./environment.ts";
-import { getMemoryLimit } from "./memory-limit.ts";
-import { network } from "./network.ts";
-import { readOptionalVariable } from "./permissions.ts";
-import { PROCESS_NAME } from "./process-name.ts";
+import { network } from "./network/network.ts";
+import { getMemoryLimit } from "./process/memory-limit.ts";
+import { readOptionalVariable } from "./process/permissions.ts";
+import { PROCESS_NAME } from "./process/process-name.ts";
 
 /**
  * The real clock, random numbers, network and disk: the default of the option `environment`. The secrets are

@@ -4,7 +4,7 @@ import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 import { ConclaveError, invalidArgument, messageOf } from "../errors.ts";
 import { standardClock } from "../runtime/clock.ts";
-import { warn } from "../runtime/warning.ts";
+import { warn } from "../runtime/process/warning.ts";
 import type { ServerCertificate, TlsFiles } from "./encryption.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
 

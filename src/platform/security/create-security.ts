@@ -2,13 +2,13 @@
 
 import { isIP } from "node:net";
 import { ConclaveError, invalidArgument } from "../errors.ts";
-import { ownFields } from "../runtime/own-fields.ts";
 import { normalAddress } from "./admission.ts";
 import { WITHOUT_SECRETS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
 import { identityOf, parseGrant } from "./grant.ts";
+import { ownFields } from "./own-fields.ts";
 import type { Grant } from "./rights.ts";
 import { deriveSecret, parseSecret } from "./secret.ts";
 import { SecretAuthenticator } from "./secret-authenticator.ts";

@@ -5,8 +5,8 @@
 
 import * as v from "valibot";
 import { invalidArgument } from "../errors.ts";
-import { ownFields } from "../runtime/own-fields.ts";
-import { warn } from "../runtime/warning.ts";
+import { warn } from "../runtime/process/warning.ts";
+import { ownFields } from "./own-fields.ts";
 import {
   type Identity,
   NOT_FOR_TOKENS,

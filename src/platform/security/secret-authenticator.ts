@@ -5,10 +5,10 @@
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";
 import { ConclaveError, messageOf } from "../errors.ts";
-import { ownFields } from "../runtime/own-fields.ts";
-import { warn } from "../runtime/warning.ts";
+import { warn } from "../runtime/process/warning.ts";
 import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
 import { type CheckedGrant, checkGrant, identityOf, parseGrants } from "./grant.ts";
+import { ownFields } from "./own-fields.ts";
 import { type Grant, type Identity, NOT_FOR_TOKENS } from "./rights.ts";
 import { deriveBytes, isAccessSecret, MAX_GRANTS, parseSecret, type Secret } from "./secret.ts";
 import { REVOKED } from "./security.ts";

@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError } from "../errors.ts";
-import { ownField } from "../runtime/own-fields.ts";
+import { ownField } from "./own-fields.ts";
 import { parseSecret } from "./secret.ts";
 import { readSecretFile } from "./secret-files.ts";
 

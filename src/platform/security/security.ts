@@ -1,9 +1,9 @@
 /** The secrets and certificates of a process. */
 
 import { invalidArgument } from "../errors.ts";
-import { ownFields } from "../runtime/own-fields.ts";
 import type { Authenticator, Verifier } from "./authenticator.ts";
 import type { Encryption } from "./encryption.ts";
+import { ownFields } from "./own-fields.ts";
 import type { Grant } from "./rights.ts";
 
 /** The WebSocket close codes with which a process rejects another one, by error code. */

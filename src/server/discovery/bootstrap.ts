@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment, Resolver } from "../../platform/runtime/environment.ts";
 import { ANY_CLUSTER } from "../../transport/link/index.ts";
 import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";

@@ -7,7 +7,7 @@
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
 import { isContentOf } from "../../platform/codec/payload-checksum.ts";
 import { busy } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import { getConfiguration } from "../../raft/index.ts";
 import { MAX_PAYLOAD_IDS, type NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";

@@ -1,7 +1,7 @@
 /** A limit on requests that wait: on their number, size and waiting time, in total, and for each connection. */
 
 import { busy, type ConclaveError } from "../../platform/errors.ts";
-import { List, type ListNode } from "../../platform/runtime/collections.ts";
+import { List, type ListNode } from "../../platform/runtime/collections/short-lived.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
 import { DrainRate } from "./drain-rate.ts";

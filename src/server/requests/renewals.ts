@@ -5,7 +5,7 @@
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
-import { Alarm } from "../../platform/runtime/alarm.ts";
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";

@@ -11,7 +11,7 @@ import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
-import { Alarm } from "../../platform/runtime/alarm.ts";
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import {
   type ActorContext,

@@ -4,7 +4,7 @@ import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
-import { limitProgress, type OnProgress } from "../../platform/runtime/progress.ts";
+import { limitProgress, type OnProgress } from "../../platform/runtime/async/progress.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import {
   type Inspection,

@@ -2,7 +2,7 @@
 
 import { rm, writeFile } from "node:fs/promises";
 import * as path from "node:path";
-import { LOCK_FILE } from "../../platform/runtime/data-lock.ts";
+import { LOCK_FILE } from "../../platform/runtime/disk/data-lock.ts";
 import type { FolderLock } from "../../platform/runtime/environment.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { toDiskError } from "../../storage/index.ts";

@@ -13,9 +13,9 @@ import type { ClusterTime } from "../../machine/cluster-time.ts";
 import type { Deadlines } from "../../machine/deadlines.ts";
 import type { Replica } from "../../machine/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
-import { warn } from "../../platform/runtime/warning.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import type { TestClock } from "./test-clock.ts";
 
 /** No time is skipped for this long after a fault, so that elections end, calls time out and clients reconnect. */

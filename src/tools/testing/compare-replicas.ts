@@ -5,7 +5,7 @@ import { machineOf } from "../../features/machines.ts";
 import { Digest, Replica } from "../../machine/index.ts";
 import type { SnapshotPiece } from "../../platform/codec/payload.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { sleep } from "../../platform/runtime/abort.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 
 /** The longest wait for followers to catch up. Without a majority, they never do. */

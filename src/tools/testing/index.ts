@@ -13,5 +13,10 @@
  * ```
  */
 
-export { type CrashOptions, type DiskOperation, type Gate, MemoryDisk } from "../../platform/runtime/memory-disk.ts";
+export {
+  type CrashOptions,
+  type DiskOperation,
+  type Gate,
+  MemoryDisk,
+} from "../../platform/runtime/disk/memory-disk.ts";
 export { type TestCluster, type TestClusterOptions, testCluster } from "./test-cluster.ts";

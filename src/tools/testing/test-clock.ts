@@ -4,8 +4,8 @@
  */
 
 import { standardClock } from "../../platform/runtime/clock.ts";
+import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import type { Clock, TestClockHooks, Timer } from "../../platform/runtime/environment.ts";
-import { emptyTree, type Tree } from "../../platform/runtime/tree.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 

@@ -1,9 +1,9 @@
 /** Questions that wait for an answer. A question is a message that was sent with `ask`. */
 
 import { ConclaveError } from "../../platform/errors.ts";
-import { onAbort } from "../../platform/runtime/abort.ts";
-import { Alarm } from "../../platform/runtime/alarm.ts";
-import { ShortLivedMap } from "../../platform/runtime/collections.ts";
+import { onAbort } from "../../platform/runtime/async/abort.ts";
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { ShortLivedMap } from "../../platform/runtime/collections/short-lived.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { AskOptions } from "./actor.ts";
 import { Endpoint } from "./endpoint.ts";

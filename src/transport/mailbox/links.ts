@@ -3,7 +3,7 @@
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
-import { ownField } from "../../platform/runtime/own-fields.ts";
+import { ownField } from "../../platform/security/own-fields.ts";
 import { hasRight, type Identity } from "../../platform/security/rights.ts";
 import { REVOKED } from "../../platform/security/security.ts";
 import {

@@ -12,7 +12,7 @@ import { createBackend } from "../../../src/adapters/bullmq.ts";
 import { type QueueClientOptions, queuesByClient } from "../../../src/features/queue/context.ts";
 import { type JoinOptions, join } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { eventually } from "../../support/network.ts";
 import { afterTest, suite } from "../../support/suite.ts";

@@ -6,10 +6,10 @@ import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import type { AcceptedSocket, ListenOptions } from "../../../src/platform/runtime/environment.ts";
-import { network } from "../../../src/platform/runtime/network.ts";
-import { admitRequest, createHttpServer } from "../../../src/platform/runtime/requests.ts";
-import { networkOn } from "../../../src/platform/runtime/shared-server.ts";
-import { Strangers } from "../../../src/platform/runtime/strangers.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
+import { admitRequest, createHttpServer } from "../../../src/platform/runtime/network/requests.ts";
+import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
+import { Strangers } from "../../../src/platform/runtime/network/strangers.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import {
   type AcceptedEnd,

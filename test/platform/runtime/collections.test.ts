@@ -2,7 +2,7 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { List, type ListNode, ShortLivedMap } from "../../../src/platform/runtime/collections.ts";
+import { List, type ListNode, ShortLivedMap } from "../../../src/platform/runtime/collections/short-lived.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("runtime: collections");

@@ -1,7 +1,7 @@
 /** A process or worker thread that tries to lock a folder, reports the result, and holds the lock until it ends. */
 
 import { parentPort, workerData } from "node:worker_threads";
-import { lockFolder } from "../../../src/platform/runtime/data-lock.ts";
+import { lockFolder } from "../../../src/platform/runtime/disk/data-lock.ts";
 import { codeOf } from "./code-of.ts";
 
 const code = await codeOf(lockFolder(workerData ?? process.argv[2] ?? ""));

@@ -4,9 +4,9 @@ import * as fs from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { directDisk, Flusher } from "../../../src/platform/runtime/direct-disk.ts";
-import { disk } from "../../../src/platform/runtime/disk.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { directDisk, Flusher } from "../../../src/platform/runtime/disk/direct-disk.ts";
+import { disk } from "../../../src/platform/runtime/disk/disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { suite } from "../../support/suite.ts";
 import { testDisk } from "./disk-contract.ts";
 

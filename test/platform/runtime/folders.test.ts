@@ -6,7 +6,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { makeFolder, retryWhileInUse, syncFolder } from "../../../src/platform/runtime/folders.ts";
+import { makeFolder, retryWhileInUse, syncFolder } from "../../../src/platform/runtime/disk/folders.ts";
 import { asPlatform } from "../../support/platform.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { codeOf } from "./code-of.ts";

@@ -1,7 +1,7 @@
 /** The disk in memory loses and keeps what a real one may after a crash. */
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { suite } from "../../support/suite.ts";
 import { codeOf } from "./code-of.ts";
 

@@ -4,7 +4,7 @@
 
 import process from "node:process";
 import * as assert from "uvu/assert";
-import { getMemoryLimit } from "../../../src/platform/runtime/memory-limit.ts";
+import { getMemoryLimit } from "../../../src/platform/runtime/process/memory-limit.ts";
 import { getDefaultQuota } from "../../../src/server/quota-keeper.ts";
 import { runtime } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";

@@ -10,9 +10,9 @@ import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import type { Listener, ListenOptions } from "../../../src/platform/runtime/environment.ts";
-import { Loopback } from "../../../src/platform/runtime/loopback.ts";
-import { network } from "../../../src/platform/runtime/network.ts";
-import { networkOn, type SharedNetwork } from "../../../src/platform/runtime/shared-server.ts";
+import { Loopback } from "../../../src/platform/runtime/network/loopback.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
+import { networkOn, type SharedNetwork } from "../../../src/platform/runtime/network/shared-server.ts";
 import { createServerCertificate } from "../../../src/platform/security/certificate.ts";
 import { createSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import {

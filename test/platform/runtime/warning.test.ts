@@ -1,5 +1,5 @@
 import * as assert from "uvu/assert";
-import { limitWarnings } from "../../../src/platform/runtime/warning.ts";
+import { limitWarnings } from "../../../src/platform/runtime/process/warning.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("warnings");

@@ -10,7 +10,7 @@
 import * as assert from "uvu/assert";
 import type { Client } from "../../../src/index.ts";
 import { ByteReader } from "../../../src/platform/codec/bytes.ts";
-import { network } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { FIRST_FREE_KIND, join, parseFrames } from "../../../src/transport/link/frame.ts";
 import { readEnvelope } from "../../../src/transport/mailbox/protocol.ts";

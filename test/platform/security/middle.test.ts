@@ -6,7 +6,7 @@ import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import { type ConnectOptions, connect, type JoinOptions, join } from "../../../src/index.ts";
-import { network } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
 import { CERTIFICATE_NAME } from "../../../src/platform/security/encryption.ts";
 import { LinkKind, linkFrame, parseFrames } from "../../../src/transport/link/frame.ts";
 import {

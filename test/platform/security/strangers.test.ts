@@ -7,7 +7,7 @@ import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
-import { network } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { proofOfToken } from "../../../src/platform/security/token-authenticator.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";

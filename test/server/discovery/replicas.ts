@@ -7,9 +7,9 @@ import {
   type ReplicaOptions,
   realEnvironment,
 } from "../../../src/index.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Environment, Network, Page } from "../../../src/platform/runtime/environment.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
-import type { MemoryNetwork } from "../../../src/platform/runtime/memory-network.ts";
+import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
 import { joinWithMachines, type WithMachines } from "../../support/machines.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 

@@ -3,9 +3,9 @@
 import { type ClusterNode, type Environment, realEnvironment } from "../../../src/index.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { ConclaveError } from "../../../src/platform/errors.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { ListenOptions } from "../../../src/platform/runtime/environment.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
-import type { MemoryNetwork } from "../../../src/platform/runtime/memory-network.ts";
+import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { ProcessEvent } from "../../../src/tools/cli/console/index.ts";
 import type { Fields } from "../../raft/golden/words.ts";

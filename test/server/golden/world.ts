@@ -3,7 +3,7 @@
 import { type Client, connect, realEnvironment } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
-import type { MemoryNetwork } from "../../../src/platform/runtime/memory-network.ts";
+import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
 import { getConfigurationAt } from "../../../src/raft/index.ts";
 import { Host } from "./host.ts";
 import { Transcript, withoutSuffixes } from "./transcript.ts";

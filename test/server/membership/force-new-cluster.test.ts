@@ -13,7 +13,7 @@ import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payl
 import { hasCode, realEnvironment } from "../../../src/index.ts";
 import { Replica } from "../../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { createConfiguration, EntryKind, encodeConfiguration, logIndex } from "../../../src/raft/index.ts";
 import { checkForceNewCluster, forceNewCluster } from "../../../src/server/membership/force-new-cluster.ts";
 import type { NodeOptions } from "../../../src/server/options.ts";

@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { bootstrap, type JoinOptions, type NodeEvent, realEnvironment } from "../../../src/index.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { Events } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

@@ -13,7 +13,7 @@ import {
   saveBackup,
 } from "../../../src/index.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { WithMachines } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";

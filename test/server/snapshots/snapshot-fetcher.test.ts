@@ -1,7 +1,7 @@
 /** A node fetches a snapshot from another one, in parts. */
 
 import * as assert from "uvu/assert";
-import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import {
   createConfiguration,
   encodeConfiguration,

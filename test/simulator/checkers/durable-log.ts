@@ -3,8 +3,8 @@
  * of the node, so that a bug in the node can't mislead the checkers.
  */
 
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Disk, DiskFile } from "../../../src/platform/runtime/environment.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import { type Configuration, decodeConfiguration, EMPTY_CONFIGURATION, EntryKind } from "../../../src/raft/index.ts";
 import { decodeRecords, type EntryId, FRAME_HEADER_BYTES, type WalEntry } from "../../../src/storage/wal-format.ts";
 import { type DurableSnapshot, DurableSnapshots } from "./durable-snapshots.ts";

@@ -2,7 +2,7 @@
 
 import { crc32 } from "node:zlib";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
-import type { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import type { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { type Configuration, decodeConfiguration } from "../../../src/raft/index.ts";
 import { clusterSaltOf } from "../../../src/storage/identity.ts";
 import { decodePlaces } from "../../../src/storage/payload-format.ts";

@@ -7,7 +7,7 @@ import type { ReplicaMachine } from "../../../src/machine/index.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
 import { checksumOf, checksumOfBytes, isContentOf } from "../../../src/platform/codec/payload-checksum.ts";
 import type { Limits } from "../../../src/platform/limits.ts";
-import type { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import type { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { RECORD_HEADER_BYTES } from "../../../src/storage/payload-format.ts";
 import type { Host } from "../cluster/host.ts";

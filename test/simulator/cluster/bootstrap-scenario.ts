@@ -6,7 +6,7 @@
 
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
-import type { CrashOptions } from "../../../src/platform/runtime/memory-disk.ts";
+import type { CrashOptions } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { bootstrapNode } from "../../../src/server/index.ts";
 import { isFoundedBy } from "../../../src/transport/protocol/cluster-id.ts";
 import type { ServerDisks } from "../checkers/server-disks.ts";

@@ -4,7 +4,7 @@
  */
 
 import { hasCode } from "../../../src/platform/errors.ts";
-import { type CrashOptions, MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { type CrashOptions, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { findMember, type Raft } from "../../../src/raft/index.ts";
 import type { DirectoryEvent } from "../../../src/server/directory/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";

@@ -2,8 +2,8 @@
 
 import type { ClusterNode } from "../../../src/join/index.ts";
 import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { DiskSpace } from "../../../src/platform/runtime/environment.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { DurableLog } from "../checkers/durable-log.ts";
 import type { Prng } from "../engine/prng.ts";

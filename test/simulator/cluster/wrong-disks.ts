@@ -8,7 +8,7 @@ import { joinWithHooks } from "../../../src/join/join.ts";
 import type { JoinOptions } from "../../../src/join/options.ts";
 import type { ReplicaMachine } from "../../../src/machine/index.ts";
 import type { ErrorCode } from "../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { findMember, getConfiguration } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { observeReplica, type ReplicaObserver } from "../checkers/observed-machine.ts";

@@ -1,7 +1,7 @@
 /** A simulated process: its clock, random numbers, network and disk. After it has exited, none of its events happen. */
 
+import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Clock, Disk, Environment } from "../../../src/platform/runtime/environment.ts";
-import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
 import type { Security } from "../../../src/platform/security/security.ts";
 import type { NetworkProcess } from "./connection.ts";
 import type { SimulatedNetwork } from "./network.ts";

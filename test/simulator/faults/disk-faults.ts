@@ -1,6 +1,6 @@
 /** Faults of the disks, other than crashes. */
 
-import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/memory-disk.ts";
+import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
 import { flipRandomBit, getClosedSegments, getNewestSnapshot, getPayloadFiles, type Host } from "../cluster/host.ts";
 import type { Undo } from "../engine/network.ts";

@@ -99,7 +99,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     caughtBy: ["deadline-kept", "calls-answered"],
     edits: [
       {
-        file: "platform/runtime/alarm.ts",
+        file: "platform/runtime/async/alarm.ts",
         find: "if (this.#set !== null && this.#set.atMs <= atMs) return;",
         replace: "if (this.#set !== null) return;",
       },

@@ -6,7 +6,7 @@
 import { type AnyActor, type Client, defineActor } from "../../../src/client.ts";
 import type { ClusterNode } from "../../../src/join/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";
-import { sleep } from "../../../src/platform/runtime/abort.ts";
+import { sleep } from "../../../src/platform/runtime/async/abort.ts";
 import type { Count } from "../coverage.ts";
 import type { ReportViolation } from "../invariants.ts";
 import { isExpected } from "../workloads/features/feature.ts";

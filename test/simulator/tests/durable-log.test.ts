@@ -3,7 +3,7 @@
 // @node-only
 
 import * as assert from "uvu/assert";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { EMPTY_CONFIGURATION, encodeConfiguration } from "../../../src/raft/index.ts";
 import { clusterSaltOf } from "../../../src/storage/identity.ts";
 import { SnapshotStore, Wal } from "../../../src/storage/index.ts";

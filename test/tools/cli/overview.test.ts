@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import type { Client } from "../../../src/client.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { readOverview } from "../../../src/tools/cli/page/overview.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

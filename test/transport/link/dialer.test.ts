@@ -1,6 +1,6 @@
 import * as assert from "uvu/assert";
-import { network as browserNetwork } from "../../../src/platform/runtime/browser-network.ts";
 import type { Random } from "../../../src/platform/runtime/environment.ts";
+import { network as browserNetwork } from "../../../src/platform/runtime/network/browser-network.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { CloseCode, type Closing, Dialer, type RedialDelays } from "../../../src/transport/link/index.ts";
 import { ManualClock, ManualNetwork, turns } from "../../support/network.ts";

@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import * as assert from "uvu/assert";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
-import { network } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
 import {
   type Frame,
   HEADER_BYTES,

@@ -3,7 +3,7 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
-import { network } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
 import { join, LinkKind } from "../../../src/transport/link/frame.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { writeEnvelope } from "../../../src/transport/mailbox/protocol.ts";

@@ -1,7 +1,7 @@
 import { spawn } from "node:child_process";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { network } from "../../../src/platform/runtime/network.ts";
+import { network } from "../../../src/platform/runtime/network/network.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { closeServers, codeOf, connect, Events, RawSocket, serve, turns } from "../../support/network.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";

@@ -8,7 +8,7 @@ import { type CallStart, OpenCall } from "../../../client/call.ts";
 import { abortedError } from "../../../client/errors.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import type { Backoff } from "../../../platform/retry.ts";
-import { onAbort } from "../../../platform/runtime/abort.ts";
+import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import type { MethodRun } from "../host/method-run.ts";
 import { type ActorCall, type FROM_THIS_PROCESS, idOf } from "../messages.ts";
 

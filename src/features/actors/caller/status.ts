@@ -7,7 +7,7 @@ import type { ClientOf } from "../../../client/machine-client.ts";
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../../client/options.ts";
 import { decodeUntrusted } from "../../../platform/codec/value-codec.ts";
 import { checkOptions } from "../../../platform/options.ts";
-import { sleep } from "../../../platform/runtime/abort.ts";
+import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { ANSWERS } from "../../../transport/protocol/topics.ts";
 import type { Actor } from "../definition.ts";

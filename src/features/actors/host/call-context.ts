@@ -7,7 +7,7 @@ import { textBytes } from "../../../platform/codec/bytes.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../../platform/limits.ts";
 import { checkOptions } from "../../../platform/options.ts";
-import { warn } from "../../../platform/runtime/warning.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
 import {
   type Actor,
   type ActorClient,

@@ -2,10 +2,10 @@
 
 import { ConclaveError } from "../../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../../platform/limits.ts";
-import { withoutContext } from "../../../platform/runtime/async-context.ts";
+import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { type TraceContexts, tracing } from "../../../platform/runtime/tracing.ts";
-import { warn } from "../../../platform/runtime/warning.ts";
+import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";

@@ -3,7 +3,7 @@
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { decodeAndMeasure, decodeUntrusted } from "../../../platform/codec/value-codec.ts";
 import { hasCode, messageOf } from "../../../platform/errors.ts";
-import { warn } from "../../../platform/runtime/warning.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
 import type { AnyActor } from "../definition.ts";
 import { isSentCall } from "../machine/state.ts";
 import { type ActorCall, type CallUsage, InvalidCall } from "../messages.ts";

@@ -13,7 +13,7 @@
 import * as v from "valibot";
 import { decodeFromUser } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
-import { Alarm } from "../../../platform/runtime/alarm.ts";
+import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { COUNT } from "../../shared/arguments.ts";

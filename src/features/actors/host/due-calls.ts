@@ -5,9 +5,9 @@
 
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { Backoff, mayHaveEffect } from "../../../platform/retry.ts";
-import { linkAbort, onAbort, sleep } from "../../../platform/runtime/abort.ts";
+import { linkAbort, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { warn } from "../../../platform/runtime/warning.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
 import { nextChange } from "../../shared/watch-state.ts";
 import { dueTopic, MAX_TAKEN_ACTORS } from "../machine/due-actors.ts";
 import type { actors } from "../machine/machine.ts";

@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError } from "../../../platform/errors.ts";
-import { exposeSignal } from "../../../platform/runtime/abort.ts";
+import { exposeSignal } from "../../../platform/runtime/async/abort.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
 import { type ActorAnswer, type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "../messages.ts";

@@ -8,7 +8,7 @@ import * as v from "valibot";
 import { decodeFromUser } from "../../../platform/codec/value-codec.ts";
 import { ERROR_CODES, isErrorCode } from "../../../platform/errors.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { warn } from "../../../platform/runtime/warning.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
 import { NOT_FOR_TOKENS } from "../../../platform/security/rights.ts";
 import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../../platform/security/token-limits.ts";
 import { isTraceparent } from "../../../transport/protocol/entry.ts";

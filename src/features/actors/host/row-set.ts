@@ -4,7 +4,7 @@
  * rollback only returns to an earlier version.
  */
 
-import { emptyTree } from "../../../platform/runtime/tree.ts";
+import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import {
   changeRows,
   type EncodedRow,

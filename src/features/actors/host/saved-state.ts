@@ -2,7 +2,7 @@
 
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
-import { warn } from "../../../platform/runtime/warning.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../../platform/stack.ts";
 import type { AnyActor } from "../definition.ts";
 import { type ActorContent, MAX_STATE_BYTES } from "../machine/state.ts";

@@ -4,8 +4,8 @@
  */
 
 import { ConclaveError, hasCode } from "../../../platform/errors.ts";
-import { sleep } from "../../../platform/runtime/abort.ts";
-import { Alarm } from "../../../platform/runtime/alarm.ts";
+import { sleep } from "../../../platform/runtime/async/abort.ts";
+import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";

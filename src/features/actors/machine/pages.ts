@@ -8,7 +8,7 @@
  */
 
 import { ByteReader, ByteWriter, textBytes } from "../../../platform/codec/bytes.ts";
-import type { Tree } from "../../../platform/runtime/tree.ts";
+import type { Tree } from "../../../platform/runtime/collections/tree.ts";
 
 /** The pages of one actor, by their first key. */
 export type Pages = Tree<string, Uint8Array>;

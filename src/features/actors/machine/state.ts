@@ -9,7 +9,7 @@
 import { NO_NAME, sizeOfRow, type Table, Tables } from "../../../machine/typed/tables.ts";
 import { sha256 } from "../../../platform/codec/sha256.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
-import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
+import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
 import { type Generations, RecentTable } from "./generations.ts";
 import { StoredRows } from "./stored-rows.ts";
 

@@ -9,7 +9,7 @@ import { BINARY_BYTES, sizeOfText } from "../../../machine/size.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME, type Table, type Tables } from "../../../machine/typed/tables.ts";
 import { messageOf } from "../../../platform/errors.ts";
-import { emptyTree } from "../../../platform/runtime/tree.ts";
+import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import { changeRows, type EncodedRow, firstKeyOf, type Pages, pageOf, unpackRows } from "./pages.ts";
 
 /** Consecutive pages of an actor. */

@@ -5,7 +5,7 @@
 
 import { abortedError } from "../../../client/errors.ts";
 import type { CallOptions } from "../../../client/options.ts";
-import { onAbort } from "../../../platform/runtime/abort.ts";
+import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { withTimeout } from "../../shared/waiting.ts";
 

@@ -6,8 +6,8 @@
 import { abortedError } from "../../../client/errors.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { hasCode } from "../../../platform/errors.ts";
-import { onAbort } from "../../../platform/runtime/abort.ts";
-import { withoutContext } from "../../../platform/runtime/async-context.ts";
+import { onAbort } from "../../../platform/runtime/async/abort.ts";
+import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import { joinNames } from "../../shared/checks.ts";
 import type { queues } from "../machine/machine.ts";
 import type { Transition } from "../transitions.ts";

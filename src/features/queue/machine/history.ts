@@ -17,7 +17,7 @@ import { historyBytesOnDisk } from "../../../machine/quota.ts";
 import { sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
-import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
+import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { type ChildOutcome, earlierIdOf, type FinishedJob, type KeepJobs, keepOf, type OfSerial } from "../records.ts";
 import { dropOutcomes } from "./children.ts";

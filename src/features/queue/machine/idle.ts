@@ -11,7 +11,7 @@
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table } from "../../../machine/typed/tables.ts";
-import { emptyTree } from "../../../platform/runtime/tree.ts";
+import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
 
 /**

@@ -3,7 +3,7 @@
 import { sizeOf, sizeOfText } from "../../../machine/size.ts";
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { type Row, type Table, Tables } from "../../../machine/typed/tables.ts";
-import { emptyTree, type Tree } from "../../../platform/runtime/tree.ts";
+import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
 import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,

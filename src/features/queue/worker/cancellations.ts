@@ -6,8 +6,8 @@
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { hasCode } from "../../../platform/errors.ts";
 import { Backoff, retryUntilAvailable } from "../../../platform/retry.ts";
-import { withoutContext } from "../../../platform/runtime/async-context.ts";
-import { ShortLivedMap } from "../../../platform/runtime/collections.ts";
+import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
+import { ShortLivedMap } from "../../../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../../../platform/runtime/environment.ts";
 import type { queues } from "../machine/machine.ts";
 import type { OfTakenJob } from "../records.ts";

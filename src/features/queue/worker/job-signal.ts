@@ -1,7 +1,7 @@
 /** `job.signal`, which is aborted only if the job is interrupted. Threads use this file too. */
 
 import { ConclaveError } from "../../../platform/errors.ts";
-import { exposeSignal } from "../../../platform/runtime/abort.ts";
+import { exposeSignal } from "../../../platform/runtime/async/abort.ts";
 
 /** The time that a job's function has to end after its signal was aborted. After that, the function is abandoned. */
 export const MAX_STOP_MS = 1_000;

@@ -6,7 +6,7 @@
 import { waitAtMost } from "../../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../../client/leases.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
-import { ShortLivedSet } from "../../../platform/runtime/collections.ts";
+import { ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { queues } from "../machine/machine.ts";
 import type { OfTaker } from "../records.ts";

@@ -1,7 +1,7 @@
 /** Sends the progress of a job: only its latest value, and a few times a second. */
 
 import { isRetryable } from "../../../platform/retry.ts";
-import { sleep } from "../../../platform/runtime/abort.ts";
+import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 
 const INTERVAL_MS = 250;

@@ -2,7 +2,7 @@
 
 import { type ConclaveError, hasCode, messageOf } from "../../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../../platform/retry.ts";
-import { bindContext } from "../../../platform/runtime/async-context.ts";
+import { bindContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";

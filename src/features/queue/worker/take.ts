@@ -2,7 +2,7 @@
 
 import { messageOf } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { isAborted } from "../../../platform/runtime/abort.ts";
+import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeOptions } from "../records.ts";

@@ -12,7 +12,7 @@ import { type DamagedPayload, isDamagedPayload } from "../../../platform/codec/p
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
-import { isAborted } from "../../../platform/runtime/abort.ts";
+import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { Pusher } from "../caller/push.ts";

@@ -10,7 +10,7 @@
 import { abortedError, closedError } from "../../../client/errors.ts";
 import type { LeaseHandle } from "../../../client/lease.ts";
 import { ConclaveError, hasCode, QUOTA_REMEDY } from "../../../platform/errors.ts";
-import { isAborted, onAbort, sleep } from "../../../platform/runtime/abort.ts";
+import { isAborted, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { translateRejections } from "../../shared/rejections.ts";

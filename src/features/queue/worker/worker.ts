@@ -5,10 +5,10 @@
 import { waitAtMost } from "../../../client/lease.ts";
 import { hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
-import { onAbort } from "../../../platform/runtime/abort.ts";
-import { bindCallbacks, bindContext } from "../../../platform/runtime/async-context.ts";
-import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections.ts";
-import { type Resolvers, withResolvers } from "../../../platform/runtime/resolvers.ts";
+import { onAbort } from "../../../platform/runtime/async/abort.ts";
+import { bindCallbacks, bindContext } from "../../../platform/runtime/async/async-context.ts";
+import { type Resolvers, withResolvers } from "../../../platform/runtime/async/resolvers.ts";
+import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import { Turns } from "../../shared/turns.ts";
 import { Failures } from "./failures.ts";
 import type { Job } from "./job.ts";

@@ -4,7 +4,7 @@ import cluster from "node:cluster";
 import { stat } from "node:fs/promises";
 import process from "node:process";
 import { Worker } from "node:worker_threads";
-import { isPermitted } from "../permissions.ts";
+import { isPermitted } from "../process/permissions.ts";
 
 /**
  * Whether nodes use a thread by default. Tests turn this off, because another thread would not use their virtual time.

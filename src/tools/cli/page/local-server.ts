@@ -2,7 +2,7 @@
 
 import { standardRandom } from "../../../platform/runtime/clock.ts";
 import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
-import { network } from "../../../platform/runtime/network.ts";
+import { network } from "../../../platform/runtime/network/network.ts";
 import { readSecrets } from "../../../platform/security/secret-variables.ts";
 import { getPage } from "../../../server/ui/page.ts";
 import { getUiHeaders } from "../../../transport/mailbox/pages.ts";

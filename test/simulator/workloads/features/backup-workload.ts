@@ -11,7 +11,7 @@ import { Replica } from "../../../../src/machine/replica.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { readBackup } from "../../../../src/storage/backup-file.ts";
 import { decodeCallResult, encodeCall } from "../../../../src/transport/protocol/machine-calls.ts";
 import { joinParts, overrideMachine } from "../../checkers/observed-machine.ts";

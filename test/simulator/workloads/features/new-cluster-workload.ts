@@ -3,7 +3,7 @@
  */
 
 import { bootstrap, join } from "../../../../src/join/index.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { ActorSystem } from "../../../../src/transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../../../src/transport/protocol/directory.ts";
 import { createNodeSecurity } from "../../cluster/secrets.ts";

@@ -8,7 +8,7 @@ import type { Job, JobInfo, Queue } from "../../../../src/client.ts";
 import { encodeData } from "../../../../src/features/queue/data.ts";
 import { encodeText } from "../../../../src/platform/codec/bytes.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload } from "./feature.ts";
 import { createLargeText } from "./large-texts.ts";

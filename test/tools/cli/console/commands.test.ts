@@ -9,7 +9,7 @@ import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
 import { Replica } from "../../../../src/machine/index.ts";
 import { ConclaveError } from "../../../../src/platform/errors.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { clusterSaltOf } from "../../../../src/storage/identity.ts";
 import { encodeBackupHeader, SnapshotStore, verifyBackup } from "../../../../src/storage/index.ts";
 import {

@@ -9,7 +9,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import type { Client } from "../../../../src/client.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
-import { MemoryDisk } from "../../../../src/platform/runtime/memory-disk.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { type ConsoleCommand, type Repl, startRepl } from "../../../../src/tools/cli/console/index.ts";
 import { suite } from "../../../support/suite.ts";
 import { Screen } from "./screen.ts";

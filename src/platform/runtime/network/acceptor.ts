@@ -1,0 +1,143 @@
+/** Turns requests for upgrades into the WebSockets of a listener, on its own port or on the server of a program. */
+
+import type { IncomingMessage } from "node:http";
+import type { Socket } from "node:net";
+import type { Duplex } from "node:stream";
+import { createSecureContext, type SecureContext, TLSSocket } from "node:tls";
+import { type WebSocket, WebSocketServer } from "#ws";
+import { admit, type Channel } from "../../security/admission.ts";
+import type { ServerCertificate } from "../../security/encryption.ts";
+import { TLS_DEFAULTS } from "../../security/own-fields.ts";
+import type { AcceptedSocket, ListenOptions } from "../environment.ts";
+import { channelOf } from "./exposure.ts";
+import { findHostDenial } from "./host-header.ts";
+import { limitInput } from "./input-limits.ts";
+import { REJECTION_STATUS } from "./pages.ts";
+import {
+  admitRequest,
+  breakConnection,
+  createHttpServer,
+  headerOf,
+  rejectUpgrade,
+  upgraded,
+  upgradeOf,
+} from "./requests.ts";
+import { Strangers } from "./strangers.ts";
+import { acceptTls, NO_CERTIFICATE, TLS_PROTOCOL } from "./tls-upgrade.ts";
+import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
+
+/** The default of `ListenOptions.upgradeTimeoutMs`. */
+const UPGRADE_TIMEOUT_MS = 10_000;
+
+export type UpgradeListener = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
+
+export class Acceptor {
+  readonly strangers: Strangers;
+  readonly #options: ListenOptions;
+  readonly #accept: (socket: AcceptedSocket) => void;
+  readonly #isClosing: () => boolean;
+  readonly #server: WebSocketServer;
+  /** Reads the request that follows an upgrade to TLS. */
+  readonly #withinTls = createHttpServer(breakConnection);
+  /** The channels of connections after an upgrade to TLS. Only their first request shows the address and any proxy. */
+  readonly #channels = new WeakMap<Socket, Channel>();
+  readonly #contexts = new WeakMap<ServerCertificate, SecureContext>();
+  #authenticatedCount = 0;
+
+  constructor(options: ListenOptions, accept: (socket: AcceptedSocket) => void, isClosing = () => false) {
+    this.strangers = new Strangers(options.upgradeTimeoutMs ?? UPGRADE_TIMEOUT_MS);
+    this.#options = options;
+    this.#accept = accept;
+    this.#isClosing = isClosing;
+    this.#server = new WebSocketServer({ ...SOCKET_OPTIONS, noServer: true, maxPayload: options.maxMessageBytes });
+    this.#withinTls.on("upgrade", this.onUpgrade);
+  }
+
+  readonly onUpgrade: UpgradeListener = (request, stream, head) => {
+    stream.on("error", ignore);
+    if (!admitRequest(request)) return;
+    // A client has to wait for the response (RFC 6455, section 4.1).
+    if (head.byteLength > 0) return breakConnection(request);
+    const connection = request.socket;
+    this.strangers.add(connection);
+    const channel = this.#channels.get(connection) ?? channelOf(request);
+    const rejection = this.#findRejection(request, channel);
+    if (rejection !== null) rejectUpgrade(stream, ...rejection);
+    else if (upgradeOf(request) === TLS_PROTOCOL && channel.tls === "none") this.#startTls(connection, channel);
+    else this.#server.handleUpgrade(request, stream, head, (socket) => this.#open(socket, connection, channel));
+  };
+
+  /** Starts the closing handshake on every WebSocket. */
+  closeSockets(code: number, reason: string): void {
+    for (const socket of this.#server.clients) wrap(socket).close(code, reason);
+  }
+
+  /** Breaks all connections. */
+  async close(): Promise<void> {
+    const { clients } = this.#server;
+    const all = [...clients].map((socket) => new Promise((resolve) => void socket.once("close", resolve)));
+    for (const socket of clients) socket.terminate();
+    this.strangers.breakAll();
+    // Do not wait for its callback, which uses `process.nextTick`. Fake timers might replace that function.
+    this.#server.close();
+    await Promise.all(all);
+  }
+
+  #findRejection(request: IncomingMessage, channel: Channel): readonly [status: number, reason: string] | null {
+    const { security, allowedOrigins, maxConnections } = this.#options;
+    const origin = headerOf(request, "origin");
+    if (request.method !== "GET") return [405, "use GET"];
+    if (origin !== null && !allowedOrigins.includes(origin)) return [403, "origin not allowed"];
+    if (this.#authenticatedCount >= maxConnections) return [503, "too many connections"];
+    const admission = admit(security, channel);
+    if (admission.type !== "admitted") return [REJECTION_STATUS[admission.type], admission.reason];
+    // With `insecure`, skip the check of `Host` for programs, which can use any name, such as that of a service.
+    // Browsers are recognized by the header `Origin`.
+    const hostDenial = security?.isInsecure && origin === null ? null : findHostDenial(request, this.#options);
+    if (hostDenial !== null) return [403, hostDenial];
+    return this.#isClosing() ? [503, "the server is closing"] : null;
+  }
+
+  #startTls(connection: Socket, channel: Channel): void {
+    const certificate = this.#options.security?.encryption?.certificate;
+    if (!certificate) {
+      rejectUpgrade(connection, NO_CERTIFICATE, "this process has no secret");
+      return;
+    }
+    const context =
+      this.#contexts.get(certificate) ??
+      createSecureContext({ ...TLS_DEFAULTS, ...certificate, minVersion: "TLSv1.3" });
+    this.#contexts.set(certificate, context);
+    this.strangers.remove(connection);
+    upgraded.add(connection);
+    const secure = acceptTls(connection, context);
+    this.strangers.add(secure);
+    this.#channels.set(secure, { ...channel, tls: "server" });
+    this.#withinTls.emit("connection", secure);
+  }
+
+  #open(socket: WebSocket, connection: Socket, channel: Channel): void {
+    this.strangers.cancelTimeout(connection);
+    upgraded.add(connection);
+    const liftLimit = limitInput(connection, socket, this.#options);
+    const handle: AcceptedSocket["handle"] = (handlers) => attach(socket, handlers);
+    const endHandshake: AcceptedSocket["endHandshake"] = (addIncomplete) => {
+      liftLimit(addIncomplete);
+      this.strangers.remove(connection);
+      this.#authenticatedCount++;
+      socket.once("close", () => this.#authenticatedCount--);
+    };
+    this.#accept(
+      Object.assign(wrap(socket), { handle, endHandshake, certificate: fingerprintOf(connection), channel }),
+    );
+  }
+}
+
+/** `close` follows each error. Without a listener, an error would end the process. */
+const ignore = (): void => {};
+
+/** Returns the fingerprint of this side's certificate. The HTTPS server of Bun does not tell it. */
+function fingerprintOf(connection: Socket): string | undefined {
+  const certificate = connection instanceof TLSSocket ? connection.getCertificate() : null;
+  return Object.getOwnPropertyDescriptor(certificate ?? {}, "fingerprint256")?.value;
+}

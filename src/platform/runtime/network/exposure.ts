@@ -1,0 +1,88 @@
+/**
+ * Finds out where a connection comes from. Also checks at the start that the security settings fit the address on which
+ * a process listens.
+ */
+
+import type { IncomingMessage, Server } from "node:http";
+import { Server as HttpsServer } from "node:https";
+import type { Socket } from "node:net";
+import { TLSSocket, Server as TlsServer } from "node:tls";
+import { ConclaveError } from "../../errors.ts";
+import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../../security/admission.ts";
+import type { Security } from "../../security/security.ts";
+import { headerOf } from "./requests.ts";
+
+/**
+ * Headers that reveal a proxy. A proxy on the same host connects over the loopback interface, but on behalf of any
+ * host.
+ */
+const FORWARDING_HEADERS = [
+  "forwarded",
+  "x-forwarded-for",
+  "x-forwarded-host",
+  "x-forwarded-proto",
+  "x-real-ip",
+  "via",
+];
+
+export function channelOf(request: IncomingMessage): Channel {
+  const { socket } = request;
+  const address = addressOf(socket);
+  return {
+    address,
+    isLoopback: address !== null && LOOPBACK.test(address),
+    isForwarded: FORWARDING_HEADERS.some((name) => headerOf(request, name) !== null),
+    tls: tlsOf(socket),
+    isTrusted: false,
+  };
+}
+
+/** Checks the own end first, because `remoteAddress` of a Unix socket is the field `address` of an empty object. */
+function addressOf(socket: Socket): string | null {
+  const isTcp = Object.hasOwn(socket.address() ?? {}, "address");
+  return isTcp && socket.remoteAddress ? normalAddress(socket.remoteAddress) : null;
+}
+
+/**
+ * Tests `encrypted` instead of the class, because Bun has another class for HTTPS sockets. Also checks for a
+ * certificate, because on Deno a socket without one can be `authorized`.
+ */
+function tlsOf(socket: Socket): Channel["tls"] {
+  if (Object.getOwnPropertyDescriptor(socket, "encrypted")?.value !== true) return "none";
+  const isAuthorized = socket instanceof TLSSocket && Object.hasOwn(socket, "authorized") && socket.authorized;
+  return isAuthorized && Object.hasOwn(socket.getPeerCertificate() ?? {}, "raw") ? "mutual" : "server";
+}
+
+/** On Bun, an HTTPS server is not a `tls.Server`. */
+export const usesTls = (server: Server): boolean => server instanceof TlsServer || server instanceof HttpsServer;
+
+/**
+ * Returns why a process would reject the connections that reach a server, or null. This is only an early warning for
+ * the operator. `admit` still checks each connection.
+ *
+ * @param host the address on which the server listens, or the path of its Unix socket
+ */
+export function findExposure(host: string, hasTls: boolean, security: Security | undefined): ConclaveError | null {
+  if (security !== undefined && !security.verifier && !security.allowsNoSecret) {
+    return new ConclaveError("LISTEN_FAILED", NEEDS_CLUSTER_SECRET);
+  }
+  if (LOOPBACK.test(host)) return null;
+  if (isLocalOnly(security)) {
+    const risk = `Other hosts can reach ${host}, and without a secret they could read and change everything.`;
+    return new ConclaveError("SECRET_REQUIRED", `${risk} ${security?.verifier ? REMOVE_NONE : SET_SECRET}`);
+  }
+  const isProtected = hasTls || security?.isInsecure || Boolean(security?.proxies?.length);
+  return isProtected ? null : new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
+}
+
+const SET_SECRET =
+  'Set CONCLAVE_SECRET on every node to the output of "npx --no-install conclave secret", ' +
+  "or allow this with `insecure`.";
+const REMOVE_NONE = 'Remove "none" from the secrets, or allow this with `insecure`.';
+
+const PLAIN_SERVER =
+  "Other hosts can reach this server, and it does not use TLS. Pass an HTTPS server, name the proxy that encrypts " +
+  "its connections with `proxies`, or allow plain text with `insecure`.";
+
+const NEEDS_CLUSTER_SECRET =
+  "This process has the secret of a client. Nodes and directories need the secret of the cluster: CONCLAVE_SECRET.";

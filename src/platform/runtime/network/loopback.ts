@@ -1,0 +1,56 @@
+/** Connects a client to the node in the same process without a socket. */
+
+import { IN_PROCESS } from "../../security/admission.ts";
+import type { AcceptedSocket, Clock, Network } from "../environment.ts";
+import { connectInMemory, type MemoryListener } from "./memory-network.ts";
+
+export class Loopback {
+  readonly #clock: Clock;
+  /** Null while the node does not listen. */
+  #listener: (MemoryListener & { readonly address: string }) | null = null;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Returns the network for the node that listens at `url`. */
+  forNode(network: Network, url: string): Network {
+    return {
+      connect: network.connect,
+      listen: async (options, accept) => {
+        const { port, close } = await network.listen(options, accept);
+        this.#listener = { address: addressOf(url), options, accept };
+        return {
+          port,
+          close: async () => {
+            this.#listener = null;
+            await close();
+          },
+        };
+      },
+    };
+  }
+
+  /** Passes a connection from another thread to the node. */
+  accept(socket: Omit<AcceptedSocket, "channel" | "endHandshake">): void {
+    if (this.#listener === null) socket.terminate();
+    else this.#listener.accept(Object.assign(socket, { channel: IN_PROCESS, endHandshake: () => {} }));
+  }
+
+  /** Returns the network for its client, which reaches the node in memory. */
+  forClient(network: Network): Network {
+    return {
+      listen: network.listen,
+      connect: (to, options, handlers) =>
+        this.#listener !== null && addressOf(to) === this.#listener.address
+          ? connectInMemory(this.#clock, options, handlers, this.#listener).socket
+          : network.connect(to, options, handlers),
+    };
+  }
+}
+
+/** Includes the path, because several nodes can share a server. */
+export function addressOf(url: string): string {
+  const { host, pathname } = new URL(url);
+  return host + pathname.replace(/\/+$/, "");
+}

@@ -1,0 +1,63 @@
+/** Answers requests for pages, if the process that sent them has the right that the page requires. */
+
+import type { IncomingMessage } from "node:http";
+import { text } from "node:stream/consumers";
+import { admit } from "../../security/admission.ts";
+import { ownFields } from "../../security/own-fields.ts";
+import { findPageDenial } from "../../security/page-access.ts";
+import type { ListenOptions, Page, PageContent } from "../environment.ts";
+import { channelOf } from "./exposure.ts";
+import { findHostDenial } from "./host-header.ts";
+import { headerOf, MAX_BODY_BYTES } from "./requests.ts";
+import type { Strangers } from "./strangers.ts";
+
+/** The HTTP status for a connection that is not admitted. */
+export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
+
+export type PageHandler = (request: IncomingMessage) => Promise<PageContent>;
+
+/** Returns the pages of a listener, by path. Each checks the right of a request first. */
+export function guardPages(options: ListenOptions, strangers: Strangers): Record<string, PageHandler> {
+  const guard =
+    (page: Page): PageHandler =>
+    (request) => {
+      strangers.add(request.socket);
+      return respond(ownFields(page), request, options);
+    };
+  return Object.fromEntries(Object.entries(options.pages ?? {}).map(([path, page]) => [path, guard(page)]));
+}
+
+async function respond(page: Page, request: IncomingMessage, options: ListenOptions): Promise<PageContent> {
+  const { method = "GET", right, answer } = page;
+  const allowed = method === "GET" ? ["GET", "HEAD"] : [method];
+  if (!allowed.includes(request.method ?? "")) {
+    return { status: 405, headers: { allow: allowed.join(", ") }, body: `Use ${method}.\n` };
+  }
+  const admission = admit(options.security, channelOf(request));
+  const isAdmitted = admission.type === "admitted";
+  // A page that needs no right can be requested without TLS, because the request contains no secret.
+  if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
+    return { status: REJECTION_STATUS[admission.type], body: `Access denied: ${admission.reason}.\n` };
+  }
+  const hostDenial = page.allowsAnyHost ? null : findHostDenial(request, options);
+  if (hostDenial !== null) return { status: 403, body: `Access denied: ${hostDenial}.\n` };
+  const authorization = headerOf(request, "authorization") ?? "";
+  const denial = isAdmitted ? await findPageDenial(admission.verifier, right, authorization) : null;
+  if (denial === null) {
+    const host = headerOf(request, "host") ?? "";
+    const origin = headerOf(request, "origin");
+    const query = new URLSearchParams(request.url?.split("?").at(1));
+    if (method === "GET") return answer({ query, host, origin, body: "" });
+    // Checking the header is enough, because the HTTP parser reads no more bytes than the header states.
+    const isBounded = Number(headerOf(request, "content-length")) <= MAX_BODY_BYTES;
+    if (!isBounded) return { status: 413, body: `Send at most ${MAX_BODY_BYTES} bytes.\n` };
+    return answer({ query, host, origin, body: await text(request) });
+  }
+  const { status, reason } = denial;
+  const headers = status === 401 ? { "www-authenticate": "Bearer" } : {};
+  return {
+    status,
+    headers,
+    body: `Access denied: ${reason}\nThis page requires a secret with the right "${right}".\n`,
+  };
+}

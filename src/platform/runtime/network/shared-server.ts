@@ -1,0 +1,168 @@
+/**
+ * The network of a node that shares the HTTP server of a program. The server belongs to the program, so this file only
+ * listens for its documented events, and reads its documented properties.
+ */
+
+import cluster from "node:cluster";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import { ConclaveError } from "../../errors.ts";
+import { ownFields } from "../../security/own-fields.ts";
+import { runSoon, standardClock } from "../clock.ts";
+import type { ListenOptions, Network, Timer } from "../environment.ts";
+import { warn } from "../process/warning.ts";
+import { Acceptor, type UpgradeListener } from "./acceptor.ts";
+import { connect } from "./connect.ts";
+import { findExposure, usesTls } from "./exposure.ts";
+import { addressOf } from "./network.ts";
+import { guardPages } from "./pages.ts";
+import { rejectUpgrade } from "./requests.ts";
+import { pathOf, Router, withoutSlash } from "./router.ts";
+
+/** RFC 6455, section 7.4.1. */
+const GOING_AWAY = 1001;
+const CLOSE_CHECK_MS = 100;
+
+export interface SharedNetwork extends Network {
+  /** Answers a request for one of the node's pages. Returns false for all other requests. */
+  handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
+}
+
+/**
+ * Returns the network of a node that accepts WebSockets at `path`, and has its pages below that path.
+ *
+ * @param onClose called when the program has closed the server. The connections stay open until its promise has resolved
+ */
+export function networkOn(server: Server, path: string, onClose = async (): Promise<void> => {}): SharedNetwork {
+  let router: Router | null = null;
+  return {
+    connect,
+    handleRequest: (request, response) => {
+      if (upgrades.has(request)) return true;
+      if (!router?.hasRoute(request)) return false;
+      void router.answer(request, response);
+      return true;
+    },
+    listen: async (given, accept) => {
+      const options = ownFields(given);
+      const obstacle = findObstacle(server, path, options) ?? findExposureOf(server, options);
+      if (obstacle !== null) throw obstacle;
+      const closing = watchClosing(server, () => {
+        void onClose().then(() => sockets.closeSockets(GOING_AWAY, "the server is closing"));
+      });
+      const sockets = new Acceptor(options, accept, closing.isClosing);
+      const pages = Object.entries(guardPages(options, sockets.strangers)).map(([at, page]) => [path + at, page]);
+      // A node at the path "/" has no pages, because they would hide the pages of the program.
+      if (path !== "/") router = new Router(path, Object.fromEntries(pages));
+      const stopUpgrades = listenForUpgrades(server, path, sockets.onUpgrade);
+      // The program might listen later, or again at another address.
+      const warnIfExposed = (): void => {
+        const exposure = findExposureOf(server, options);
+        if (exposure === null) return;
+        warn("node-exposed", `The node at ${path} rejects connections from other hosts. ${exposure.message}`);
+      };
+      server.on("listening", warnIfExposed);
+      return {
+        port: addressOf(server).port ?? options.port,
+        close: () => {
+          router = null;
+          server.off("listening", warnIfExposed);
+          stopUpgrades();
+          closing.stop();
+          return sockets.close();
+        },
+      };
+    },
+  };
+}
+
+function findObstacle(server: Server, path: string, { security }: ListenOptions): ConclaveError | null {
+  if (cluster.isWorker) return new ConclaveError("ADDRESS_IN_USE", SERVER_IS_SHARED);
+  if (security?.encryption?.requestsCertificates) return new ConclaveError("LISTEN_FAILED", NEEDS_OWN_PORT);
+  if (!listUpgradePaths(server).includes(withoutSlash(path))) return null;
+  const remedy = "Close the node that uses it, or change the path in this node's URL.";
+  return new ConclaveError("ADDRESS_IN_USE", `Path ${path} of this server is in use. ${remedy}`);
+}
+
+function findExposureOf(server: Server, options: ListenOptions): ConclaveError | null {
+  const address = server.address();
+  const host = typeof address === "string" ? address : (address?.address ?? options.host);
+  return findExposure(host, usesTls(server), options.security);
+}
+
+/**
+ * The key under which the listener of a node has its path. It is the same in every copy of this module, because bundlers
+ * and dev servers load a module more than once.
+ */
+const PATH = Symbol.for("conclave.path");
+
+/** Returns the path of each listener for "upgrade". It is undefined for a listener of the program. */
+const listUpgradePaths = (server: Server): unknown[] =>
+  server.listeners("upgrade").map((listener) => Reflect.get(listener, PATH));
+
+/** The requests for the WebSocket of a node. `@fastify/websocket` also passes them to the program's request hooks. */
+const upgrades = new WeakSet<IncomingMessage>();
+
+/** Passes the requests for an upgrade at `path` to `accept`. Returns a function that removes the listener. */
+function listenForUpgrades(server: Server, path: string, accept: UpgradeListener): () => void {
+  const ownPath = withoutSlash(path);
+  const listener: UpgradeListener = (request, stream, head) => {
+    const requested = pathOf(request);
+    if (requested === ownPath) {
+      upgrades.add(request);
+      stream.on("error", () => {}); // `close` follows.
+      const { bytesWritten } = request.socket;
+      // Wait for the program's listeners, so that a connection never gets two answers.
+      runSoon(() => {
+        if (stream.writable && request.socket.bytesWritten === bytesWritten) return accept(request, stream, head);
+        stream.destroy();
+        if (!listUpgradePaths(server).includes(undefined)) return;
+        warn("upgrade-taken", `The node at ${path} can't accept connections. ${UPGRADE_IS_TAKEN}`);
+      });
+    } else if (stream.writable && listUpgradePaths(server).every((one) => one !== undefined && one !== requested)) {
+      // The server has given the connection up, and no other listener would close it.
+      stream.on("error", () => {});
+      rejectUpgrade(stream, 400, "this path accepts no upgrade");
+      if (request.headers.upgrade === "h2c") warn("h2c-rejected", H2C_IS_REJECTED);
+    }
+  };
+  server.prependListener("upgrade", Object.assign(listener, { [PATH]: ownPath }));
+  return () => void server.off("upgrade", listener);
+}
+
+/**
+ * Calls `onClosing` after each `server.close()`. This polls `listening`, because the server emits "close" only after all
+ * connections have ended, including those of the node.
+ */
+function watchClosing(server: Server, onClosing: () => void): { isClosing(): boolean; stop(): void } {
+  /** Null until the server listens for the first time. */
+  let timer: Timer | null = null;
+  const check = (): void => {
+    timer?.cancel();
+    if (server.listening) timer = standardClock.setTimer(CLOSE_CHECK_MS, check);
+    else if (timer !== null) onClosing();
+  };
+  check();
+  server.on("listening", check);
+  return {
+    isClosing: () => timer !== null && !server.listening,
+    stop: () => {
+      timer?.cancel();
+      server.off("listening", check);
+    },
+  };
+}
+
+const NEEDS_OWN_PORT =
+  "The server of a program decides itself whether clients need a certificate. Leave out `server` to use `requestCertificates`.";
+
+const SERVER_IS_SHARED =
+  "All workers of a cluster (node:cluster, pm2 in cluster mode) share the port of this server, so connections to this " +
+  "node would reach any of them. Leave out `server`, and give the node a URL with a port of its own.";
+
+const H2C_IS_REJECTED =
+  'A request that offers HTTP/2 with "Upgrade: h2c" was rejected, because a server that accepts WebSockets can\'t ignore ' +
+  "such an offer. If your clients send it, leave out `server`, and give the node a URL with a port of its own.";
+
+const UPGRADE_IS_TAKEN =
+  'Another listener for the event "upgrade" of the server answers or closes them. Let that listener ignore this path. ' +
+  "With the package ws, use `noServer: true` and `handleUpgrade`.";

@@ -1,0 +1,61 @@
+/** TLS for an HTTP server, on a port that recognizes plain text. */
+
+import type { Server as HttpServer } from "node:http";
+import type { Socket } from "node:net";
+import { createServer as createTlsServer, type SecureContextOptions } from "node:tls";
+import type { Encryption } from "../../security/encryption.ts";
+import { TLS_DEFAULTS } from "../../security/own-fields.ts";
+
+/** The first byte of a TLS connection (RFC 8446, section 5.1). */
+const TLS_HANDSHAKE = 0x16;
+
+const TLS_REQUIRED =
+  "This port requires TLS. Conclave's own programs use it if they have the secret of the cluster: CONCLAVE_SECRET.\n";
+const UPGRADE_REQUIRED = [
+  "HTTP/1.1 426 Upgrade Required",
+  "Upgrade: TLS/1.3",
+  "Connection: close",
+  "Content-Type: text/plain",
+  `Content-Length: ${TLS_REQUIRED.length}`,
+  "",
+  TLS_REQUIRED,
+].join("\r\n");
+
+/**
+ * Returns a function that decrypts a connection and passes it to `http`. Plain text is passed on if `encryption` allows
+ * it, and otherwise answered with HTTP 426.
+ */
+export function withTls(http: HttpServer, encryption: Encryption): (socket: Socket) => void {
+  const { requestsCertificates, allowsPlainText } = encryption;
+  const contextOf = (): SecureContextOptions => ({
+    ...TLS_DEFAULTS,
+    ...encryption.certificate,
+    ...(requestsCertificates ? { ca: [...encryption.authorities] } : {}),
+    minVersion: "TLSv1.3",
+  });
+  let context = contextOf();
+  const tls = createTlsServer({ ...context, requestCert: requestsCertificates });
+  const renew = (): void => {
+    const next = contextOf();
+    if (JSON.stringify(next) === JSON.stringify(context)) return;
+    context = next;
+    tls.setSecureContext(context);
+  };
+  tls.on("tlsClientError", (_error, socket) => socket.destroy());
+  tls.on("secureConnection", (socket) => {
+    socket.on("error", () => {}); // `close` follows.
+    http.emit("connection", socket);
+  });
+  return (socket) => {
+    socket.once("readable", () => {
+      const start: Uint8Array | null = socket.read();
+      if (start === null) return;
+      socket.unshift(start);
+      if (start[0] === TLS_HANDSHAKE) {
+        renew();
+        tls.emit("connection", socket);
+      } else if (allowsPlainText) http.emit("connection", socket);
+      else socket.end(UPGRADE_REQUIRED, () => socket.destroy());
+    });
+  };
+}

@@ -1,0 +1,67 @@
+/** The sockets of the package `ws` as `Socket`. */
+
+import { type RawData, WebSocket } from "#ws";
+import { standardClock } from "../clock.ts";
+import type { Socket, SocketHandlers, Timer } from "../environment.ts";
+import { shortened } from "./close-reason.ts";
+
+export const SOCKET_OPTIONS = {
+  // Compression costs more than it gains for Conclave's messages, and binary frames hold no text to validate.
+  perMessageDeflate: false,
+  skipUTF8Validation: true,
+  // Each fragment is kept as an object, even if it has one byte. Browsers send fragments of about 128 KiB.
+  maxFragments: 256,
+} as const;
+
+/** The time limit for the other side to answer a WebSocket closing handshake. After it, the connection is broken. */
+const CLOSE_TIMEOUT_MS = 1_000;
+
+/** RFC 6455, section 7.4.1. */
+export const TOO_BIG = 1009;
+
+/**
+ * Returns a plain Uint8Array instead of a Buffer. `Buffer.slice` does not copy, so code that changes a supposed copy
+ * would change the message.
+ */
+function bytesOf(data: RawData): Uint8Array {
+  if (data instanceof ArrayBuffer) return new Uint8Array(data);
+  const { buffer, byteOffset, byteLength } = Array.isArray(data) ? Buffer.concat(data) : data;
+  return new Uint8Array(buffer, byteOffset, byteLength);
+}
+
+export function wrap(socket: WebSocket): Socket {
+  socket.on("error", () => {}); // `close` follows. Without a listener, an error would end the process.
+  let closing: Timer | undefined;
+  socket.once("close", () => closing?.cancel());
+  return {
+    isTrusted: false,
+    certificate: undefined,
+    send: (message) => {
+      if (socket.readyState === WebSocket.OPEN) socket.send(message, { binary: true });
+    },
+    get bufferedBytes() {
+      return socket.bufferedAmount;
+    },
+    close: (code, reason) => {
+      if (socket.readyState === WebSocket.CLOSED || closing !== undefined) return;
+      closing = standardClock.setTimer(CLOSE_TIMEOUT_MS, () => socket.terminate());
+      socket.close(code, shortened(reason));
+    },
+    terminate: () => socket.terminate(),
+  };
+}
+
+export function attach(
+  socket: WebSocket,
+  handlers: Omit<SocketHandlers, "onOpen">,
+  explain = (error: Error): string => error.message,
+): void {
+  let isTooBig = false;
+  let failure = "";
+  socket.on("message", (data, isBinary) => (isBinary ? handlers.onMessage(bytesOf(data)) : handlers.onText()));
+  socket.on("error", (error) => {
+    failure = explain(error);
+    if ("code" in error && error.code === "WS_ERR_UNSUPPORTED_MESSAGE_LENGTH") isTooBig = true;
+  });
+  socket.once("close", (code, reason) => handlers.onClose(isTooBig ? TOO_BIG : code, String(reason) || failure));
+}
