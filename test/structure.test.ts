@@ -19,6 +19,7 @@ const ORDER = [
   "backup.ts",
   "join",
   "index.ts",
+  "backends",
   "adapters",
   "tools",
 ];
@@ -42,7 +43,8 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "client.ts": ["#environment"],
   "backup.ts": ["node:path"],
   "join/": ["node:*"],
-  "adapters/postgres/driver.ts": ["pg"],
+  "backends/postgres/driver.ts": ["pg"],
+  "backends/": ["valibot"],
   "adapters/bullmq": ["bullmq", "node:events"],
   "adapters/": ["node:events", "valibot"],
   "tools/cli/": ["chalk", "commander", "valibot", "node:*"],

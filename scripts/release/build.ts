@@ -99,7 +99,7 @@ async function writeModules(): Promise<void> {
       // The chunks that start these threads look for them in their own folder.
       "chunks/conclave-thread": "./src/join/thread/conclave-thread.ts",
       "chunks/conclave-host-thread": "./src/join/one-host/conclave-host-thread.ts",
-      "chunks/conclave-postgres-thread": "./src/adapters/postgres/conclave-postgres-thread.ts",
+      "chunks/conclave-postgres-thread": "./src/backends/postgres/conclave-postgres-thread.ts",
       "chunks/conclave-job": "./src/features/queue/worker/threads/conclave-job.ts",
     },
     output: { ...output(), dir: "dist" },

@@ -12,6 +12,7 @@
  * ```
  */
 
+import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import {
   canHaveMissed,
@@ -23,7 +24,6 @@ import {
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { toDate } from "../platform/runtime/clock.ts";
-import type { EtcdClient } from "./etcd/client.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 

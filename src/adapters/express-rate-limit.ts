@@ -10,12 +10,12 @@
  * ```
  */
 
+import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
 import { standardClock } from "../platform/runtime/clock.ts";
-import type { EtcdClient } from "./etcd/client.ts";
 
 /** The number of requests in the current window, and the end of the window. */
 interface ClientRateLimitInfo {

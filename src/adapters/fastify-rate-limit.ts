@@ -13,11 +13,11 @@
  * ```
  */
 
+import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
-import type { EtcdClient } from "./etcd/client.ts";
 
 type Callback = (error: Error | null, result?: { readonly current: number; readonly ttl: number }) => void;
 

@@ -10,6 +10,7 @@
  * ```
  */
 
+import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import type { KeySpace } from "../features/key-value/client.ts";
 import { MAX_TRANSACTION_LENGTH } from "../features/key-value/payloads.ts";
@@ -18,7 +19,6 @@ import type { TransactionOperation } from "../features/key-value/transactions.ts
 import { FIRST_PAGE_LIMIT, nextPageLimit } from "../features/shared/watch-state.ts";
 import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
-import type { EtcdClient } from "./etcd/client.ts";
 
 /** The options of `keyvStore`. */
 export interface KeyvStoreOptions {

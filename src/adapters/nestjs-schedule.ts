@@ -13,6 +13,7 @@
  * ```
  */
 
+import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import {
   canHaveMissed,
@@ -28,7 +29,6 @@ import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { sleep } from "../platform/runtime/async/abort.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
-import type { EtcdClient } from "./etcd/client.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 

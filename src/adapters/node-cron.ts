@@ -13,6 +13,7 @@
  * ```
  */
 
+import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import {
   findLatest,
@@ -25,7 +26,6 @@ import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { bindCallbacks } from "../platform/runtime/async/async-context.ts";
 import { toDate } from "../platform/runtime/clock.ts";
-import type { EtcdClient } from "./etcd/client.ts";
 
 export type { OneProcessOptions } from "../features/schedule/client.ts";
 

@@ -12,11 +12,11 @@
  * ```
  */
 
+import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
 import { checkOptions } from "../platform/options.ts";
-import type { EtcdClient } from "./etcd/client.ts";
 
 /** The results of a Redis transaction, each with an error: a count, and its time to live in milliseconds. */
 type Results = readonly (readonly [null, number | null])[];

@@ -1,5 +1,5 @@
 /**
- * The options of `join` for replicas that keep their data in a database. `adapters/postgres` implements this kind of
+ * The options of `join` for replicas that keep their data in a database. `backends/postgres` implements this kind of
  * deployment.
  */
 

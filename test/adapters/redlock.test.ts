@@ -6,8 +6,8 @@
 import { Redis } from "ioredis";
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
-import { connect } from "../../src/adapters/etcd/index.ts";
 import { ExecutionError, type Lock, Redlock, ResourceLockedError, type Settings } from "../../src/adapters/redlock.ts";
+import { connect } from "../../src/backends/etcd/index.ts";
 import { timeoutError, unknownOutcome } from "../../src/client/errors.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { virtualSuite } from "../support/suite.ts";

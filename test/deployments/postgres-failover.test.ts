@@ -10,10 +10,10 @@ import {
   OF_REPLICAS,
   outlastHolder,
   replaceAtOnce,
-} from "../adapters/postgres/faults/faults.ts";
-import { checkLocks } from "../adapters/postgres/faults/load.ts";
-import { type Replica, Replicas } from "../adapters/postgres/faults/replicas.ts";
-import { DatabaseProxy } from "../adapters/postgres/proxy.ts";
+} from "../backends/postgres/faults/faults.ts";
+import { checkLocks } from "../backends/postgres/faults/load.ts";
+import { type Replica, Replicas } from "../backends/postgres/faults/replicas.ts";
+import { DatabaseProxy } from "../backends/postgres/proxy.ts";
 import { POLL_MS } from "../end-to-end/cluster.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";

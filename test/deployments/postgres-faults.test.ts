@@ -12,8 +12,8 @@ import {
   OUTAGE_MS,
   replaceAtOnce,
   type Scene,
-} from "../adapters/postgres/faults/faults.ts";
-import type { Loss } from "../adapters/postgres/proxy.ts";
+} from "../backends/postgres/faults/faults.ts";
+import type { Loss } from "../backends/postgres/proxy.ts";
 import { POLL_MS } from "../end-to-end/cluster.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { PostgresServer } from "../support/postgres.ts";

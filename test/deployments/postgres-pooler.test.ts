@@ -2,7 +2,7 @@
 
 // @full-tier @node-only @alone
 
-import { addPostgresTests } from "../adapters/postgres/shared.ts";
+import { addPostgresTests } from "../backends/postgres/shared.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
 

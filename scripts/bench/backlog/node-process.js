@@ -6,7 +6,7 @@
 const { join } = await import(new URL("../../../dist/index.js", import.meta.url));
 const { url, ...options } = JSON.parse(process.env.OPTIONS);
 if (url !== undefined) {
-  const { postgres } = await import(new URL("../../../dist/adapters/postgres/index.js", import.meta.url));
+  const { postgres } = await import(new URL("../../../dist/backends/postgres/index.js", import.meta.url));
   options.storage = postgres(url);
 }
 

@@ -1,6 +1,6 @@
 /** A process that runs the node of a schema, until its parent disconnects: `node node-process.ts SCHEMA`. */
 
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { join } from "../../../src/index.ts";
 
 const [schema = ""] = process.argv.slice(2);

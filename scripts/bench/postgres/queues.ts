@@ -3,7 +3,7 @@
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import * as path from "node:path";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { createSecret, join, type StorageOptions } from "../../../src/index.ts";
 import { fail } from "../../../src/tools/cli/processes/command.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";

@@ -1,9 +1,9 @@
 /** `conclave copy`: copies the state of a cluster to etcd, or back, while programs use it. */
 
 import type { Command } from "commander";
-import { type Copied, copyState } from "../../adapters/etcd/copy.ts";
-import { connect, type EtcdClient } from "../../adapters/etcd/index.ts";
-import { counted } from "../../adapters/etcd/left-behind.ts";
+import { type Copied, copyState } from "../../backends/etcd/copy.ts";
+import { connect, type EtcdClient } from "../../backends/etcd/index.ts";
+import { counted } from "../../backends/etcd/left-behind.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { onStop, repeated } from "./processes/command.ts";

@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { type Client, connect } from "../../../src/index.ts";
 import { isPayloadFile } from "../../../src/storage/payload-format.ts";
 import type { PostgresServer } from "../../support/postgres.ts";

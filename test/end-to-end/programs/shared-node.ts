@@ -1,6 +1,6 @@
 /** A program that runs the node of a data directory or of a PostgreSQL schema. */
 
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { join, type NodeEvent } from "../../../src/index.ts";
 import { fail, readSettings, report, serveCalls } from "./common.ts";
 

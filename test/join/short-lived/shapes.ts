@@ -14,8 +14,8 @@ import { resolver } from "../../../src/platform/runtime/network/resolver.ts";
 import { hostClock } from "../../../src/platform/runtime/process/host-clock.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import type { ProcessWatch } from "../../../src/server/options.ts";
-import { MemoryDatabase } from "../../adapters/postgres/simulation/database.ts";
-import { Replica, type ReplicaOptions } from "../../adapters/postgres/simulation/replica.ts";
+import { MemoryDatabase } from "../../backends/postgres/simulation/database.ts";
+import { Replica, type ReplicaOptions } from "../../backends/postgres/simulation/replica.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
 import type { VirtualHost } from "../../support/virtual-time.ts";
 

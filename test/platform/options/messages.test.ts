@@ -1,10 +1,10 @@
 /** The errors for wrong options name the option, and say what to do. */
 
 import * as assert from "uvu/assert";
-import * as etcd from "../../../src/adapters/etcd/index.ts";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
+import * as etcd from "../../../src/backends/etcd/index.ts";
 import { bootstrap, type Client, ConclaveError, connect, createSecret, join } from "../../../src/index.ts";
 import { parseConfig } from "../../../src/platform/config/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

@@ -2,14 +2,14 @@
 
 import * as assert from "uvu/assert";
 import { runInOneProcess } from "../../../src/adapters/croner.ts";
-import * as etcd from "../../../src/adapters/etcd/index.ts";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { KeyvStore, keyvStore } from "../../../src/adapters/keyv.ts";
 import { InOneProcess, oneProcessModule } from "../../../src/adapters/nestjs-schedule.ts";
 import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
 import { createAdapter } from "../../../src/adapters/socket.io.ts";
+import * as etcd from "../../../src/backends/etcd/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import * as conclave from "../../../src/index.ts";
 import * as testing from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";

@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { fileURLToPath } from "node:url";
 import { inspect } from "node:util";
 import * as assert from "uvu/assert";
-import { connect as connectEtcd, type EtcdOptions } from "../../../src/adapters/etcd/index.ts";
+import { connect as connectEtcd, type EtcdOptions } from "../../../src/backends/etcd/index.ts";
 import { type ConnectOptions, connect, type JoinOptions, join, realEnvironment } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/browser-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";

@@ -44,7 +44,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "server/monitoring/record",
     "platform/security/page-access",
   ],
-  "need other packages or servers": ["adapters/", "join/storage", "features/shared/trace"],
+  "need other packages or servers": ["backends/", "adapters/", "join/storage", "features/shared/trace"],
   "tools for tests": ["tools/"],
 };
 

@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import pg from "pg";
 import * as assert from "uvu/assert";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { type Client, connect, type Hosting, join, realEnvironment } from "../../../src/index.ts";
 import { CLUSTER_COMMANDS } from "../../../src/tools/cli/console/cluster-commands.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";

@@ -32,7 +32,7 @@ const roundOf = ({ outbox }: State): number => outbox.get("", "")?.round ?? 0;
 
 /**
  * Fails in place of a call that would overtake or miss a job that waits in the outbox. The process that runs the node
- * replaces such calls, see `adapters/postgres/barrier.ts`.
+ * replaces such calls, see `backends/postgres/barrier.ts`.
  */
 export function refuse(_: State, { reason }: { readonly queue: string; readonly reason?: string | undefined }): never {
   throw new Rejection("BUSY", undefined, reason);

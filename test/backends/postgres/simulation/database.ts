@@ -1,6 +1,6 @@
 /** A PostgreSQL in memory and in virtual time. It knows the statements of `tables.ts`, each by a part of its text. */
 
-import type { Row } from "../../../../src/adapters/postgres/driver.ts";
+import type { Row } from "../../../../src/backends/postgres/driver.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 
 const createTables = (nowMs: number) => ({

@@ -1,7 +1,7 @@
 /** A database in memory that also has the table `outbox`. It knows the statements of `outbox.ts` by their texts. */
 
-import type { Row } from "../../../../src/adapters/postgres/driver.ts";
-import { FIRST_COMMIT_DELAY_MS } from "../../../../src/adapters/postgres/outbox.ts";
+import type { Row } from "../../../../src/backends/postgres/driver.ts";
+import { FIRST_COMMIT_DELAY_MS } from "../../../../src/backends/postgres/outbox.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { MemoryDatabase } from "./database.ts";
 

@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { createServer, connect as openSocket, type Server, type Socket } from "node:net";
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
-import { connect, type EtcdClient, type LeaderContext } from "../../../src/adapters/etcd/index.ts";
+import { connect, type EtcdClient, type LeaderContext } from "../../../src/backends/etcd/index.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { nextOf, whenAborted } from "../../features/clients.ts";
 import { codeOf } from "../../support/network.ts";

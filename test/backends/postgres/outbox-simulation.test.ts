@@ -6,9 +6,9 @@
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import type { Connection } from "../../../src/adapters/postgres/connection.ts";
-import { Mover } from "../../../src/adapters/postgres/mover.ts";
-import { OutboxTable } from "../../../src/adapters/postgres/outbox.ts";
+import type { Connection } from "../../../src/backends/postgres/connection.ts";
+import { Mover } from "../../../src/backends/postgres/mover.ts";
+import { OutboxTable } from "../../../src/backends/postgres/outbox.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Client } from "../../../src/index.ts";
 import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";

@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { MAX_SILENCE_MS } from "../../../../src/adapters/postgres/epoch.ts";
+import { MAX_SILENCE_MS } from "../../../../src/backends/postgres/epoch.ts";
 import type { PostgresServer } from "../../../support/postgres.ts";
 import { afterTest } from "../../../support/suite.ts";
 import { Load } from "./load.ts";

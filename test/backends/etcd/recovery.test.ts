@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
-import { connect, type EtcdClient, type LeaderContext } from "../../../src/adapters/etcd/index.ts";
+import { connect, type EtcdClient, type LeaderContext } from "../../../src/backends/etcd/index.ts";
 import { lockKey } from "../../../src/features/lock/client.ts";
 import { ScheduledJob } from "../../../src/features/schedule/client.ts";
 import { nextOf, whenAborted } from "../../features/clients.ts";

@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import pg from "pg";
 import * as assert from "uvu/assert";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { join } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { eventually } from "../../support/network.ts";

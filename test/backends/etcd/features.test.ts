@@ -4,9 +4,9 @@
 
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
-import { connect, type EtcdClient } from "../../../src/adapters/etcd/index.ts";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { keyvStore } from "../../../src/adapters/keyv.ts";
+import { connect, type EtcdClient } from "../../../src/backends/etcd/index.ts";
 import { CACHES } from "../../../src/features/key-value/spaces.ts";
 import { ScheduledJob } from "../../../src/features/schedule/client.ts";
 import { nextOf } from "../../features/clients.ts";

@@ -7,7 +7,7 @@ import { uptime } from "node:os";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { postgres } from "../../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../../src/backends/postgres/index.ts";
 import { type ConclaveError, defineActor, join, type Lock, type StorageOptions } from "../../../../src/index.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 

@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Readable } from "node:stream";
 import * as assert from "uvu/assert";
-import { connect, type EtcdClient } from "../../../src/adapters/etcd/index.ts";
+import { connect, type EtcdClient } from "../../../src/backends/etcd/index.ts";
 import { HttpClient, HttpFailure } from "../../../src/platform/runtime/network/http.ts";
 import { whenAborted } from "../../features/clients.ts";
 import { codeOf, eventually } from "../../support/network.ts";

@@ -1,7 +1,7 @@
 /** A process that calls `join` in virtual time, with its own connections to a `MemoryDatabase`. */
 
 import { EventEmitter } from "node:events";
-import { postgres } from "../../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../../src/backends/postgres/index.ts";
 import { type ClusterNode, join, realEnvironment, type StorageOptions } from "../../../../src/index.ts";
 import { standardClock, standardRandom } from "../../../../src/platform/runtime/clock.ts";
 import type { Clock, Environment, Network, Timer } from "../../../../src/platform/runtime/environment.ts";

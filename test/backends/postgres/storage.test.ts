@@ -8,8 +8,8 @@ import * as os from "node:os";
 import * as path from "node:path";
 import pg from "pg";
 import * as assert from "uvu/assert";
-import { MAX_SILENCE_MS } from "../../../src/adapters/postgres/epoch.ts";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { MAX_SILENCE_MS } from "../../../src/backends/postgres/epoch.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { type ClusterNode, connect, createSecret, join, type StorageOptions, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { connectByOptions } from "../../../src/tools/cli/processes/connect.ts";
@@ -357,7 +357,7 @@ test.slow("the other replicas get their answers while the program of the holder 
   const program = `
     import { setTimeout as sleep } from "node:timers/promises";
     import pg from "pg";
-    import { postgres } from "${sources}adapters/postgres/index.ts";
+    import { postgres } from "${sources}backends/postgres/index.ts";
     import { join } from "${sources}index.ts";
     const node = await join({ storage: postgres("${server.url}", { schema: "${schema}" }) });
     await sleep(${MAX_SILENCE_MS + 1_000});

@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
-import { connect, type EtcdOptions } from "../../../src/adapters/etcd/index.ts";
+import { connect, type EtcdOptions } from "../../../src/backends/etcd/index.ts";
 import { type Client, ConclaveError } from "../../../src/client.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { createAuthority, hasOpenSsl } from "../../support/authority.ts";

@@ -3,10 +3,10 @@
 // @full-tier
 
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
-import { connect } from "../../../src/adapters/etcd/index.ts";
-import type { Clients, Store } from "../../backends/feature.ts";
-import { addSharedTests, ETCD } from "../../backends/suite.ts";
+import { connect } from "../../../src/backends/etcd/index.ts";
 import { suite } from "../../support/suite.ts";
+import type { Clients, Store } from "../feature.ts";
+import { addSharedTests, ETCD } from "../suite.ts";
 
 const test = suite("backends: etcd");
 

@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import pg from "pg";
 import * as assert from "uvu/assert";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { ROW_OPTIONS } from "../../../src/features/queue/options.ts";
 import { type ChildJob, connect, join, type Queue, type StorageOptions } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";

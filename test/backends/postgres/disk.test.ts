@@ -2,11 +2,11 @@
 
 import { randomBytes } from "node:crypto";
 import * as assert from "uvu/assert";
-import { TableDisk } from "../../../src/adapters/postgres/disk.ts";
-import { type DriverClient, openDriver } from "../../../src/adapters/postgres/driver.ts";
-import { Epoch } from "../../../src/adapters/postgres/epoch.ts";
-import { MAX_READ_BYTES, MAX_READ_RANGES } from "../../../src/adapters/postgres/reader.ts";
-import { Tables } from "../../../src/adapters/postgres/tables.ts";
+import { TableDisk } from "../../../src/backends/postgres/disk.ts";
+import { type DriverClient, openDriver } from "../../../src/backends/postgres/driver.ts";
+import { Epoch } from "../../../src/backends/postgres/epoch.ts";
+import { MAX_READ_BYTES, MAX_READ_RANGES } from "../../../src/backends/postgres/reader.ts";
+import { Tables } from "../../../src/backends/postgres/tables.ts";
 import { realEnvironment } from "../../../src/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";

@@ -1,14 +1,14 @@
 /** The shared suite with a real PostgreSQL, and four replicas in this process that reach only the database. */
 
 import * as assert from "uvu/assert";
-import { postgres } from "../../../src/adapters/postgres/index.ts";
+import { postgres } from "../../../src/backends/postgres/index.ts";
 import { type Client, type ClusterNode, connect, join, realEnvironment } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
-import type { Setup, Store } from "../../backends/feature.ts";
-import { addSharedTests, POSTGRES } from "../../backends/suite.ts";
 import { skipStalls } from "../../support/steady-clock.ts";
 import { afterTest, type Suite } from "../../support/suite.ts";
+import type { Setup, Store } from "../feature.ts";
+import { addSharedTests, POSTGRES } from "../suite.ts";
 
 const HOST = "127.0.0.1";
 let schemas = 0;
