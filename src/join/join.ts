@@ -56,8 +56,8 @@ import { THREAD_FILE } from "./thread/start.ts";
  *
  * @throws ConclaveError `CONFIG_INVALID`, `INVALID_ARGUMENT`; `ADDRESS_IN_USE`, `LISTEN_FAILED`; `DISK_FAILED`,
  * `DISK_FULL`, `DATA_LOCKED`, `DATA_FOREIGN`, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DATA_ROLLED_BACK`, `DATA_COPIED`;
- * `REMOVED`, `WRONG_CLUSTER`, `ENTRIES_LOST`, `DIVERGED`; `PERMISSION_DENIED`; with `storage` also `DATABASE_UNREACHABLE`
- * and `DATABASE_REJECTED`
+ * `REMOVED`, `WRONG_CLUSTER`, `ENTRIES_LOST`, `DIVERGED`; with `storage` also `DATABASE_UNREACHABLE` and
+ * `DATABASE_REJECTED`
  */
 export function join(
   options: OneHostOptions | ReplicaOptions | StorageOptions | JoinOptions = {},

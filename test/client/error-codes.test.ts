@@ -37,7 +37,6 @@ const failed = (code: ErrorCode): Outcomes => ({ ...LOST, firstCommand: code, re
 const OUTCOMES: { readonly [Code in ErrorCode]?: Outcomes } = {
   BUSY: everywhere("BUSY"),
   DISK_FULL: everywhere("DISK_FULL"),
-  CHANGE_IN_PROGRESS: everywhere("CHANGE_IN_PROGRESS"),
   NOT_LEADER: everywhere(LATE),
   UNKNOWN_ACTOR: everywhere(LATE),
   UNREACHABLE: LOST,

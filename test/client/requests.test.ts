@@ -47,7 +47,7 @@ async function connectObserved({ client, directory, n2 }: Fakes, delayMs = 0) {
 test("a membership change waits until the one in progress is complete", () =>
   withFakes(async ({ client, n1 }) => {
     const admin = await client();
-    n1.otherScript = [times(3, (_message, answer) => answer.fail(scriptedError("CHANGE_IN_PROGRESS")))];
+    n1.otherScript = [times(3, (_message, answer) => answer.fail(scriptedError("BUSY")))];
     const leaders: unknown[] = [];
     admin.on("leader", (leader) => leaders.push(leader?.id));
     await admin.cluster.change(REMOVAL);

@@ -100,7 +100,7 @@ test.slow("each permission in the guide is needed, and the error without it name
         folder,
       );
       await running.exited;
-      const expected = new RegExp(`^(PERMISSION_DENIED|SECRET_INVALID) .*Run it with .*${flag.split("=")[0]}`);
+      const expected = new RegExp(`^(CONFIG_INVALID|SECRET_INVALID) .*Run it with .*${flag.split("=")[0]}`);
       assert.match(running.output + running.errors, expected);
     }
   }

@@ -60,8 +60,8 @@ const COPY_AGAIN = "Other keys were copied. Remove these and copy again with --r
 /**
  * Copies until the signal is aborted, and resolves when the target has all that can be moved.
  *
- * @throws ConclaveError `NOT_EMPTY` if the target has other keys; `NOT_SUPPORTED` if something can't be moved; `BUSY`
- * if programs still write to the source at the end; `QUOTA_EXCEEDED` if the target is full
+ * @throws ConclaveError `INVALID_ARGUMENT` if the target has other keys; `NOT_SUPPORTED` if something can't be moved;
+ * `BUSY` if programs still write to the source at the end; `QUOTA_EXCEEDED` if the target is full
  */
 export async function copyState(options: CopyOptions): Promise<Copied> {
   const { environment, source, target, replace, signal } = options;
@@ -80,7 +80,7 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
     const message =
       "The target already has keys, results of `runOnce` or entries of Keyv. Use --replace to delete them. " +
       "If they belong to other programs that use etcd, use --prefix.";
-    throw new ConclaveError("NOT_EMPTY", message);
+    throw new ConclaveError("INVALID_ARGUMENT", message);
   }
   await source.list("", { limit: 1 });
   const check = (lines: readonly string[], remedy: string): void => {

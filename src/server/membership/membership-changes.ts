@@ -187,7 +187,7 @@ function toConfigurationChange(change: MembershipChange): ConfigurationChange {
 
 const MESSAGES: Readonly<Record<Exclude<ChangeRejection, { id: string }>["reason"], [ErrorCode, string]>> = {
   "not-ready": ["BUSY", "The leader was just elected, and does not know yet which entries are committed."],
-  "in-progress": ["CHANGE_IN_PROGRESS", "Another membership change is in progress."],
+  "in-progress": ["BUSY", "Another membership change is in progress. Try again when it has ended."],
   "no-voters-left": ["INVALID_ARGUMENT", "The cluster would have no voter left."],
 };
 

@@ -95,7 +95,7 @@ test.virtual("a copy into a store with other keys fails, unless they are to be r
   await using target = await testCluster({ nodes: 1 });
   await source.client.put("new", "1");
   await target.client.put("old", "1");
-  assert.is(await codeOf(startCopy(source.client, target.client)), "NOT_EMPTY");
+  assert.is(await codeOf(startCopy(source.client, target.client)), "INVALID_ARGUMENT");
   assert.equal(await contentOf(target.client), [["old", "1"]]);
   const copy = await startCopy(source.client, target.client, { replace: true });
   assert.is((await copy.finish()).keys, 1);

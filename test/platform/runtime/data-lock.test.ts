@@ -263,7 +263,7 @@ test.slow(
 test.slow("Deno takes no lock that it could not take over after a crash", async () => {
   for (const right of ["--allow-net", "--allow-sys"]) {
     const runtime = LIMITED_DENO.filter((flag) => flag !== right);
-    assert.is((await startHolder(await fresh(), [], runtime)).result, "PERMISSION_DENIED");
+    assert.is((await startHolder(await fresh(), [], runtime)).result, "CONFIG_INVALID");
   }
 });
 

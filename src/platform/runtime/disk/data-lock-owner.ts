@@ -90,7 +90,7 @@ export const readInode = (file: string): Promise<string> =>
 /**
  * Checks Deno's permissions for the lock. Without them, a node would start once, but could not restart after a crash.
  *
- * @throws ConclaveError `PERMISSION_DENIED`
+ * @throws ConclaveError `CONFIG_INVALID`
  */
 export function requireLockPermissions(): void {
   // Either permission lets a later process prove that the owner was on this host.
@@ -103,7 +103,7 @@ export function requireLockPermissions(): void {
  * Makes this process, or worker thread, the owner of a folder until `end` is called.
  *
  * @param socket the name of the socket to create, which ends with ".socket"
- * @throws ConclaveError `PERMISSION_DENIED`
+ * @throws ConclaveError `CONFIG_INVALID`
  */
 export async function claimOwnership(
   folder: string,

@@ -35,7 +35,7 @@ export async function getNetworkNamespace(): Promise<string | undefined> {
   return isPermitted({ name: "read", path }) ? fsp.readlink(path).catch(() => undefined) : undefined;
 }
 
-/** Returns undefined on Windows, which has no user ids. @throws ConclaveError `PERMISSION_DENIED` */
+/** Returns undefined on Windows, which has no user ids. @throws ConclaveError `CONFIG_INVALID` */
 export function getUserId(): number | undefined {
   if (process.platform === "win32") return undefined;
   requirePermissions("check who owns the data directory", [{ name: "sys", kind: "uid" }]);

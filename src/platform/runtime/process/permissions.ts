@@ -26,7 +26,7 @@ export const readOptionalVariable = (variable: string): string | undefined =>
  * Asks for the missing permissions, if there is a terminal.
  *
  * @param purpose completes "Deno does not permit this program to"
- * @throws ConclaveError `PERMISSION_DENIED`
+ * @throws ConclaveError `CONFIG_INVALID`
  */
 export function requirePermissions(purpose: string, permissions: readonly Permission[]): void {
   const missing = permissions.filter(
@@ -35,7 +35,7 @@ export function requirePermissions(purpose: string, permissions: readonly Permis
   if (missing.length === 0) return;
   const flags = missing.map(({ name, ...scope }) => [`--allow-${name}`, ...Object.values(scope)].join("="));
   throw new ConclaveError(
-    "PERMISSION_DENIED",
+    "CONFIG_INVALID",
     `Deno does not permit this program to ${purpose}. Run it with ${flags.join(" ")}.`,
   );
 }
