@@ -54,6 +54,7 @@ import {
   register,
   watchInstances,
 } from "./registry/client.ts";
+import type { Reloads } from "./reloads.ts";
 import type { RunBackend } from "./schedule/backend.ts";
 import { type Settings, settings } from "./settings/client.ts";
 
@@ -72,9 +73,10 @@ export abstract class BaseClient implements KeyValueStore {
   readonly #store: KeyValueStore;
   readonly #locks: Locks;
   readonly #registry: SpaceClientOptions;
+  readonly #reloads: Reloads | undefined;
 
   /** @internal */
-  constructor({ environment, store, locks, leases, runs, space }: Backend) {
+  constructor({ environment, store, locks, leases, runs, space }: Backend, reloads?: Reloads) {
     this.runBackend = runs;
     this.clock = environment.clock;
     this.space = space;
@@ -84,6 +86,7 @@ export abstract class BaseClient implements KeyValueStore {
     this.lockBackend = locks;
     this.#locks = new Locks(environment, leases, locks);
     this.#registry = { environment, leases, store: space(SERVICES) };
+    this.#reloads = reloads;
   }
 
   /**
@@ -402,8 +405,12 @@ export abstract class BaseClient implements KeyValueStore {
     run: (context: LeaderContext) => Promise<T> | T,
     options: ElectOptions = {},
   ): Promise<T | undefined> {
+    const start = (signal?: AbortSignal) =>
+      this.#locks.runSingleton(name, run, signal ? { ...options, signal } : options);
     return (
-      rejectInvalid("runSingleton", options, RUN_SINGLETON_OPTIONS) ?? this.#locks.runSingleton(name, run, options)
+      rejectInvalid("runSingleton", options, RUN_SINGLETON_OPTIONS) ??
+      this.#reloads?.runSingleton(name, options.signal, start) ??
+      start()
     );
   }
 

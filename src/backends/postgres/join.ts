@@ -63,9 +63,9 @@ export async function joinPostgres(
     lock,
     environment: { ...environment, network: lock.network },
     clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
+    outbox: new OutboxTable(tables),
     starterOf: () => nodeStarter({ tables, options, config, environment, readSecret, direct }),
   });
-  Client.useOutbox(participant.client, new OutboxTable(tables));
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
   return participant.join(options);
 }
@@ -86,10 +86,15 @@ export async function connectToPostgres(
     const readSecret = await loadSecurityFiles(options);
     const environment = environmentOf({ ...options, id: NODE_ID }, sharedConfigOf({}), readSecret);
     const lock = new DatabaseLock(tables, environment, "a script");
-    const followed = { lock, exists: () => tables.exist(), environment: { ...environment, network: lock.network } };
+    const followed = {
+      lock,
+      exists: () => tables.exist(),
+      outbox: new OutboxTable(tables),
+      environment: { ...environment, network: lock.network },
+    };
     const client = await followNode(followed, { maxRedialMs: MAX_REDIAL_MS, ...options });
     lock.getSeenIndex = () => Client.getLastSeenIndex(client);
-    return Client.useOutbox(client, new OutboxTable(tables));
+    return client;
   });
 }
 

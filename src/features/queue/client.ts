@@ -112,11 +112,12 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
-    const { environment } = this.#client;
+    const { environment, reloads } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
     const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.#take(signal);
     const completions = new Completions(this.#client, this.name);
-    return new FunctionWorker({ environment, queue: this.name, visibilityTimeoutMs, completions, take }, run, options);
+    const source = { environment, reloads, queue: this.name, visibilityTimeoutMs, completions, take };
+    return new FunctionWorker(source, run, options);
   }
 
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {

@@ -4,6 +4,7 @@ import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
+import type { Reloads } from "../reloads.ts";
 import type { CallOrder } from "./caller/call-order.ts";
 import type { JobWatches } from "./caller/job-watches.ts";
 import type { queues } from "./machine/machine.ts";
@@ -21,7 +22,9 @@ export interface Outbox {
 
 export interface QueueClientOptions {
   /** Set only if the cluster keeps its state in PostgreSQL. */
-  outbox?: Outbox;
+  readonly outbox?: Outbox | undefined;
+  /** Set only if processes share a node. */
+  readonly reloads?: Reloads | undefined;
   readonly environment: ClientEnvironment;
   readonly leases: Pick<Leases, "acquire" | "defaultTtlMs">;
   readonly openJobs: OpenJobs;

@@ -1,7 +1,7 @@
 /** Clients of a shared node, which follow it from process to process. */
 
 import type { ConnectOptions } from "../../client.ts";
-import { Client } from "../../features/client.ts";
+import { Client, type ClientParts } from "../../features/client.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
 import { NODE_URL } from "./node.ts";
 import { type NodeLock, Takeover } from "./takeover.ts";
@@ -16,14 +16,15 @@ export function createClient(
   takeover: Pick<Takeover, "network" | "explain" | "obstacle">,
   environment: Environment,
   options: ConnectOptions,
+  parts?: ClientParts,
 ): Client {
   const explainTimeout = (): string => takeover.explain();
   const explainBusy = (): string | undefined => takeover.obstacle?.message;
   const own = { nodes: [NODE_URL], ownNode: NODE_URL, maxRedialMs: MAX_REDIAL_MS, explainTimeout, explainBusy };
-  return new Client({ ...own, ...options }, { ...environment, network: takeover.network });
+  return new Client({ ...own, ...options }, { ...environment, network: takeover.network }, parts);
 }
 
-interface Followed {
+interface Followed extends Pick<ClientParts, "outbox"> {
   readonly lock: NodeLock;
   readonly environment: Environment;
   /** Returns false until a program has created the folder or the tables. */
@@ -31,13 +32,14 @@ interface Followed {
 }
 
 /** Returns a client that never runs the node itself. Closing the client also closes the lock. */
-export async function followNode({ lock, environment, exists }: Followed, options: ConnectOptions): Promise<Client> {
+export async function followNode(
+  { lock, environment, exists, outbox }: Followed,
+  options: ConnectOptions,
+): Promise<Client> {
   const takeover = new Takeover({ environment, lock, exists, start: null, onFailure: () => {} });
   try {
-    const client = createClient(takeover, environment, options);
-    const close = client.close.bind(client);
-    client.close = () => close().then(() => takeover.close());
-    return client;
+    const close: ClientParts["close"] = (closeClient) => closeClient().then(() => takeover.close());
+    return createClient(takeover, environment, options, { outbox, close });
   } catch (error) {
     await takeover.close();
     throw error;

@@ -9,6 +9,7 @@ import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { bindCallbacks, bindContext } from "../../../platform/runtime/async/async-context.ts";
 import { type Resolvers, withResolvers } from "../../../platform/runtime/async/resolvers.ts";
 import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
+import type { Reloads } from "../../reloads.ts";
 import { Turns } from "../../shared/turns.ts";
 import { Failures } from "./failures.ts";
 import type { Job } from "./job.ts";
@@ -44,6 +45,7 @@ const MAX_CONCURRENCY = 1_000;
 
 export interface WorkerSource<T> extends RunnerOptions {
   readonly queue: string;
+  readonly reloads?: Reloads | undefined;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
@@ -64,6 +66,7 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #startSlot = bindContext(() => this.#runSlot());
   readonly #ended = withResolvers();
   readonly #removeListener: (() => void) | undefined;
+  readonly #unregister: (() => void) | undefined;
   /** Aborted and replaced to make the slots that wait for a job check whether they are still needed. */
   #taking = new AbortController();
   #concurrency = 0;
@@ -99,6 +102,7 @@ export class FunctionWorker<T> implements QueueWorker {
         this.#stop();
         void this.#runner.threads?.close(); // A function might hang after it has ended its attempt.
       });
+    this.#unregister = source.reloads?.addWorker(queue, () => void this.close());
   }
 
   get concurrency(): number {
@@ -181,6 +185,7 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#pause?.resolve();
     if (!this.#isClosing) return;
     this.#removeListener?.();
+    this.#unregister?.();
     this.#ended.resolve(this.#runner.threads?.close());
   }
 
