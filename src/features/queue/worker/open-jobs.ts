@@ -26,7 +26,7 @@ export class OpenJobs {
   /** Everything that `close` has to release: the taken jobs, and the takers that wait for jobs. */
   readonly holders = new ShortLivedSet<{ release(): unknown }>();
   /** The takers that further calls of `take` can join, by queue and options. See `taker.ts`. */
-  readonly takers = new Map<string, { add(signal: AbortSignal | undefined): Promise<unknown> }>();
+  readonly takers = new Map<string, { add(pusher: object, signal: AbortSignal | undefined): Promise<unknown> }>();
   /** The `leave` commands that the cluster has not answered yet. */
   readonly #releases = new Set<Promise<unknown>>();
 

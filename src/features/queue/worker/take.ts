@@ -23,8 +23,7 @@ export async function takeNext<T>(
   signal: AbortSignal | undefined,
 ): Promise<TakenJob<T>> {
   for (;;) {
-    const job = await takeJob<T>(client, request, signal);
-    job.pusher = pusher;
+    const job = await takeJob<T>(client, request, pusher, signal);
     if (job.schedule === undefined && job.dataProblem === null && !job.isCancelled) return job.startTrace();
     const problem = (await continueSchedule(client, request.queue, job)) ?? job.dataProblem;
     if (isAborted(signal) || job.interruption !== null) {

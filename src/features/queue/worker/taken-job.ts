@@ -71,8 +71,8 @@ export class TakenJob<T> implements Job<T> {
   readonly schedule: PendingSchedule | undefined;
   /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
   readonly canRepeat: boolean;
-  /** Encodes children with the options of the queue object that has taken this job. `takeNext` sets it. */
-  pusher!: Pick<Pusher, "toDescendants">;
+  /** Encodes children with the options of the queue object that has taken this job. */
+  readonly #pusher: Pick<Pusher, "toDescendants">;
   readonly #client: QueueClientOptions;
   readonly #assigned: Omit<AssignedJob, "data">;
   readonly #hold: Hold;
@@ -99,7 +99,13 @@ export class TakenJob<T> implements Job<T> {
   /** Set by the first call that ends the attempt. See `whenEnded`. */
   #ending: Promise<boolean> | boolean | null = null;
 
-  constructor(client: QueueClientOptions, taker: OfTaker, assigned: AssignedJob, request: TakeOptions & Delivery) {
+  constructor(
+    client: QueueClientOptions,
+    taker: OfTaker,
+    assigned: AssignedJob,
+    request: TakeOptions & Delivery,
+    pusher: Pick<Pusher, "toDescendants">,
+  ) {
     const { data, ...rest } = assigned;
     const { id, serial, token } = rest;
     this.id = id;
@@ -114,6 +120,7 @@ export class TakenJob<T> implements Job<T> {
     this.schedule = assigned.schedule;
     this.canRepeat = request.maxAttempts > 1;
     this.#client = client;
+    this.#pusher = pusher;
     this.#assigned = rest;
     this.#maxRunMs = assigned.maxRunMs;
     const job = { queue: taker.queue, taker: taker.taker, id, serial, token };
@@ -403,7 +410,7 @@ export class TakenJob<T> implements Job<T> {
 
   async #waitForChildren(children: readonly ChildJob[]): Promise<void> {
     if (!Array.isArray(children) || children.length === 0) throw invalidArgument(NO_CHILDREN);
-    const descendants = this.pusher.toDescendants(children, this.#assigned);
+    const descendants = this.#pusher.toDescendants(children, this.#assigned);
     const stopped = this.failIfStopped();
     if (stopped !== null || this.#isAbandoned || this.hasEnded) {
       await stopped;

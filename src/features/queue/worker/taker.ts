@@ -15,6 +15,7 @@ import { runSoon } from "../../../platform/runtime/clock.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { nextChange } from "../../shared/watch-state.ts";
+import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeAnswer } from "../machine/take.ts";
@@ -45,17 +46,24 @@ const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => has
 type Options = TakeOptions & Pick<OfTaker, "queue">;
 
 interface Call {
+  /** Each call has its own, because calls of different queue objects can share a taker. */
+  readonly pusher: Pusher;
   resolve(job: TakenJob<unknown>): void;
   reject(error: unknown): void;
   readonly removeListener: (() => void) | undefined;
 }
 
 /** Waits for a job. The wait is tied to the client's lease, while the taken job is tied to its visibility timeout. */
-export function takeJob<T>(client: QueueClientOptions, options: Options, signal?: AbortSignal): Promise<TakenJob<T>> {
+export function takeJob<T>(
+  client: QueueClientOptions,
+  options: Options,
+  pusher: Pusher,
+  signal?: AbortSignal,
+): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
   const key = joinNames(options.queue, `${options.visibilityTimeoutMs} ${options.maxAttempts}`);
   const taker = client.openJobs.takers.get(key) ?? new Taker(client, options, key);
-  return taker.add(signal) as Promise<TakenJob<T>>;
+  return taker.add(pusher, signal) as Promise<TakenJob<T>>;
 }
 
 class Taker {
@@ -82,9 +90,10 @@ class Taker {
     runSoon(() => void this.#run());
   }
 
-  add(signal: AbortSignal | undefined): Promise<TakenJob<unknown>> {
+  add(pusher: Pusher, signal: AbortSignal | undefined): Promise<TakenJob<unknown>> {
     return new Promise((resolve, reject) => {
       const call: Call = {
+        pusher,
         resolve,
         reject,
         removeListener: signal && onAbort(signal, () => this.#abort(call, signal)),
@@ -208,7 +217,7 @@ class Taker {
       if (job === undefined) break;
       this.#unanswered--;
       const taker = this.#takerOf(this.#received++);
-      const taken = new TakenJob(this.#client, taker, job, request);
+      const taken = new TakenJob(this.#client, taker, job, request, call.pusher);
       delivered.push(taken);
       this.#remove(call).resolve(taken);
     }
