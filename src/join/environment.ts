@@ -40,8 +40,8 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
   if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
   // Do not spread the environment: the `security` getter of the real one reads CONCLAVE_SECRET, even if `secret`
   // overrides it.
-  const { clock, random, network, disk, memoryBytes, resolver, processName, warn } = environment;
-  return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn };
+  const { clock, random, network, disk, memoryBytes, resolver, processName, warn, wrapHandler } = environment;
+  return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn, wrapHandler };
 }
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */

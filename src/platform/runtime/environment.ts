@@ -34,7 +34,14 @@ export interface Environment {
   readonly processId?: string | undefined;
   /** @internal Receives the warnings about the environment, such as a blocked event loop. Default: `warn`. */
   readonly warn?: Warn | undefined;
+  /** @internal Wraps the functions that run jobs and the methods of actors, to see when they run. Default: none. */
+  readonly wrapHandler?: WrapHandler | undefined;
 }
+
+/** @internal */
+export type WrapHandler = <Args extends unknown[], T>(
+  handler: (...args: Args) => Promise<T>,
+) => (...args: Args) => Promise<T>;
 
 /**
  * Reports a failure to the operator of the process.
@@ -71,13 +78,8 @@ export interface Clock {
   readonly test?: TestClockHooks;
 }
 
-/**
- * @internal Through these functions, nodes and clients tell `advanceTime` what it has to wait for, and what it has to
- * call.
- */
+/** @internal Through these functions, nodes and clients follow the jumps of the time that `advanceTime` makes. */
 export interface TestClockHooks {
-  /** The handler of a job, or the method of an actor, runs until this promise is settled. */
-  trackHandler(ended: Promise<unknown>): void;
   /** Like `Clock.setTimer`, but the delay also counts the time that `advanceTime` skips. */
   setTimer(delayMs: number, fire: () => void): Timer;
   /** Calls a listener each time after the time of day has jumped. */

@@ -5,7 +5,7 @@
 
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
-import type { Clock, TestClockHooks, Timer } from "../../platform/runtime/environment.ts";
+import type { Clock, TestClockHooks, Timer, WrapHandler } from "../../platform/runtime/environment.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 
@@ -66,12 +66,18 @@ export class TestClock implements Clock {
     });
   };
 
+  /** Keeps each call of the handler in `handlers` while it runs. */
+  readonly wrapHandler: WrapHandler =
+    (handler) =>
+    (...args) => {
+      const running = handler(...args);
+      const end = (): void => void this.handlers.delete(running);
+      this.handlers.add(running);
+      running.then(end, end);
+      return running;
+    };
+
   readonly test: TestClockHooks = {
-    trackHandler: (ended) => {
-      const end = (): void => void this.handlers.delete(ended);
-      this.handlers.add(ended);
-      ended.then(end, end);
-    },
     setTimer: (delayMs, fire) => this.#addTimer(delayMs, fire, true),
     onSkip: (listener) => void this.#skipListeners.push(listener),
     addCronJob: (next, run) => {
@@ -131,7 +137,7 @@ export class TestClock implements Clock {
     for (const job of this.#cronJobs) {
       if (job.dueMs > this.timeMs()) continue;
       // The job might have been stopped after its `dueMs` was computed.
-      if (job.next(job.lastMs) !== null) this.test.trackHandler(job.run(job.dueMs));
+      if (job.next(job.lastMs) !== null) void this.wrapHandler(job.run)(job.dueMs);
       job.lastMs = job.dueMs;
       job.dueMs = job.next(job.lastMs) ?? NEVER;
     }

@@ -55,9 +55,8 @@ export async function callMethod(
   };
   const trace: TraceContexts["conclave.actor"] = { phase: "run", name, method, traceparent };
   try {
-    const running = withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
-    environment.clock.test?.trackHandler(running);
-    const value = await running;
+    const runTraced = () => withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
+    const value = await (environment.wrapHandler?.(runTraced) ?? runTraced)();
     const result = encode("result", value, MAX_ANSWER_BYTES);
     usage?.addBytes(result.byteLength);
     return { result, state: context.state, effects: context.takeFinalEffects() };

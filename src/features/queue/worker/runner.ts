@@ -27,6 +27,8 @@ export interface RunnerOptions {
 export class Runner<T> {
   /** Null unless the function runs in threads. */
   readonly threads: ThreadPool | null = null;
+  /** Waits until a thread has loaded the module. Null unless the function runs in threads. */
+  readonly loadThread: ThreadPool["ready"] | null = null;
   readonly #options: RunnerOptions;
   readonly #failures: Failures<T>;
   readonly #onCompleted: WorkOptions<T>["onCompleted"];
@@ -42,19 +44,19 @@ export class Runner<T> {
     this.#options = options;
     this.#failures = failures;
     this.#onCompleted = onCompleted;
-    if (typeof run === "function") this.#call = bindContext((job) => callFunction(job, run));
+    const { wrapHandler = (handler) => handler } = options.environment;
+    if (typeof run === "function") this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run)));
     else {
       const threads = createThreadPool(options.environment, run);
       this.threads = threads;
-      this.#call = (job) => threads.run(job as TakenJob<unknown>).catch(toThrown);
+      this.loadThread = wrapHandler((signal: AbortSignal) => threads.ready(signal));
+      this.#call = wrapHandler((job: TakenJob<T>) => threads.run(job as TakenJob<unknown>).catch(toThrown));
     }
   }
 
   /** Runs a job. Returns its result for `complete`, or null if the attempt has ended in another way. Never rejects. */
   async run(job: TakenJob<T>): Promise<EncodedResult | null> {
-    const called = this.#call(job);
-    this.#options.environment.clock.test?.trackHandler(called);
-    let outcome = await called;
+    let outcome = await this.#call(job);
     // If the function has not awaited `waitForChildren`, the job must not complete without its children.
     if (job.openWait !== null && !job.isAbandoned) outcome = (await job.openWait) ?? outcome;
     const interruption = job.finish();

@@ -224,11 +224,7 @@ export class FunctionWorker<T> implements QueueWorker {
   async #take(): Promise<TakenJob<T> | null> {
     const { signal } = this.#taking;
     try {
-      const loaded = this.#runner.threads?.ready(signal);
-      if (loaded !== undefined) {
-        this.#source.environment.clock.test?.trackHandler(loaded);
-        await loaded;
-      }
+      if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
       const job = await this.#source.take(signal);
       this.#jobs.set(job, null);
       job.keep(this.#failures, this.#maxRunMs);
