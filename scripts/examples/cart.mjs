@@ -16,10 +16,10 @@ const cart = defineActor({
   name: "cart",
   state: () => ({ items: new Map() }),
   methods: {
-    add({ state, schedule, cancel, now }, item) {
+    add({ state, schedule, cancel }, item) {
       state.items.set(item, (state.items.get(item) ?? 0) + 1);
       if (state.expiry !== undefined) cancel(state.expiry);
-      state.expiry = schedule(now + 30 * 86_400_000, "empty"); // A month after the last change.
+      state.expiry = schedule({ delayMs: 30 * 86_400_000 }, "empty"); // A month after the last change.
       return state.items;
     },
     items: ({ state }) => state.items,

@@ -17,10 +17,10 @@ const device = defineActor({
   state: () => ({ isOnline: false, reported: {}, desired: {} }),
   methods: {
     /** Called by the device. Returns the settings that the device should change. */
-    report({ state, schedule, cancel, broadcast, now }, reported) {
+    report({ state, schedule, cancel, broadcast }, reported) {
       if (!state.isOnline) broadcast("online");
       if (state.timer !== undefined) cancel(state.timer);
-      state.timer = schedule(now + SILENCE_MS, "silent");
+      state.timer = schedule({ delayMs: SILENCE_MS }, "silent");
       Object.assign(state, { isOnline: true, reported });
       return Object.fromEntries(Object.entries(state.desired).filter(([name, value]) => reported[name] !== value));
     },

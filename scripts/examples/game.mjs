@@ -14,23 +14,23 @@ const race = defineActor({
   name: "race",
   state: () => ({ players: new Map(), ticks: 0, winner: null }),
   methods: {
-    enter({ state, schedule, broadcast, now }, player) {
+    enter({ state, schedule, broadcast }, player) {
       if (state.players.size >= PLAYERS) throw new Error("the race is full");
       state.players.set(player, { at: 0, speed: 1 });
       broadcast(`${player} has entered`);
-      if (state.players.size === PLAYERS) schedule(now + TICK_MS, "tick");
+      if (state.players.size === PLAYERS) schedule({ delayMs: TICK_MS }, "tick");
     },
     steer({ state }, player, speed) {
       state.players.get(player).speed = speed;
     },
-    tick({ state, schedule, broadcast, now }) {
+    tick({ state, schedule, broadcast }) {
       state.ticks++;
       for (const [name, player] of state.players) {
         player.at += player.speed;
         if (player.at >= GOAL) state.winner ??= name;
       }
       broadcast([...state.players].map(([name, { at }]) => `${name}${" ".repeat(at)}🏁`).join("\n"));
-      if (state.winner === null) schedule(now + TICK_MS, "tick");
+      if (state.winner === null) schedule({ delayMs: TICK_MS }, "tick");
       else broadcast(`${state.winner} wins after ${state.ticks} ticks`);
     },
     winner: ({ state }) => state.winner,

@@ -179,3 +179,6 @@ export const MAX_SUFFIX_LENGTH = 24;
 export const fitsWithSuffix = (name: string, maxLength: number): boolean =>
   name.length <= maxLength ||
   (name.length <= maxLength + MAX_SUFFIX_LENGTH && name.replace(/[:#][\w-]+$/, "").length <= maxLength);
+
+/** The latest time that a `Date` can hold, in milliseconds since 1970. */
+export const MAX_TIME_MS = 8_640_000_000_000_000;

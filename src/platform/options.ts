@@ -3,6 +3,7 @@
  * name.
  */
 
+import { isDateObject } from "./codec/plain-value.ts";
 import { invalidArgument } from "./errors.ts";
 import { redact } from "./security/redact.ts";
 
@@ -101,10 +102,11 @@ export function checkNoOptions(owner: string, [options]: readonly unknown[]): vo
 
 /** @param prefix the path of nested options, such as "tls." */
 function checkTable(owner: string, prefix: string, options: unknown, types: Table): void {
-  if (typeOf(options) !== "object") {
+  const actual = isDateObject(options) ? "a date" : typeOf(options);
+  if (actual !== "object") {
     const subject = prefix === "" ? "The options" : `The option "${prefix.slice(0, -1)}"`;
     const known = Object.keys(types).join(", ");
-    throw invalidArgument(`${subject} of ${owner} must be an object { ${known} }, not ${typeOf(options)}.`);
+    throw invalidArgument(`${subject} of ${owner} must be an object { ${known} }, not ${actual}.`);
   }
   const values = options as Readonly<Record<string, unknown>>;
   for (const name in values) {

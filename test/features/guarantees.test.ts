@@ -205,7 +205,7 @@ test("an actor has at most 100 scheduled calls, and one that throws is repeated 
     state: () => ({}),
     methods: {
       set({ schedule }, count: number, delayMs: number) {
-        for (let i = 0; i < count; i++) schedule(Date.now() + delayMs, "ring");
+        for (let i = 0; i < count; i++) schedule({ delayMs }, "ring");
       },
       ring() {
         if (seconds.push(Math.round((performance.now() - startedAt) / 1_000)) < 4) throw new Error("no bell");
@@ -227,7 +227,7 @@ test("by default, a method is aborted after 30 seconds, or after the timeout of 
     name: "stuck",
     state: () => ({}),
     methods: {
-      start: ({ schedule }) => void schedule(0, "wait"),
+      start: ({ schedule }) => void schedule({ delayMs: 0 }, "wait"),
       wait: ({ signal }) => ends[ends.push(secondsUntil(whenAborted(signal))) - 1],
     },
   });

@@ -19,6 +19,7 @@ import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/network/http.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
+import { delayOf } from "../../platform/when.ts";
 import { isTraceparent } from "../../transport/protocol/entry.ts";
 import { FIRST_COMMIT_DELAY_MS, type OutboxPage, type OutboxRow, type OutboxTable, type RowMark } from "./outbox.ts";
 
@@ -191,7 +192,7 @@ export class Mover {
     const checked: CheckedRow[] = [];
     for (const row of rows) {
       try {
-        checked.push({ row, job: toOutboxJob(row) });
+        checked.push({ row, job: toOutboxJob(row, this.#clock.timeMs()) });
       } catch (error) {
         this.#report(row, "rejected", error, result);
       }
@@ -299,19 +300,21 @@ function toSteps(rows: readonly CheckedRow[]): Map<string, CheckedRow[]>[] {
 }
 
 /** Checks a row as `push` checks its arguments, because plain SQL might have inserted it. @throws if it is invalid */
-function toOutboxJob({ receipt, queue, id, data: stored, options: json, ageMs }: OutboxRow): OutboxJob {
+function toOutboxJob(row: OutboxRow, nowMs: number): OutboxJob {
+  const { receipt, queue, id, data: stored, options: json, ageMs } = row;
   const owner = "the column `options`";
   const options: RowOptions = JSON.parse(json);
   checkOptions(owner, options, ROW_OPTIONS);
-  const { maxItems = MAX_ITEMS, maxBytes = MAX_BYTES, delayMs = 0, traceparent = "" } = options;
+  const { maxItems = MAX_ITEMS, maxBytes = MAX_BYTES, traceparent = "" } = options;
   const isShort = typeof stored === "string" && stored.length <= MAX_TEXT_LENGTH;
   const data = isShort || stored instanceof Uint8Array ? stored : encodeValue(stored ?? undefined);
   decodeData("data", data);
   const descendants = options.descendants && (decodeUntrusted(decodeBase64(options.descendants)) as Descendant[]);
   // The delay of a parent starts when its children have completed.
-  const leftMs = descendants ? delayMs : delayMs - Math.max(0, ageMs);
+  const passedMs = descendants || options.at !== undefined ? 0 : Math.max(0, ageMs);
+  const delayMs = Math.max(0, (delayOf(owner, options, nowMs) ?? 0) - passedMs);
   const job = {
-    ...toNewJob(owner, id, data, { ...options, delayMs: leftMs }, {}),
+    ...toNewJob(owner, { id, data, delayMs }, options, {}),
     ...(descendants && { descendants }),
   };
   checkForOutbox({ queue, maxItems, maxBytes }, job);

@@ -12,8 +12,10 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
+import type { DateObject } from "../../platform/codec/plain-value.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
+import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
@@ -27,6 +29,8 @@ import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import type { Retried } from "./machine/retry.ts";
 import {
   type BulkJob,
+  DELAY_OPTIONS,
+  type DelayOptions,
   DRAIN_OPTIONS,
   type DrainOptions,
   GET_FLOW_OPTIONS,
@@ -173,7 +177,10 @@ export class WorkQueue<T> implements Queue<T> {
     const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
     const job = { data: encodeJobData(data), ...jobOptions };
     const { missed = "last", limit, endAt } = options;
-    const end = { limit, endAt: endAt === undefined ? undefined : Math.floor(Number(endAt)) };
+    const end = {
+      limit,
+      endAt: endAt === undefined ? undefined : Math.floor(toTimeMs("`endAt` of queue.schedule", endAt)),
+    };
     const schedule = { queue: this.name, id, ...repetition, ...end, missed, ...job };
     for (let afterMs: number | null = this.#client.environment.clock.timeMs(); afterMs !== null; ) {
       const timeMs: number = next(afterMs);
@@ -225,15 +232,16 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#inOrder(options, () => this.#machine.updateData(request, options));
   }
 
-  async changeDelay(id: string | number, delayMs: number, options: CallOptions = {}): Promise<boolean> {
-    checkOptions("queue.changeDelay", options, CALL_OPTIONS);
-    const request = { queue: this.name, id: toId(id), delayMs: toDuration(delayMs) };
+  async changeDelay(id: string | number, when: DelayOptions | DateObject): Promise<boolean> {
+    const nowMs = this.#client.environment.clock.timeMs();
+    const [delayMs, options] = requireDelay("queue.changeDelay", when, DELAY_OPTIONS, nowMs);
+    const request = { queue: this.name, id: toId(id), delayMs };
     return this.#inOrder(options, () => this.#machine.changeDelay(request, options));
   }
 
   async promote(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.promote", options, CALL_OPTIONS);
-    return this.changeDelay(id, 0, options);
+    return this.changeDelay(id, { ...options, delayMs: 0 });
   }
 
   async changePriority(id: string | number, priority: number, options: CallOptions = {}): Promise<boolean> {
@@ -296,6 +304,7 @@ export class WorkQueue<T> implements Queue<T> {
   async pause(options: PauseOptions = {}): Promise<void> {
     checkOptions("queue.pause", options, PAUSE_OPTIONS);
     const { durationMs: givenMs = Number.POSITIVE_INFINITY } = options;
+    checkDuration("`durationMs` of queue.pause", givenMs);
     const durationMs = givenMs === Number.POSITIVE_INFINITY ? undefined : Math.ceil(toDuration(givenMs));
     const request = { queue: this.name, group: toAffectedGroup("queue.pause", options), durationMs };
     return translateRejections(this.#machine.pause(request, callOptionsOf(options)));

@@ -3,6 +3,7 @@
 import { CALL_OPTIONS, type CallOptions, READ_OPTIONS, type ReadOptions } from "../../client/options.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
+import { TIME, type Time, WHEN, type When } from "../../platform/when.ts";
 import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import type { DeduplicationOptions } from "./machine/deduplication.ts";
 import {
@@ -114,22 +115,20 @@ export const QUEUE_OPTIONS: OptionTypes<QueueOptions> = {
   defaultJobOptions: JOB_OPTIONS,
 };
 
-/** The options of one job of `push` or `pushBulk`. */
-export interface NewJobOptions extends JobOptions {
+/** The options of one job of `push` or `pushBulk`. With `at` or `delayMs`, the job starts then at the earliest. */
+export interface NewJobOptions extends JobOptions, When {
   /**
    * The id of the job. A number is converted to text. If an unfinished job has the same id, the new job is not added.
    * Default: a random id.
    */
   readonly id?: string | number;
-  /** The job starts after this delay at the earliest. A negative delay counts as 0. Default 0. */
-  readonly delayMs?: number;
   readonly deduplication?: DeduplicationOptions;
   /** Called if the job is not added because of `id` or `deduplication`. Gets the id of the existing job. */
   onDuplicate?(id: string): void;
   /**
    * Jobs that must complete before this job runs. The whole tree of jobs, called a flow, is added at once or not at
-   * all. The `delayMs` of this job starts when its children have completed. A flow has at most 1,000 jobs in 100
-   * levels, and all descendants together have at most 1 MB.
+   * all. The `delayMs` of this job starts when its children have completed, so it can't have `at`. A flow has at
+   * most 1,000 jobs in 100 levels, and all descendants together have at most 1 MB.
    */
   readonly children?: readonly ChildJob[];
 }
@@ -138,7 +137,7 @@ export interface NewJobOptions extends JobOptions {
  * A child job in a flow. By default it has the queue and the group of its parent. In the queue of its parent, it also has
  * its parent's priority. It inherits no other option.
  */
-export interface ChildJob extends JobOptions, Pick<NewJobOptions, "delayMs" | "children"> {
+export interface ChildJob extends JobOptions, When, Pick<NewJobOptions, "children"> {
   readonly data: unknown;
   /**
    * The queue of the child. If this is the result of `client.queue`, the options of that call apply to the child. If it
@@ -155,7 +154,7 @@ export const CHILD_JOB: OptionTypes<ChildJob> = {
   data: "unknown?",
   queue: "string or object?",
   id: "string or number?",
-  delayMs: "number?",
+  ...WHEN,
   optional: "boolean?",
   children: "object[]?",
   ...JOB_OPTIONS,
@@ -163,7 +162,7 @@ export const CHILD_JOB: OptionTypes<ChildJob> = {
 
 const STORED_OPTIONS = {
   ...JOB_OPTIONS,
-  delayMs: "number?",
+  ...WHEN,
   deduplication: { id: "string", ttlMs: "number?", extend: "boolean?", replace: "boolean?" },
 } as const;
 
@@ -231,10 +230,10 @@ export interface ScheduleOptions extends JobOptions, CallOptions {
    * `startAt` means at each full hour.
    */
   readonly everyMs?: number;
-  /** The schedule adds no job before this time. It is a `Date`, or milliseconds since 1970. */
-  readonly startAt?: number | { getTime(): number };
+  /** The schedule adds no job before this time. */
+  readonly startAt?: Time;
   /** The schedule adds no job for a later time than this. */
-  readonly endAt?: number | { getTime(): number };
+  readonly endAt?: Time;
   /**
    * The schedule adds at most this many jobs. Calling `schedule` again does not restart the count, unless the call
    * changes `cron`, `timeZone`, `everyMs` or `startAt`.
@@ -257,11 +256,16 @@ export const SCHEDULE_OPTIONS: OptionTypes<ScheduleOptions> = {
   cron: "string?",
   timeZone: "string?",
   everyMs: "number?",
-  startAt: "number or object?",
-  endAt: "number or object?",
+  startAt: TIME,
+  endAt: TIME,
   limit: "number?",
   missed: MISSED_RUNS,
 };
+
+/** Options of `changeDelay` and `moveToDelayed`. They need `at` or `delayMs`. */
+export interface DelayOptions extends When, CallOptions {}
+
+export const DELAY_OPTIONS: OptionTypes<DelayOptions> = { ...WHEN, ...CALL_OPTIONS };
 
 /** Options of `getJobs`. */
 export interface GetJobsOptions extends ReadOptions {

@@ -2,11 +2,13 @@
 
 import type { CallOptions, ReadOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import type { DateObject } from "../../platform/codec/plain-value.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
 import type { QueueEvent } from "./events.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import type {
   BulkJob,
+  DelayOptions,
   DrainOptions,
   GetFlowOptions,
   GetGroupsOptions,
@@ -184,9 +186,9 @@ export interface Queue<T> {
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `QUOTA_EXCEEDED`
    */
   updateData(id: string | number, data: T, options?: CallOptions): Promise<boolean>;
-  /** Lets a waiting or delayed job wait for `delayMs` from now on. Returns false if no such job has this id. */
-  changeDelay(id: string | number, delayMs: number, options?: CallOptions): Promise<boolean>;
-  /** Ends the delay of a job, like `changeDelay(id, 0)`. */
+  /** Lets a waiting or delayed job wait until `at`, or for `delayMs`. Returns false if no such job has this id. */
+  changeDelay(id: string | number, when: DelayOptions | DateObject): Promise<boolean>;
+  /** Ends the delay of a job, like `changeDelay(id, { delayMs: 0 })`. */
   promote(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
    * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that

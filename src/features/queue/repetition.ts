@@ -1,13 +1,14 @@
 /** Computes the times of schedules. Clients do that, and not the machine: see `machine/schedules.ts`. */
 
 import { invalidArgument } from "../../platform/errors.ts";
+import { toTimeMs } from "../../platform/when.ts";
 import { parseCron } from "../schedule/cron.ts";
 import type { ScheduleOptions } from "./options.ts";
 import type { PendingSchedule, Repetition } from "./records.ts";
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function toRepetition({ cron, timeZone, everyMs, startAt }: ScheduleOptions): Repetition {
-  const start = startAt === undefined ? {} : { startAt: Math.ceil(Number(startAt)) };
+  const start = startAt === undefined ? {} : { startAt: Math.ceil(toTimeMs("`startAt` of queue.schedule", startAt)) };
   if (cron !== undefined && everyMs === undefined) return { cron, timeZone: timeZone ?? "UTC", ...start };
   if (everyMs !== undefined && (cron ?? timeZone) === undefined) return { everyMs: Math.ceil(everyMs), ...start };
   throw invalidArgument("queue.schedule needs either `cron`, optionally with `timeZone`, or `everyMs`.");

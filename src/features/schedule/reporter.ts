@@ -1,6 +1,7 @@
 /** Tells the program about each run of a scheduled job that is late, is skipped, or has not ended. */
 
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
+import { MAX_TIME_MS } from "../../platform/limits.ts";
 import { formatTime } from "../../platform/runtime/clock.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
@@ -26,9 +27,6 @@ const PROBLEMS = {
 
 export type Problem = keyof typeof PROBLEMS;
 
-/** The latest time that a `Date` can hold. A time in the cluster's record can be larger, so it is capped. */
-const MAX_TIME_MS = 8.64e15;
-
 export class Reporter {
   readonly #name: string;
   readonly #onError: ((error: ConclaveError) => unknown) | undefined;
@@ -41,6 +39,7 @@ export class Reporter {
   /** Never throws. */
   report(problem: Problem, timeMs: number, cause?: unknown): void {
     const name = this.#name;
+    // A time in the cluster's record can be too large for a date.
     const time = formatTime(Math.min(timeMs, MAX_TIME_MS));
     const why = cause === undefined ? "" : ` ${messageOf(cause)}`;
     const message = `The run of the job "${name}" for ${time} ${PROBLEMS[problem]}${why}`;

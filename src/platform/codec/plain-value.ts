@@ -186,6 +186,13 @@ export const VIEW_TYPES: readonly ViewType[] = [
 export const viewTypeIndex = (view: ArrayBufferView): number =>
   view instanceof Uint8Array ? 0 : VIEW_TYPES.findIndex((type) => view instanceof type);
 
+/** `Date` for code that must not name it, because it could read the real clock that way. */
+export type DateObject = Date;
+
+/** Unlike `isDate`, also accepts subclasses, and the dates of other realms. */
+export const isDateObject = (value: unknown): value is Date =>
+  typeof value === "object" && typeof (value as Date | null)?.getTime === "function";
+
 export const dateAt = (time: number): Date => new Date(time);
 /** The original `Date`. Fake timers in tests replace the global one, but their dates still have this constructor. */
 const realDate = dateAt(0).constructor;

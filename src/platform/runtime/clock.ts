@@ -44,13 +44,13 @@ export const standardRandom: Random = {
   id: () => nanoid(),
 };
 
-/** Creates a date for packages that expect one. @param time milliseconds since 1970, or a text in ISO 8601 */
 /** The time of day as the program sees it. Unlike `timeMs` of a clock, it follows the fake timers of a test. */
 export const programTimeMs = (): number => Date.now();
 
 /** Returns true while the program has replaced `Date`, as fake timers do. */
 export const isDateReplaced = (): boolean => Date.now !== timeOfDay;
 
+/** Creates a date for packages that expect one. @param time milliseconds since 1970, or a text in ISO 8601 */
 export const toDate = (time: number | string): Date => new Date(time);
 
 /** Formats a time of day, in milliseconds since 1970, as in ISO 8601. */

@@ -14,7 +14,7 @@ export const room = defineActor({
       broadcast(line);
       return state.lines.push(line);
     },
-    sayAt: ({ schedule }, atMs: number, line: string) => void schedule(atMs, "say", line),
+    sayAt: ({ schedule }, atMs: number, line: string) => void schedule({ at: atMs }, "say", line),
     read: ({ state }) => state.lines,
     fail({ state, broadcast }, line: string) {
       state.lines.push(line);

@@ -31,7 +31,7 @@ function createStuck(options: { maxRunMs?: number } = {}) {
         return hang(context);
       },
       hangBeside: hang,
-      hangLater: ({ schedule }) => void schedule(0, "hang"),
+      hangLater: ({ schedule }) => void schedule({ delayMs: 0 }, "hang"),
       async payAndHang(context): Promise<void> {
         await context.actor(stuck, "bank").add();
         await hang(context);
@@ -58,7 +58,7 @@ test("a method is aborted when its caller gives up, and nothing that it does lat
   const [late] = runs;
   assert.ok(late?.signal.aborted);
   late.state.count = 100;
-  for (let i = 0; i < 200; i++) late.schedule(0, "add");
+  for (let i = 0; i < 200; i++) late.schedule({ delayMs: 0 }, "add");
   late.broadcast("late");
   late.send(stuck, "1").add();
   late.destroy();

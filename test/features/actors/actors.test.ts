@@ -128,7 +128,7 @@ test("a scheduled call runs after all processes have restarted, and once", async
     name: "alarm",
     state: () => ({ rings: 0 }),
     methods: {
-      set: ({ schedule }, atMs: number) => void schedule(atMs, "ring", "wake up"),
+      set: ({ schedule }, atMs: number) => void schedule({ at: atMs }, "ring", "wake up"),
       ring({ state, id }, text: string) {
         state.rings++;
         rings.push(`${id}: ${text}`);
@@ -151,7 +151,7 @@ test("a scheduled call that fails is repeated until it succeeds", async () => {
     name: "alarm",
     state: () => ({ rings: 0 }),
     methods: {
-      set: ({ schedule }) => void schedule(Date.now(), "ring"),
+      set: ({ schedule }) => void schedule({ delayMs: 0 }, "ring"),
       ring({ state }) {
         if (++attempts === 1) throw new Error("not yet");
         state.rings++;
@@ -174,7 +174,7 @@ test("a scheduled call wakes its actor on time, and tries again if the actor can
     version: 2,
     state: () => ({}),
     methods: {
-      set: ({ schedule }, atMs: number) => void schedule(atMs, "ring"),
+      set: ({ schedule }, atMs: number) => void schedule({ at: atMs }, "ring"),
       ring: () => void ringsMs.push(Date.now()),
     },
   });
@@ -254,7 +254,7 @@ test("a destroyed actor starts again with a new state, and is no longer listed",
         return state.texts;
       },
       end: ({ destroy, schedule }) => {
-        schedule(Date.now(), "add", "too late");
+        schedule({ delayMs: 0 }, "add", "too late");
         destroy();
       },
     },
@@ -474,7 +474,7 @@ test("a scheduled call that is repeated gets new answers from the actors that it
     name: "cart",
     state: () => ({}),
     methods: {
-      order: ({ schedule }) => void schedule(Date.now(), "buy"),
+      order: ({ schedule }) => void schedule({ delayMs: 0 }, "buy"),
       async buy(context) {
         runs++;
         prices.push(await context.actor(shop, "1").price());
@@ -691,7 +691,7 @@ test("a scheduled call runs in time, also if other calls never stop", async () =
     name: "auction",
     state: () => ({ isOver: false, offers: 0 }),
     methods: {
-      open: ({ schedule }) => void schedule(Date.now() + 50, "close"),
+      open: ({ schedule }) => void schedule({ delayMs: 50 }, "close"),
       offer: ({ state }) => {
         state.offers++;
         return state.isOver;

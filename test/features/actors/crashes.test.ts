@@ -28,8 +28,8 @@ async function startMailer(cluster: TestCluster) {
         host.leases.loseAll("the process has crashed");
       },
       hang: () => new Promise(() => {}),
-      planHang: ({ schedule }: Context) => schedule(0, "hang"),
-      plan: ({ schedule }: Context, to: string) => schedule(Date.now() + 100, "mail", to),
+      planHang: ({ schedule }: Context) => schedule({ delayMs: 0 }, "hang"),
+      plan: ({ schedule }: Context, to: string) => schedule({ delayMs: 100 }, "mail", to),
       read: ({ state }: Context) => state.mails,
     },
   });
@@ -86,7 +86,7 @@ test("an ordinary call ends only two processes, and a scheduled call that makes 
     name: "planner",
     state: () => ({}),
     methods: {
-      plan: ({ schedule }) => schedule(0, "run"),
+      plan: ({ schedule }) => schedule({ delayMs: 0 }, "run"),
       run: (context) => context.actor(mailer, "a").mail("bad"),
     },
   });
@@ -101,7 +101,7 @@ test("scheduled calls that are due together and compute for longer than a lease 
     name: "worker",
     state: () => ({}),
     methods: {
-      plan: ({ schedule }, atMs: number) => [0, 1].map(() => schedule(atMs, "compute")),
+      plan: ({ schedule }, atMs: number) => [0, 1].map(() => schedule({ at: atMs }, "compute")),
       compute() {
         runs++;
         virtualHost?.block(100);
@@ -125,7 +125,7 @@ test("scheduled calls that compute after a wait do not cost the lease either", a
     name: "worker",
     state: () => ({}),
     methods: {
-      plan: ({ schedule }, atMs: number) => schedule(atMs, "compute"),
+      plan: ({ schedule }, atMs: number) => schedule({ at: atMs }, "compute"),
       async compute() {
         runs++;
         await sleep(200);
@@ -154,7 +154,13 @@ test("neither a context that is used late nor a failed call that is not awaited 
     methods: {
       run({ actor, send, broadcast, schedule, cancel, destroy }) {
         void actor(other, "a").fail();
-        late.push(() => [broadcast(1), schedule(0, "run"), cancel("a"), destroy(), send(other, "a").fail()]);
+        late.push(() => [
+          broadcast(1),
+          schedule({ delayMs: 0 }, "run"),
+          cancel("a"),
+          destroy(),
+          send(other, "a").fail(),
+        ]);
       },
     },
   });

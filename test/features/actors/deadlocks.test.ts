@@ -29,7 +29,7 @@ const account = defineActor({
       state.cents++;
     },
     pay,
-    payLater: ({ schedule }, to: string) => void schedule(0, "tryToPay", to),
+    payLater: ({ schedule }, to: string) => void schedule({ delayMs: 0 }, "tryToPay", to),
     sendPayment: ({ send, id }, to: string): void => send(account, id).tryToPay(to),
     async tryToPay(context, to: string) {
       await pay(context, [to]).catch(() => Object.assign(context.state, { cents: 0, failures: 1 }));

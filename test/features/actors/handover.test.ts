@@ -27,7 +27,7 @@ function createAgent(host: string, runs: string[] = [], options: { maxCloseMs?: 
       watch: work,
       where: () => host,
       peek: () => host,
-      plan: ({ schedule }) => void schedule(Date.now() + 1_000, "ring"),
+      plan: ({ schedule }) => void schedule({ delayMs: 1_000 }, "ring"),
       ring: ({ state }) => ++state.rings,
       async ask(context): Promise<unknown> {
         await sleep(1_000);

@@ -151,7 +151,7 @@ test(
       name: "job",
       state: () => ({}),
       methods: {
-        start: ({ schedule }) => void schedule(0, "run"),
+        start: ({ schedule }) => void schedule({ delayMs: 0 }, "run"),
         async run(context) {
           await context.actor(counter, "a").add();
           if (++runs === 1) {
@@ -181,7 +181,7 @@ test(
       name: "job",
       state: () => ({}),
       methods: {
-        start: ({ schedule }) => void schedule(0, "run"),
+        start: ({ schedule }) => void schedule({ delayMs: 0 }, "run"),
         async run(context) {
           if (++runs === 1) await resumed.promise;
           await context.actor(counter, "a", { signal: AbortSignal.timeout(5_000) }).add();

@@ -106,10 +106,10 @@ test("a small change of a large actor has a small save, also with large timers a
   const methods = {
     fill({ state, schedule }: ActorContext<{ lines: string[] }>): void {
       state.lines = listOf(3_000, (i) => `line ${scramble(i)}`);
-      for (let i = 1; i <= 3; i++) schedule(Date.now() + i * 1e9, "say", "x".repeat(20_000));
+      for (let i = 1; i <= 3; i++) schedule({ delayMs: i * 1e9 }, "say", "x".repeat(20_000));
     },
     say({ state, schedule }: ActorContext<{ lines: string[] }>, line: string): string[] {
-      schedule(Date.now() + 1e9, "say", line);
+      schedule({ delayMs: 1e9 }, "say", line);
       state.lines.push(line);
       return [state.lines.shift() ?? "", ...state.lines.slice(-2)];
     },

@@ -38,7 +38,7 @@ const room = defineActor({
       steps++;
       await sleep(delayMs);
       state.count++;
-      schedule(Date.now() + 500, "add");
+      schedule({ delayMs: 500 }, "add");
       send(room, "1").add();
     },
     follow: tick,

@@ -49,7 +49,7 @@ function createAgent(options: { maxRunMs?: number } = {}) {
         yield* count(context.signal, 2 * WINDOW_ITEMS, 0);
         await context.actor(agent, "bank").add();
       },
-      countLater: ({ schedule }) => void schedule(0, "count", 3, 0),
+      countLater: ({ schedule }) => void schedule({ delayMs: 0 }, "count", 3, 0),
       add: ({ state }) => ++state.items,
       items: ({ state }) => state.items,
     },

@@ -33,7 +33,7 @@ const room = defineActor({
     close({ state, caller }) {
       state.closedBy = String(caller);
     },
-    closeLater: ({ schedule }) => void schedule(0, "close"),
+    closeLater: ({ schedule }) => void schedule({ delayMs: 0 }, "close"),
     closeOther: (context, id: string): Promise<void> => context.actor(room, id).close(),
     fail: () => Promise.reject(new Error("password of the database")),
     failInOther: (context, id: string): Promise<void> => context.actor(room, id).fail(),

@@ -30,8 +30,8 @@ const oneWay = defineActor({
       return { version: 2, euros: state.cents / 100 };
     },
     plan({ schedule, send, id }: Second): void {
-      schedule(Date.now() + 1_000, "addTen");
-      schedule(Date.now() + 1_001, "add");
+      schedule({ delayMs: 1_000 }, "addTen");
+      schedule({ delayMs: 1_001 }, "add");
       send({ name: "cart", methods: { add: () => {} } } as unknown as typeof first, id).add();
     },
     addTen({ state }: Second) {

@@ -50,7 +50,7 @@ test("options are accepted as BullMQ programs give them, and a duplicate is repo
     assert.equal([(await queue.getJob(7))?.state, (await queue.getJob(late))?.state], ["failed", "delayed"]);
     assert.ok(await queue.promote(late));
     assert.is((await queue.take()).data, 3);
-    assert.not(await queue.changeDelay(late, 5), "it is active");
+    assert.not(await queue.changeDelay(late, { delayMs: 5 }), "it is active");
     assert.is(await codeOf(queue.push(4, { removeOnFail: { age: 5 } as never })), "INVALID_ARGUMENT");
     assert.is(await codeOf(queue.push(4, { id: "a", deduplication: { id: "d", replace: true } })), "INVALID_ARGUMENT");
   }));

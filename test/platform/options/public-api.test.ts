@@ -24,12 +24,13 @@ const UNUSED = undefined as never;
 
 const relay: conclave.Actor<
   object,
-  Record<"pass" | "list", (context: conclave.ActorContext<object>, options: never) => undefined>
+  Record<"pass" | "plan" | "list", (context: conclave.ActorContext<object>, options: never) => undefined>
 > = conclave.defineActor({
   name: "relay",
   state: () => ({}),
   methods: {
     pass: (context, options: never) => void context.actor(relay, "other", options),
+    plan: ({ schedule }, when: never) => void schedule(when, "pass"),
     list: ({ rows }, options: never) => void rows.list("", options),
   },
 });
@@ -112,7 +113,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Queue.retryAll(options)": (o) => queue.retryAll(o),
     "Queue.cancel(options)": (o) => queue.cancel("a", o),
     "Queue.updateData(options)": (o) => queue.updateData("a", 1, o),
-    "Queue.changeDelay(options)": (o) => queue.changeDelay("a", 1, o),
+    "Queue.changeDelay(when)": (o) => queue.changeDelay("a", o),
     "Queue.changePriority(options)": (o) => queue.changePriority("a", 1, o),
     "Queue.getJobLogs(options)": (o) => queue.getJobLogs("a", o),
     "Queue.getDeduplicationJobId(options)": (o) => queue.getDeduplicationJobId("a", o),
@@ -135,10 +136,11 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Leadership.proclaim(options)": async (o) => (await client.elect("proclaimed")).proclaim(1, o),
     "Job.updateData(options)": (o) => job.updateData(1, o),
     "Job.extend(options)": (o) => job.extend(o),
-    "Job.moveToDelayed(options)": (o) => job.moveToDelayed(o),
+    "Job.moveToDelayed(when)": (o) => job.moveToDelayed(o),
     "QueueWorker.close(options)": (o) => worker.close(o),
     "ActorClient.subscribe(options)": (o) => client.actor(relay, "a").subscribe(run, o),
     "ActorContext.actor(options)": (o) => client.actor(relay, "a").pass(o),
+    "ActorContext.schedule(when)": (o) => client.actor(relay, "a").plan(o),
     "Rows.list(options)": (o) => client.actor(relay, "a").list(o),
     "ActorsStatus.abort(options)": (o) => client.actors.abort(relay, "a", o),
     "ActorsStatus.list(options)": (o) => client.actors.list(relay, o).next(),
@@ -187,8 +189,8 @@ const NOT_OPTIONS = [
   /^(Client|ClusterAdmin|etcd\.EtcdClient|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
-  // Implementations of interfaces, results of other functions, and dates.
-  /\((client|database|root|job|task|definition|machine|failing|at)\)$/,
+  // Implementations of interfaces, results of other functions.
+  /\((client|database|root|job|task|definition|machine|failing)\)$/,
 ];
 
 function assertInvalid(name: string, error: unknown, message: RegExp): void {

@@ -24,9 +24,9 @@ const cart = defineActor({
   name: "cart",
   state: () => ({ items: 0, expiredAt: 0 }),
   methods: {
-    add({ state, schedule, now }) {
+    add({ state, schedule }) {
       state.items++;
-      schedule(now + HOUR, "expire");
+      schedule({ delayMs: HOUR }, "expire");
     },
     async expire({ state, now }) {
       await sleep(20); // As a database does.
@@ -213,7 +213,7 @@ test("a scheduled method that is slower than maxWaitMs runs once, and its state 
     name: "slow",
     state: () => ({ count: 0 }),
     methods: {
-      later: ({ schedule, now }) => void schedule(now + HOUR, "add"),
+      later: ({ schedule }) => void schedule({ delayMs: HOUR }, "add"),
       async add({ state }) {
         starts++;
         await sleep(5 * SECOND);

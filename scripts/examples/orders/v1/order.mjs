@@ -20,11 +20,11 @@ export const order = defineActor({
   private: ["expire", "ship"],
   interleave: ["read"], // Answers while `ship` waits for the carrier.
   methods: {
-    place({ state, schedule, now }, items) {
+    place({ state, schedule }, items) {
       if (state.status !== "new") return;
       state.status = "placed";
       state.items = items;
-      schedule(now + PAY_WITHIN_MS, "expire");
+      schedule({ delayMs: PAY_WITHIN_MS }, "expire");
     },
 
     /** Runs after `place` has saved the timer, so `expire` gives the items back even if this call is never saved. */

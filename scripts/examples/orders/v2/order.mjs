@@ -20,11 +20,11 @@ export const order = defineActor({
   methods: {
     ...v1.methods, // `pay` and `expire` use only the status.
 
-    place({ state, schedule, now }, items) {
+    place({ state, schedule }, items) {
       if (state.status !== "new") return;
       state.status = "placed";
       state.parcel.items = items;
-      schedule(now + PAY_WITHIN_MS, "expire");
+      schedule({ delayMs: PAY_WITHIN_MS }, "expire");
     },
 
     async reserve({ id, state, actor }) {

@@ -420,7 +420,7 @@ export class AwakeActor {
       id,
       caller: from.call.caller,
       token,
-      now: environment.clock.timeMs(),
+      clock: environment.clock,
       state,
       getRows,
       timers,

@@ -4,10 +4,13 @@ import * as v from "valibot";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { textBytes } from "../../../platform/codec/bytes.ts";
+import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
-import { MAX_ANSWER_BYTES } from "../../../platform/limits.ts";
+import { MAX_ANSWER_BYTES, MAX_TIME_MS } from "../../../platform/limits.ts";
 import { checkOptions } from "../../../platform/options.ts";
+import type { Clock } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
+import { requireDelay, WHEN, type When } from "../../../platform/when.ts";
 import {
   type Actor,
   type ActorClient,
@@ -16,7 +19,7 @@ import {
   nameOfActor,
   type OneWayClient,
 } from "../definition.ts";
-import { MAX_TIME_MS, MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
+import { MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
 import type { Rows } from "../rows.ts";
 import { CallRows, type RowChanges } from "./call-rows.ts";
@@ -28,7 +31,7 @@ export interface CallContextOptions {
   readonly id: string;
   readonly caller: string | null;
   readonly token: number;
-  readonly now: number;
+  readonly clock: Pick<Clock, "timeMs">;
   readonly state: object;
   /** See the constructor of `CallRows`. */
   readonly getRows: () => RowSet;
@@ -96,7 +99,7 @@ export class CallContext implements ActorContext<object> {
     this.id = options.id;
     this.caller = options.caller;
     this.fencingToken = options.token;
-    this.now = options.now;
+    this.now = options.clock.timeMs();
     this.state = options.state;
     this.#timers = options.timers ?? [];
   }
@@ -140,14 +143,12 @@ export class CallContext implements ActorContext<object> {
     this.#broadcasts.push(bytes);
   };
 
-  readonly schedule = (at: { valueOf(): number }, method: string, ...args: readonly unknown[]): string => {
+  readonly schedule = (when: When | DateObject, method: string, ...args: readonly unknown[]): string => {
     if (!this.#checkRunning()) return "";
-    const atMs = Number(at);
     if (this.#options.timers === null) throw interleavingError("schedule calls");
-    if (!(atMs >= 0 && atMs <= MAX_TIME_MS))
-      throw invalidArgument(
-        `${at} is not a time at which a call can be scheduled. Pass a date object, or milliseconds since 1970.`,
-      );
+    const nowMs = this.#options.clock.timeMs();
+    const [delayMs] = requireDelay("schedule", when, WHEN, nowMs);
+    const atMs = Math.min(nowMs + delayMs, MAX_TIME_MS);
     if (!Object.hasOwn(this.#options.methods, method))
       throw invalidArgument(`There is no method "${method}" to schedule.`);
     if (this.#timers.length >= MAX_TIMERS) {

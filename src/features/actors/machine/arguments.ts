@@ -1,6 +1,7 @@
 /** The arguments of the commands and queries that clients can send to the machine of actors. */
 
 import * as v from "valibot";
+import { MAX_TIME_MS } from "../../../platform/limits.ts";
 import {
   args,
   BOOLEAN,
@@ -24,7 +25,6 @@ import { type ActorTimer, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 export const MAX_TYPES = 100;
 /** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
-export const MAX_TIME_MS = 8_640_000_000_000_000;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
 const MAX_LANE_LENGTH = 300;
 const MAX_ROOT_LENGTH = 512;

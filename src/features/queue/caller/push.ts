@@ -8,6 +8,7 @@ import { ConclaveError, checkSize, invalidArgument, messageOf } from "../../../p
 import { checkOptions } from "../../../platform/options.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
+import { delayOf } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
@@ -32,7 +33,6 @@ import {
 import {
   byteLengthOf,
   depthOf,
-  type JobData,
   MAX_BYTES,
   MAX_FLOW_DEPTH,
   MAX_FLOW_SIZE,
@@ -221,7 +221,7 @@ export class Pusher {
     if (children.length > 0 && deduplication?.replace === true) {
       throw invalidArgument("A job with `children` can't replace another. Leave `replace` of `deduplication` out.");
     }
-    const job = toNewJob(owner, this.#toJobId(options.id), encodeJobData(data), options, this.#defaults);
+    const job = this.#toJob(owner, data, options, this.#defaults);
     return children.length === 0 ? job : { ...job, descendants: this.toDescendants(children, job) };
   }
 
@@ -249,7 +249,7 @@ export class Pusher {
         // With another priority, a parent could wait for the children of all later flows in its queue.
         const inherited = { group, priority: of.#target.queue === this.#target.queue ? (priority ?? 0) : undefined };
         const defaults = { ...of.#defaults, ...withoutUndefined(inherited) } as JobOptions;
-        const job = toNewJob("a child", this.#toJobId(child.id), encodeJobData(child.data), child, defaults);
+        const job = this.#toJob("a child", child.data, child, defaults);
         validateJob(of.#target, job);
         all.push({ ...job, ...of.#target, parent, isOptional: child.optional === true });
         return of;
@@ -268,8 +268,15 @@ export class Pusher {
     throw invalidArgument("Its `queue` must be a name, or a queue that `client.queue` has returned.");
   }
 
-  #toJobId(id: string | number | undefined): string {
-    return id === undefined ? this.#client.environment.random.id().slice(-ID_LENGTH) : toId(id);
+  /** Builds a job without its descendants. */
+  #toJob(owner: string, data: unknown, options: NewJobOptions, defaults: JobOptions): NewJob {
+    if (options.at !== undefined && (options.children ?? []).length > 0) {
+      throw invalidArgument("A job with `children` can't have `at`. Its `delayMs` starts when they have completed.");
+    }
+    const { clock, random } = this.#client.environment;
+    const id = options.id === undefined ? random.id().slice(-ID_LENGTH) : toId(options.id);
+    const delayMs = delayOf(owner, options, clock.timeMs()) ?? 0;
+    return toNewJob(owner, { id, data: encodeJobData(data), delayMs }, options, defaults);
   }
 }
 
@@ -306,16 +313,15 @@ function describeInvalid<T>(job: string, check: () => T): T {
  */
 export function toNewJob(
   owner: string,
-  id: string,
-  data: JobData,
+  { id, data, delayMs }: Pick<NewJob, "id" | "data" | "delayMs">,
   options: NewJobOptions,
   defaults: JobOptions,
 ): NewJob {
-  const { delayMs = 0, deduplication } = options;
+  const { deduplication } = options;
   return {
     id,
     data,
-    delayMs: toDuration(delayMs),
+    delayMs,
     ...toSentOptions(owner, options, defaults),
     ...(deduplication && {
       deduplication: withoutUndefined({

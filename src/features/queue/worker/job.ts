@@ -3,14 +3,17 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
+import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import type { OptionTypes } from "../../../platform/options.ts";
-import type { ChildJob } from "../options.ts";
+import { WHEN, type When } from "../../../platform/when.ts";
+import type { ChildJob, DelayOptions } from "../options.ts";
 import type { ChildResult } from "./child-results.ts";
 
-/** Options of `nack`. */
-export interface NackOptions extends CallOptions {
-  /** The delay before the next attempt. Default: as after an error, which with `take` is 0 unless the job has `backoff`. */
-  readonly delayMs?: number;
+/**
+ * Options of `nack`. `at` or `delayMs` says when the next attempt is due. Default: as after an error, which with `take`
+ * means at once, unless the job has `backoff`.
+ */
+export interface NackOptions extends When, CallOptions {
   /** Why the attempt has failed, for `failedReason`. At most 1,000 characters are kept. */
   readonly reason?: string;
   /** If true, the job fails now, even if it has attempts left. */
@@ -19,7 +22,7 @@ export interface NackOptions extends CallOptions {
 
 export const NACK_OPTIONS: OptionTypes<NackOptions> = {
   ...CALL_OPTIONS,
-  delayMs: "number?",
+  ...WHEN,
   reason: "string?",
   isUnrecoverable: "boolean?",
 };
@@ -31,14 +34,6 @@ export interface AckOptions extends CallOptions {
 }
 
 export const ACK_OPTIONS: OptionTypes<AckOptions> = { ...CALL_OPTIONS, result: "unknown?" };
-
-/** Options of `moveToDelayed`. */
-export interface MoveToDelayedOptions extends CallOptions {
-  /** The job can be taken again after this time. */
-  readonly delayMs: number;
-}
-
-export const MOVE_TO_DELAYED_OPTIONS: OptionTypes<MoveToDelayedOptions> = { ...CALL_OPTIONS, delayMs: "number" };
 
 /** The reason that is stored for a job that `await using` has ended. */
 export const DISPOSED = "the job was disposed without a call of `ack`";
@@ -104,8 +99,8 @@ export interface Job<T> {
    * of the worker gets a `JOB_FAILED` with the reason, or else the process gets a warning.
    */
   nack(options?: NackOptions): Promise<void>;
-  /** Gives the job back, to run again after a delay. This attempt does not count. @throws ConclaveError `LOST` */
-  moveToDelayed(options: MoveToDelayedOptions): Promise<void>;
+  /** Gives the job back, to run again later. This attempt does not count. @throws ConclaveError `LOST` */
+  moveToDelayed(when: DelayOptions | DateObject): Promise<void>;
   /**
    * Adds children to this job, and gives the job back until they have finished. This attempt does not count. The
    * function then runs again from its start, and `getChildren` returns all children so far. The children are like those

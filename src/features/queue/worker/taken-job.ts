@@ -9,17 +9,19 @@
 import { abortedError } from "../../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { type DamagedPayload, isDamagedPayload } from "../../../platform/codec/payload.ts";
+import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
+import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import type { Descendant } from "../machine/producers.ts";
-import { type ChildJob, toDuration } from "../options.ts";
+import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import {
   type Ack,
   type AssignedJob,
@@ -33,16 +35,7 @@ import {
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toBriefReason, toReason, toThrown } from "./failures.ts";
 import { type Delivery, Hold } from "./hold.ts";
-import {
-  ACK_OPTIONS,
-  type AckOptions,
-  DISPOSED,
-  type Job,
-  MOVE_TO_DELAYED_OPTIONS,
-  type MoveToDelayedOptions,
-  NACK_OPTIONS,
-  type NackOptions,
-} from "./job.ts";
+import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
 import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
@@ -140,8 +133,8 @@ export class TakenJob<T> implements Job<T> {
     return this.#signal.guard(this.#nack(options));
   }
 
-  moveToDelayed(options: MoveToDelayedOptions): Promise<void> {
-    return this.#signal.guard(this.#moveToDelayed(options));
+  moveToDelayed(when: DelayOptions | DateObject): Promise<void> {
+    return this.#signal.guard(this.#moveToDelayed(when));
   }
 
   waitForChildren(children: readonly ChildJob[]): Promise<void> {
@@ -370,8 +363,8 @@ export class TakenJob<T> implements Job<T> {
 
   async #nack(given: NackOptions): Promise<void> {
     checkOptions("job.nack", given, NACK_OPTIONS);
-    const { delayMs: givenMs, reason: givenReason, isUnrecoverable, ...options } = given;
-    if (Number.isNaN(givenMs)) throw invalidArgument("delayMs of job.nack must not be NaN.");
+    const { at: _at, delayMs: _delayMs, reason: givenReason, isUnrecoverable, ...options } = given;
+    const givenMs = delayOf("job.nack", given, this.#client.environment.clock.timeMs());
     const stopped = this.failIfStopped();
     if (stopped !== null || this.#isAbandoned) return void (await stopped);
     if (isAborted(options.signal)) throw abortedError(options.signal);
@@ -387,10 +380,9 @@ export class TakenJob<T> implements Job<T> {
     await reported;
   }
 
-  async #moveToDelayed(given: MoveToDelayedOptions): Promise<void> {
-    checkOptions("job.moveToDelayed", given, MOVE_TO_DELAYED_OPTIONS);
-    const { delayMs, ...options } = given;
-    if (Number.isNaN(delayMs)) throw invalidArgument("delayMs of job.moveToDelayed must not be NaN.");
+  async #moveToDelayed(when: DelayOptions | DateObject): Promise<void> {
+    const nowMs = this.#client.environment.clock.timeMs();
+    const [delayMs, options] = requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, nowMs);
     const stopped = this.failIfStopped();
     if (stopped !== null || this.#isAbandoned) {
       await stopped;
@@ -401,10 +393,7 @@ export class TakenJob<T> implements Job<T> {
     this.#hold.stop("finished");
     this.#signal.suspend();
     this.#endReturnedSpan();
-    const delay = { delayMs: toDuration(delayMs) };
-    const isMoved = await this.#send((report) =>
-      this.#client.machine().moveToDelayed({ ...report, ...delay }, options),
-    );
+    const isMoved = await this.#send((report) => this.#client.machine().moveToDelayed({ ...report, delayMs }, options));
     if (!isMoved) throw this.#error("LOST");
   }
 

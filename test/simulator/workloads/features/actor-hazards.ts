@@ -71,7 +71,7 @@ export class Hazards {
       interleave: ["count", "visit"],
       methods: {
         poison({ state, schedule }): void {
-          if (!state.hasPoison) schedule(0, "crash");
+          if (!state.hasPoison) schedule({ delayMs: 0 }, "crash");
           state.hasPoison = true;
         },
         crash: (): void => {
@@ -96,7 +96,7 @@ export class Hazards {
           state.visits++;
           return fencingToken;
         },
-        plan: ({ schedule }, durationMs: number): void => void schedule(0, "work", durationMs),
+        plan: ({ schedule }, durationMs: number): void => void schedule({ delayMs: 0 }, "work", durationMs),
         work: (_context, durationMs: number) => sleep(durationMs),
         think: async ({ id, fencingToken, signal }, durationMs: number): Promise<void> => {
           const { lease } = host;

@@ -131,7 +131,7 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
       loop: (context, call: string) => context.actor(OTHER, context.id).add(call, 0),
       schedule(context, method: "addScheduled" | "forwardScheduled", call: string, isCancelled: boolean) {
         onRun(context, `schedule ${call}`);
-        const timer = context.schedule(0, method, call);
+        const timer = context.schedule({ delayMs: 0 }, method, call);
         if (isCancelled) context.cancel(timer);
       },
       /**

@@ -403,7 +403,7 @@ class GroupWorkload implements FeatureWorkload {
     if (job === undefined) return;
     const queue = getQueue(worker, job.queue);
     try {
-      if (action === "changeDelay") await queue.changeDelay(job.id, pickDelay(prng, 0.5));
+      if (action === "changeDelay") await queue.changeDelay(job.id, { delayMs: pickDelay(prng, 0.5) });
       else if (action === "updateData") await queue.updateData(job.id, this.#createData(prng));
       else if (action === "changePriority") await queue.changePriority(job.id, prng.below(3));
       else await queue[action](job.id);

@@ -66,7 +66,7 @@ const room = defineActor({
   name: "room",
   state: () => ({ count: 0 }),
   methods: {
-    addLater: ({ schedule }): string => schedule(1_000, "add", "a", 1),
+    addLater: ({ schedule }): string => schedule({ delayMs: 0 }, "add", "a", 1),
     add: ({ state }, ..._: unknown[]) => ++state.count,
     fill({ rows }, keys: readonly string[], size: number) {
       for (const key of keys) rows.set(key, { text: key.padEnd(size) });

@@ -11,8 +11,10 @@ import { warn } from "../../../../platform/runtime/process/warning.ts";
 import { Bridge, encodeError } from "../../../../platform/runtime/thread/bridge.ts";
 import { trackExitOwner } from "../../../../platform/runtime/thread/exit-owner.ts";
 import { describeThrown, formatStack } from "../../../../platform/stack.ts";
+import { requireDelay, toWhen } from "../../../../platform/when.ts";
 import { decodeData, encodeData, encodeResult } from "../../data.ts";
 import type { ChildJob } from "../../options.ts";
+import { DELAY_OPTIONS } from "../../options.ts";
 import { MAX_PROGRESS_BYTES } from "../../records.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
 import { type AckOptions, DISPOSED, type Job } from "../job.ts";
@@ -123,6 +125,11 @@ function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof
     await bridge.ask("updateData", fencingToken, encodeData("data", data), options);
     Object.assign(job, { data });
   };
+  const moveToDelayed: Job<unknown>["moveToDelayed"] = async (when) => {
+    // Only checks, because the main thread computes the delay. Its clock can be that of a test cluster.
+    requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, clock.timeMs());
+    await call("moveToDelayed", toWhen(when));
+  };
   const waitForChildren = (children: readonly ChildJob[]): Promise<void> => {
     progress.flush();
     return bridge.ask("waitForChildren", fencingToken, mapChildren(children, encodeChild));
@@ -140,7 +147,7 @@ function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof
     log: (line) => log.add(line),
     ack: (options) => signal.guard(end(() => call("ack", options))),
     nack: (options) => signal.guard(end(() => call("nack", options))),
-    moveToDelayed: (options) => signal.guard(end(() => call("moveToDelayed", options))),
+    moveToDelayed: (when) => signal.guard(end(() => moveToDelayed(when))),
     waitForChildren: (children) => signal.guard(end(() => waitForChildren(children))),
     extend: (options) => signal.guard(call("extend", options)),
     updateData: (data, options) => signal.guard(updateData(data, options)),

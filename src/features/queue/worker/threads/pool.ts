@@ -12,7 +12,6 @@ import { formatStack } from "../../../../platform/stack.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeData } from "../../data.ts";
 import type { Thrown } from "../failures.ts";
-import type { MoveToDelayedOptions } from "../job.ts";
 import { type Interruption, MAX_STOP_MS } from "../job-signal.ts";
 import type { TakenJob } from "../taken-job.ts";
 import { UnrecoverableError } from "../unrecoverable.ts";
@@ -76,7 +75,7 @@ class JobThread {
       call: async (fencingToken, method, options, result) => {
         const job = this.#jobWith(fencingToken);
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };
-        await job[method](all as MoveToDelayedOptions).finally(() => this.#updateExpiry());
+        await job[method](all).finally(() => this.#updateExpiry());
       },
     };
     thread.on("message", this.#bridge.serve(functions));
