@@ -72,16 +72,13 @@ export function withCompiler<T>(configFile: string, use: (project: Project) => T
  * in `withMembers`, it also returns the members.
  */
 export function findPublicNames(entries: readonly string[], withMembers: readonly string[]): PublicName[] {
-  return withCompiler(SOURCES_CONFIG, ({ program, checker }) => {
+  return withCompiler(SOURCES_CONFIG, (project) => {
     const found = new Map<string, PublicName>();
     for (const entry of entries) {
-      const file = program.getSourceFile(path.join(PROJECT, entry));
-      const module = file && checker.getSymbolAtLocation(file);
-      if (file === undefined || module === undefined) throw new Error(`${entry} exports nothing`);
+      const file = sourceOf(project, entry);
       found.set(entry, describeDeclaration(file, entry, 0, file.text.search(/^(?:import|export)/m)));
-      for (const exported of checker.getExportsOfModule(module)) {
-        const symbol = (exported.flags & SymbolFlags.Alias) === 0 ? exported : checker.getAliasedSymbol(exported);
-        const members = withMembers.includes(symbol.name) ? membersOf(checker, symbol) : [];
+      for (const symbol of exportsOf(project, entry)) {
+        const members = withMembers.includes(symbol.name) ? membersOf(project.checker, symbol) : [];
         for (const one of [describeSymbol(symbol, symbol.name), ...members]) found.set(`${one.file}:${one.line}`, one);
       }
     }
@@ -89,17 +86,37 @@ export function findPublicNames(entries: readonly string[], withMembers: readonl
   });
 }
 
+function sourceOf({ program }: Project, entry: string): SourceFile {
+  const file = program.getSourceFile(path.join(PROJECT, entry));
+  if (file === undefined) throw new Error(`${entry} is not in the project`);
+  return file;
+}
+
+/** Returns the declarations that the module at `entry` exports. */
+export function exportsOf(project: Project, entry: string): Named[] {
+  const { checker } = project;
+  const module = checker.getSymbolAtLocation(sourceOf(project, entry));
+  if (module === undefined) throw new Error(`${entry} exports nothing`);
+  return checker.getExportsOfModule(module).map((symbol) => resolveAlias(checker, symbol));
+}
+
+export const resolveAlias = (checker: Checker, symbol: Named): Named =>
+  (symbol.flags & SymbolFlags.Alias) === 0 ? symbol : checker.getAliasedSymbol(symbol);
+
 /** Returns the public members, including inherited ones. */
 function membersOf(checker: Checker, symbol: Named): PublicName[] {
   const type = checker.getDeclaredTypeOfSymbol(symbol);
-  return checker.getPropertiesOfType(type).flatMap((member) => {
-    const tags = member.getJsDocTags(checker).map(({ name }) => name);
-    const isHidden = /^#|^__#/.test(member.name) || tags.includes("internal");
-    return isHidden || isProtected(member) ? [] : [describeSymbol(member, `${symbol.name}.${member.name}`)];
-  });
+  return checker
+    .getPropertiesOfType(type)
+    .filter((member) => isPublic(checker, member))
+    .map((member) => describeSymbol(member, `${symbol.name}.${member.name}`));
 }
 
-const isProtected = (member: Named): boolean => /^(?:\w+ )*protected /.test(nodeOf(member).getText());
+/** Returns whether the program of a user can use a member of a class or an interface. */
+export function isPublic(checker: Checker, member: Named): boolean {
+  if (/^#|^__#/.test(member.name) || /^(?:\w+ )*protected /.test(nodeOf(member).getText())) return false;
+  return !member.getJsDocTags(checker).some(({ name }) => name === "internal");
+}
 
 function nodeOf(symbol: Named): Node {
   const node = symbol.declarations[0]?.resolve();
