@@ -1,5 +1,5 @@
 /**
- * An adapter for OpenTelemetry: makes spans of the operations of clients, and of the commands that replicas apply.
+ * An adapter for OpenTelemetry: makes spans of the operations of clients, and of the commands that nodes apply.
  *
  * @example
  * ```ts
@@ -63,7 +63,7 @@ const SAMPLED = 1;
 /**
  * Records a span for each command, query, lock and job of this process, and for each call of a virtual actor. The
  * active span of the caller is the parent. Also records, in the trace of the caller, a span for each method of an actor
- * that runs here, and on nodes for each command that the replica applies.
+ * that runs here, and for each command that a node of this process applies.
  *
  * @example
  * ```ts
@@ -107,7 +107,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
     recordChannel(tracing.command, "asyncEnd", (command) => {
       if (isInternal(command)) return null;
       const span = startSpan(nameOf(command), Kind.client, attributesOf(command));
-      // Only a sampled trace is passed on to the replicas, because the `traceparent` takes room in the log.
+      // Only a sampled trace is passed on to the nodes, because the `traceparent` takes room in the log.
       if ((span.spanContext().traceFlags & SAMPLED) !== 0) command.traceparent = traceparentOf(span);
       return span;
     }),

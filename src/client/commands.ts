@@ -99,7 +99,7 @@ export class Commands {
   readonly #calls: Calls;
   readonly #queue: RequestQueue<Command>;
   #session: number | null = null;
-  /** Proves to the replicas that the session belongs to this client. */
+  /** Proves to the nodes that the session belongs to this client. */
   readonly #secret: string;
   /** The pending request to open a session, and the leader to which it was sent. */
   #opening: { readonly leader: ConnectedLeader | null; readonly answer: Promise<void> } | null = null;
@@ -169,7 +169,7 @@ export class Commands {
   }
 
   /**
-   * The lowest command number whose result the client still needs. Replicas may forget the results of lower numbers.
+   * The lowest command number whose result the client still needs. Nodes may forget the results of lower numbers.
    */
   get #floor(): number {
     return this.#queue.requests.first?.number || this.#nextNumber;

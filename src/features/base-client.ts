@@ -394,7 +394,7 @@ export abstract class BaseClient implements KeyValueStore {
    * @example
    * ```ts
    * await client.runSingleton("mailer", async ({ signal }) => {
-   *   for await (const mail of outbox(signal)) await send(mail);
+   *   for await (const mail of unsentMails(signal)) await send(mail);
    * });
    * ```
    *

@@ -1,5 +1,5 @@
 /**
- * The time of the cluster, which every replica computes from the log.
+ * The time of the cluster, which every node computes from the log.
  *
  * Each log entry has a reading of its leader's monotonic clock, so the time between two entries of one term is known.
  * The monotonic clocks of different leaders can't be compared. The first entry of a new leader therefore says how long

@@ -1,6 +1,6 @@
 /**
- * The memory of timers and of attachments to leases. The replica keeps them, but the quota counts them as memory of the
- * machine that has set them.
+ * The memory of timers and of attachments to leases. The replicated state keeps them, but the quota counts them as
+ * memory of the machine that has set them.
  */
 
 import { BINARY_BYTES, sizeOfText } from "./size.ts";

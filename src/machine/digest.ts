@@ -1,4 +1,4 @@
-/** The SHA-256 hash of a snapshot, by which replicas compare their states. */
+/** The SHA-256 hash of a snapshot, by which nodes compare their states. */
 
 import { createHash } from "node:crypto";
 import type { SnapshotPiece } from "../platform/codec/payload.ts";
@@ -9,7 +9,7 @@ export class Digest {
 
   /**
    * Adds a piece. Its length is hashed too, so splitting the same bytes into different pieces gives a different digest.
-   * Of a payload, the checksum is hashed, and not its place, which differs between replicas.
+   * Of a payload, the checksum is hashed, and not its place, which differs between nodes.
    */
   add(piece: SnapshotPiece): void {
     if (piece instanceof Uint8Array) this.#hash.update(`${piece.byteLength}:`).update(piece);

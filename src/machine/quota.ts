@@ -1,6 +1,6 @@
 /**
  * The quota bounds the memory of the replicated state. It is set by an entry of the log, and all sizes are estimates
- * that depend on the state alone (`size.ts`), so every replica rejects the same commands.
+ * that depend on the state alone (`size.ts`), so every node rejects the same commands.
  *
  * One rule divides the quota, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): each consumer gets
  * at most 90 % of the memory that all other data leaves free. The rule applies to each machine, and again to each name
@@ -20,7 +20,7 @@ import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
 import type { QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
-/** The memory that each replica is allowed to use for its state. */
+/** The memory that each node is allowed to use for its state. */
 export interface Quota {
   /** The size of the quota. Infinity until a leader has set it. */
   readonly bytes: number;
@@ -171,7 +171,7 @@ const ROOT: Claim = { machine: "" };
 
 export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReserves: new Map() };
 
-/** The sizes that a quota needs from its replica. */
+/** The sizes that a quota needs from its replicated state. */
 export interface Usage {
   /** Returns the size of the whole state. Caches do not count, because they can be evicted. */
   usedBytes(): number;
@@ -205,7 +205,7 @@ const MIN_HISTORY_BYTES = 1024 * 1024;
 export const historyBytesOnDisk = (room: Omit<Room, "cacheBytes">): number =>
   Math.min(room.historyBytes, Math.max(room.historyPayloadBytes, MIN_HISTORY_BYTES));
 
-export class ReplicaQuota implements Quota {
+export class StateQuota implements Quota {
   /** The quota for the command of a timer, which uses the reserve. */
   readonly forTimer: Quota = withAdmit(this, (growth: number, ownBytes: number, claim: Claim = ROOT) =>
     this.admit(growth, ownBytes, { ...claim, usesReserve: true }),

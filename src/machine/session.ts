@@ -19,7 +19,7 @@ export interface Session {
   /** The size of all results in `outcomes`. */
   outcomeBytes: number;
   /**
-   * How many snapshots the replica had taken when this object was created. If the replica has taken another snapshot
+   * How many snapshots the replicated state had taken when this object was created. If it has taken another snapshot
    * after that, the new snapshot shares this object, so the object must be copied before it is changed.
    */
   readonly snapshotCount: number;

@@ -1,6 +1,6 @@
 /**
  * Estimates how much memory plain values take, for the quota. An estimate depends on the value alone, not on the
- * runtime or on how the value came about, so that all replicas decide the same, also after they have read a snapshot.
+ * runtime or on how the value came about, so that all nodes decide the same, also after they have read a snapshot.
  * For the same reason, changing a number here changes the protocol.
  *
  * The numbers are those of V8 without pointer compression, rounded up. `test/machine/size.test.ts` compares them with

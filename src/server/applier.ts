@@ -31,7 +31,7 @@ export class Applier {
   }
 
   get appliedIndex(): LogIndex {
-    return logIndex(this.#context.replica.appliedIndex);
+    return logIndex(this.#context.replicated.appliedIndex);
   }
 
   /** Whether all entries that are known to be committed are applied. */
@@ -58,7 +58,7 @@ export class Applier {
 
   /** Applies committed entries until `MAX_TURN_MS` has passed, and yields each entry with its result. */
   *run(): Generator<AppliedEntry> {
-    const { clock, replica, requestAdvance } = this.#context;
+    const { clock, replicated, requestAdvance } = this.#context;
     const endMs = clock.nowMs() + MAX_TURN_MS;
     while (!this.#isReading && !this.isCurrent && !this.isPaused && this.#snapshotRule.canApply) {
       const entries = this.#getNext();
@@ -70,7 +70,7 @@ export class Applier {
       for (const entry of entries) {
         const payload = entry.kind === EntryKind.command ? entry.payload : null;
         const startMs = clock.nowMs();
-        const applied = replica.apply(entry.index, payload, entry.term);
+        const applied = replicated.apply(entry.index, payload, entry.term);
         const nowMs = clock.nowMs();
         this.#snapshotRule.handleApplied(startMs, nowMs);
         yield { entry, applied };

@@ -76,7 +76,7 @@ export class DiskQuotaKeeper {
 
   /** Returns the entry that the leader should propose now, or null. */
   getDue(): Payload | null {
-    const { raft, replica } = this.#context;
+    const { raft, replicated } = this.#context;
     const own = this.#offers.get(raft.config.id);
     if (own === undefined) return null;
     const configuration = getConfiguration(raft);
@@ -87,7 +87,7 @@ export class DiskQuotaKeeper {
     if (fitting.length === 0) return null;
     // A leader that is stuck has to apply every entry until another node leads, so it must not get further payloads.
     const bytes = own.bytes === 0 ? 0 : Math.min(Math.max(...fitting), ...offers.map(({ maxBytes }) => maxBytes));
-    if (bytes === (this.#proposed ?? replica.diskQuotaBytes)) return null;
+    if (bytes === (this.#proposed ?? replicated.diskQuotaBytes)) return null;
     this.#proposed = bytes;
     return { type: "set-disk-quota", bytes };
   }
@@ -103,6 +103,6 @@ export class DiskQuotaKeeper {
       maxBytes = Math.min(diskQuotaBytes ?? Number.POSITIVE_INFINITY, quotaFor(space.totalBytes, limits.maxLogBytes));
       bytes = Math.min(maxBytes, quotaFor(spaceBytes, limits.maxLogBytes));
     }
-    return { maxBytes, bytes: state.replica === "stuck" ? 0 : bytes };
+    return { maxBytes, bytes: state.service === "stuck" ? 0 : bytes };
   }
 }

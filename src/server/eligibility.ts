@@ -1,20 +1,20 @@
 /**
- * Exchanges the `ReplicaState` (such as replaying or serving) between the nodes, and tells the Raft core which nodes
+ * Exchanges the `ServiceState` (such as replaying or serving) between the nodes, and tells the Raft core which nodes
  * are not ready to take over leadership.
  */
 
 import type { Peer } from "../transport/mailbox/index.ts";
 import type { NodeContext } from "./context.ts";
 import { ALLOWED } from "./node-state.ts";
-import type { ReplicaState } from "./replica-state.ts";
+import type { ServiceState } from "./service-state.ts";
 
-/** Sends the state of this replica to other nodes. A message can be lost, so maintenance repeats it. */
+/** Sends the service state of this node to other nodes. A message can be lost, so maintenance repeats it. */
 export function announceState(context: NodeContext, to: readonly Peer[] = context.peers.all): void {
-  for (const peer of to) context.peers.send(peer, { type: "replica-state", state: context.state.replica });
+  for (const peer of to) context.peers.send(peer, { type: "service-state", state: context.state.service });
   submitIneligible(context);
 }
 
-export function handlePeerState(context: NodeContext, peer: Peer, state: ReplicaState): void {
+export function handlePeerState(context: NodeContext, peer: Peer, state: ServiceState): void {
   // Answers a peer's first report with this node's state. The peer may have dropped the earlier message, if it still
   // had a link to the previous process of this node.
   if (context.peers.setState(peer, state)) announceState(context, [peer]);

@@ -1,4 +1,4 @@
-/** The node: one replica of the log and of the state machine. */
+/** The node: one copy of the log and of the replicated state. */
 
 export type { Member } from "../transport/protocol/node.ts";
 export type { NodeEvent } from "./events.ts";

@@ -30,19 +30,19 @@ export class LeaderClocks {
 
   /** The readings that a leader may still need. */
   get readings(): ClockReading[] {
-    const { clock, replica } = this.#context;
+    const { clock, replicated } = this.#context;
     const nowMs = Math.floor(clock.nowMs());
     return [...this.#readings]
-      .filter(([term]) => term >= replica.time.term)
+      .filter(([term]) => term >= replicated.time.term)
       .map(([term, { clockMs, takenMs }]) => ({ term, clockMs, ageMs: Math.max(0, Math.floor(nowMs - takenMs)) }));
   }
 
   /** The time that has passed since the most recently applied entry was proposed; 0 if this node can't know it. */
   get appliedAgeMs(): number {
-    const { clock, replica } = this.#context;
-    const reading = this.#readings.get(replica.time.term);
+    const { clock, replicated } = this.#context;
+    const reading = this.#readings.get(replicated.time.term);
     if (reading === undefined) return 0;
-    return Math.max(0, reading.clockMs + clock.nowMs() - reading.takenMs - replica.time.clockMs);
+    return Math.max(0, reading.clockMs + clock.nowMs() - reading.takenMs - replicated.time.clockMs);
   }
 
   /** Called with the entries that are appended to the log. */

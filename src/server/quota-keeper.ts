@@ -72,8 +72,8 @@ export class QuotaKeeper {
 
   /** Returns the entry that the leader should propose now, or null. */
   getDue(): Payload | null {
-    const { raft, replica } = this.#context;
-    const present = this.#proposed ?? replica.quotaBytes;
+    const { raft, replicated } = this.#context;
+    const present = this.#proposed ?? replicated.quotaBytes;
     const lowest = Math.min(...this.#offers.values());
     const canRaise = this.#offers.size === getConfiguration(raft).members.length && Number.isFinite(lowest);
     if (lowest === present || (lowest > present && !canRaise)) return null;
@@ -82,10 +82,10 @@ export class QuotaKeeper {
   }
 
   handleApplied(applied: Applied | null): void {
-    const { raft, replica, onEvent } = this.#context;
+    const { raft, replicated, onEvent } = this.#context;
     if (applied?.type === "quota-set") {
       this.resetProposal();
-      if (applied.hasChanged) onEvent({ type: "quota-changed", quotaBytes: replica.quotaBytes });
+      if (applied.hasChanged) onEvent({ type: "quota-changed", quotaBytes: replicated.quotaBytes });
     }
     if (applied?.type !== "outcomes") return;
     for (const outcome of applied.outcomes) {
@@ -97,8 +97,8 @@ export class QuotaKeeper {
 
   /** Emits the warnings about both quotas, after entries were applied. */
   run(): void {
-    const { replica, onEvent } = this.#context;
-    const { stateBytes, quotaBytes, payloadBytes, diskQuotaBytes } = replica;
+    const { replicated, onEvent } = this.#context;
+    const { stateBytes, quotaBytes, payloadBytes, diskQuotaBytes } = replicated;
     this.#memoryWarning.update(stateBytes / quotaBytes, (change, owner) => {
       onEvent(
         change === "exceeded"

@@ -123,7 +123,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
       forceCluster: () =>
         restartAfter(async () => {
           await running.close();
-          onEvent(await forceNewCluster(options, identity, own.url, running.replica));
+          onEvent(await forceNewCluster(options, identity, own.url, running.replicated));
         }),
     };
     let running = await startRun(options, identity, restarts, lock);

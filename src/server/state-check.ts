@@ -155,11 +155,11 @@ export class StateCheck {
    * complete.
    */
   #compute(index: number): void {
-    const { clock, replica, onEvent } = this.#context;
+    const { clock, replicated, onEvent } = this.#context;
     if (this.#computation !== null || this.#context.state.isStopped) return;
     try {
-      const form = replica.snapshotFormat; // Reads the format now, because it may change before the digest is complete.
-      const pieces = replica.snapshot().pieces[Symbol.iterator]();
+      const form = replicated.snapshotFormat; // Reads the format now, because it may change before the digest is complete.
+      const pieces = replicated.snapshot().pieces[Symbol.iterator]();
       const computation: Computation = { index, form, pieces, digest: new Digest(), timer: null };
       this.#computation = computation;
       clock.defer(() => this.#continue(computation));

@@ -40,11 +40,11 @@ export class Ticker {
    * Proposes a tick if one is due. Called after entries were applied, by the alarm, and first of all after an election.
    */
   run(): void {
-    const { clock, raft, replica } = this.#context;
+    const { clock, raft, replicated } = this.#context;
     const { role, term } = raft;
     if (role.name !== "leader" || role.transfer !== null || this.#isPending) return;
-    if (replica.time.term !== term) this.#linkClocks(role.noopIndex);
-    else if (replica.deadlines.size > 0) {
+    if (replicated.time.term !== term) this.#linkClocks(role.noopIndex);
+    else if (replicated.deadlines.size > 0) {
       const atMs = Math.max(this.#getNextMs(), this.#tickedMs + MIN_INTERVAL_MS);
       if (atMs <= clock.nowMs()) this.#tick([]);
       else this.#alarm.setFor(atMs);
@@ -55,18 +55,18 @@ export class Ticker {
    * Proposes the first tick of a term. That tick relates the clock of this leader to the clock of the previous leader.
    */
   #linkClocks(noopIndex: number): void {
-    const { clock, raft, replica, downtime } = this.#context;
+    const { clock, raft, replicated, downtime } = this.#context;
     const { term } = raft;
     const { readings } = this.#leaderClocks;
-    if (readings.length === 0 && replica.deadlines.size === 0 && downtime === undefined) return;
+    if (readings.length === 0 && replicated.deadlines.size === 0 && downtime === undefined) return;
     this.#resumedMs = readings.every((reading) => reading.term === term) && noopIndex > 1 ? clock.nowMs() : null;
     this.#tick(readings, downtime);
   }
 
   /** Returns the time of this node's clock at which the next tick is needed. */
   #getNextMs(): number {
-    const { clock, replica } = this.#context;
-    const { time, firstDueInMs, needsUptime } = replica.deadlines;
+    const { clock, replicated } = this.#context;
+    const { time, firstDueInMs, needsUptime } = replicated.deadlines;
     // Ticks at once if the wall clock was set, because a later downtime is measured from the wall time in the last
     // entry.
     if (Math.abs(clock.timeMs() - time.timeMs - (clock.nowMs() - time.clockMs)) > WALL_STEP_MS) return time.clockMs;

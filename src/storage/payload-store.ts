@@ -2,8 +2,8 @@
  * The payload files of a node. Each snapshot writes at most one file, and lists all files that it needs. A file never
  * changes, and is complete and durable as soon as it has its final name.
  *
- * A file is deleted when no snapshot lists it, and neither the replica, a read nor a transfer needs it. To get there, a
- * snapshot copies the live payloads out of files that are mostly dead, small or damaged.
+ * A file is deleted when no snapshot lists it, and neither the replicated state, a read nor a transfer needs it. To get
+ * there, a snapshot copies the live payloads out of files that are mostly dead, small or damaged.
  */
 
 import type { PayloadHandle } from "../platform/codec/payload.ts";
@@ -79,7 +79,9 @@ export class PayloadStore {
     return this.#names.has(name);
   }
 
-  /** The files to which the replica's handles refer: those of the snapshot that it has last written or loaded. */
+  /**
+   * The files to which the replicated state's handles refer: those of the snapshot that it has last written or loaded.
+   */
   get current(): PayloadList {
     return this.#current;
   }
@@ -112,7 +114,10 @@ export class PayloadStore {
     this.#damaged.delete(payload);
   }
 
-  /** Records that the replica's handles now refer to these files. @param missing its payloads that are in no file */
+  /**
+   * Records that the replicated state's handles now refer to these files. @param missing its payloads that are in no
+   * file
+   */
   use({ files, missingPayloads }: PayloadList, missing: Iterable<PayloadHandle>): void {
     this.#current = { files, missingPayloads };
     this.#bytes = bytesOfFiles(files);

@@ -61,7 +61,7 @@ const only = (spans: Map<string, ReadableSpan[]>, name: string): ReadableSpan =>
 
 const test = virtualSuite("adapters: OpenTelemetry");
 
-test("a put within a span gives one trace with a span of the client, and one of each replica that applied it", async () => {
+test("a put within a span gives one trace with a span of the client, and one of each node that applied it", async () => {
   await using cluster = await testCluster();
   await cluster.client.put("greeting", "before");
   const spans = await spansOf(5, () => cluster.client.put("greeting", "hello"));
@@ -103,7 +103,7 @@ test.real("a node in its own thread gives a span with the time at which it appli
   assert.ok(Math.abs(toMs(startTime) - ran.startedAt) + Math.abs(toMs(endTime) - ran.endedAt) < 0.01);
 });
 
-test("a command that is sent again after the failure of the leader has one span of each replica that applied it", async () => {
+test("a command that is sent again after the failure of the leader has one span of each node that applied it", async () => {
   await using cluster = await testCluster();
   await cluster.client.put("warm", "1");
   const leader = await cluster.leader();

@@ -4,7 +4,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import { type Client, ConclaveError, type ConnectOptions, connect, realEnvironment } from "../../src/index.ts";
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
-import { Replica } from "../../src/machine/index.ts";
+import { ReplicatedState } from "../../src/machine/index.ts";
 import { ActorSystem, type Answer, type Peer } from "../../src/transport/mailbox/index.ts";
 import { clientProtocol } from "../../src/transport/protocol/client.ts";
 import {
@@ -63,13 +63,13 @@ export interface Poll {
 
 /** The replicated state that all fake nodes share. */
 export class FakeState {
-  readonly replica: Replica;
+  readonly replicated: ReplicatedState;
   /** Called after each entry that is applied. */
   readonly listeners = new Set<() => void>();
   #index = 0;
 
   constructor(bounds?: FeedBounds) {
-    this.replica = new Replica(new KeyValueMachine(bounds), () => {});
+    this.replicated = new ReplicatedState(new KeyValueMachine(bounds), () => {});
   }
 
   /** The index of the last applied entry. */
@@ -78,17 +78,17 @@ export class FakeState {
   }
 
   open(secret: string): number {
-    this.replica.apply(++this.#index, encodePayload({ type: "open-session", secret }));
+    this.replicated.apply(++this.#index, encodePayload({ type: "open-session", secret }));
     return this.#index;
   }
 
   expire(session: number): void {
-    const next = [...this.replica.sessions()].find(({ id }) => id === session)?.next ?? 0;
-    this.replica.apply(++this.#index, encodePayload({ type: "expire-sessions", sessions: [{ id: session, next }] }));
+    const next = [...this.replicated.sessions()].find(({ id }) => id === session)?.next ?? 0;
+    this.replicated.apply(++this.#index, encodePayload({ type: "expire-sessions", sessions: [{ id: session, next }] }));
   }
 
   apply(batch: CommandBatch): NodeAnswer | ConclaveError {
-    const applied = this.replica.apply(++this.#index, encodePayload(batch));
+    const applied = this.replicated.apply(++this.#index, encodePayload(batch));
     for (const listener of this.listeners) listener();
     if (applied?.type !== "outcomes") return scriptedError("SESSION_EXPIRED");
     return { type: "outcomes", index: this.#index, outcomes: encodeOutcomes(applied.outcomes) };
@@ -247,7 +247,7 @@ export class FakeNode {
   /** Answers a poll as soon as the state has changes for it. */
   answerPoll({ query }: Poll, answer: NodeAnswerTo): void {
     const look = (): void => {
-      const result = this.#state.replica.poll(encodeQuery(query));
+      const result = this.#state.replicated.poll(encodeQuery(query));
       if (result === null) return;
       this.#state.listeners.delete(look);
       answer.ok({ type: "polled", result });
@@ -258,7 +258,7 @@ export class FakeNode {
 
   /** Answers queries from the state. */
   serve(read: Read, answer: NodeAnswerTo): true {
-    const results = read.queries.map((query) => this.#state.replica.query(query));
+    const results = read.queries.map((query) => this.#state.replicated.query(query));
     answer.ok({ type: "results", index: this.#state.index, results: encodeList(results) });
     return true;
   }

@@ -193,7 +193,7 @@ test.slow("a leader that is paused for longer than the election timeout follows 
       linesBefore,
     );
     await client.put("k", "3");
-    // Its replica catches up, and contains no other writes.
+    // Its replicated state catches up, and contains no other writes.
     let value: unknown;
     do {
       value = (await client.get("k", { consistency: "stale", node: paused }))?.value;

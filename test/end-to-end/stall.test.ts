@@ -70,7 +70,7 @@ test.slow(
         await Promise.all(members.map((member) => member.call("waitForWrites", WRITES)));
         await Promise.all(members.map((member) => member.call("stopWriting")));
         const [first = [], ...rest] = await entriesOf<{ readonly id: string; readonly times: number }>(members);
-        for (const entries of rest) assert.equal(entries, first, "all replicas are equal");
+        for (const entries of rest) assert.equal(entries, first, "all nodes are equal");
         const found = new Map(first.map(({ id, times }) => [id, times]));
         const lost = acknowledgedBy(members).filter((id) => !found.has(id));
         assert.equal(lost, [], "no acknowledged write is lost");

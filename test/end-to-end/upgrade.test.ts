@@ -72,11 +72,11 @@ test.slow(
       }
 
       const [first = [], ...rest] = await entriesOf<LedgerEntry>([...members.values()]);
-      for (const entries of rest) assert.equal(entries, first, "all replicas are equal");
+      for (const entries of rest) assert.equal(entries, first, "all nodes are equal");
       assert.equal(
         new Set(first.map(({ id }) => id)),
         new Set([...written, "first"]),
-        "the replicas contain all acknowledged commands, and no others",
+        "the nodes contain all acknowledged commands, and no others",
       );
       assert.ok(first.every(({ times }) => times === 1));
       const count = (origin: Origin): number => first.filter((entry) => entry.origin === origin).length;

@@ -42,7 +42,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     await this.#machines.restore(Readable.from([...this.#machines.snapshot(payloads)]), payloads);
   }
 
-  /** Shortens the history of changes to the room of the quota, as a replica does after its commands. */
+  /** Shortens the history of changes to the room of the quota, as a node does after its commands. */
   trim(): void {
     this.#machines.trim(this.quota.room, () => this.#context());
   }

@@ -1,4 +1,4 @@
-/** For tests that apply commands to a machine without a replica. */
+/** For tests that apply commands to a machine without a replicated state. */
 
 import type { ApplyContext } from "../../src/machine/index.ts";
 import { UNLIMITED } from "../../src/machine/quota.ts";

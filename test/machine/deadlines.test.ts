@@ -1,10 +1,12 @@
-/** The replica computes the time of the cluster from the log, and fires the deadlines that are due at a tick. */
+/**
+ * The replicated state computes the time of the cluster from the log, and fires the deadlines that are due at a tick.
+ */
 
 // @deno-in-full
 
 import * as assert from "uvu/assert";
 import { Deadlines, MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
-import { type ApplyContext, Replica } from "../../src/machine/index.ts";
+import { type ApplyContext, ReplicatedState } from "../../src/machine/index.ts";
 import {
   type ClockReading,
   type Downtime,
@@ -15,20 +17,20 @@ import {
 } from "../../src/transport/protocol/entry.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("replica: deadlines");
+const test = suite("replicated state: deadlines");
 
 const HOUR_MS = 3_600_000;
 const SECRET = sessionSecretOf("secret", "own");
 const EMPTY = new Uint8Array(0);
 
-/** A replica, and the clocks of the leader that writes its log. */
+/** A replicated state, and the clocks of the leader that writes its log. */
 class Fixture {
   term = 1;
   timeMs = 1_700_000_000_000;
   clockMs = 5_000;
   onFire: (id: string, context: ApplyContext) => void = () => {};
   readonly failures: string[] = [];
-  replica = this.#newReplica();
+  replicated = this.#newState();
   #fired: string[] = [];
   #onCommand: (context: ApplyContext) => void = () => {};
   #commands = 0;
@@ -44,7 +46,7 @@ class Fixture {
 
   /** Changes to a leader whose wall clock is that much ahead, and returns a reading of the last one's clock. */
   elect(skewMs: number): ClockReading {
-    const { clockMs } = this.replica.time;
+    const { clockMs } = this.replicated.time;
     const reading = { term: this.term++, clockMs, ageMs: this.clockMs - clockMs };
     this.timeMs += skewMs;
     this.clockMs = 77;
@@ -93,15 +95,15 @@ class Fixture {
     return this.#fired;
   }
 
-  async restore({ index, pieces } = this.replica.snapshot()): Promise<void> {
+  async restore({ index, pieces } = this.replicated.snapshot()): Promise<void> {
     const read = async function* () {
       yield* pieces;
     };
-    this.replica = this.#newReplica();
-    await this.replica.restore(index, read());
+    this.replicated = this.#newState();
+    await this.replicated.restore(index, read());
   }
 
-  #newReplica(): Replica {
+  #newState(): ReplicatedState {
     const machine = {
       apply: (_command: Uint8Array, context: ApplyContext) => {
         this.#onCommand(context);
@@ -117,13 +119,13 @@ class Fixture {
         for await (const _ of pieces);
       },
     };
-    return new Replica(machine, (_index, error) => this.failures.push(error));
+    return new ReplicatedState(machine, (_index, error) => this.failures.push(error));
   }
 
   #apply(payload: Payload): void {
     const bytes = encodePayload(payload);
     stampTimes(bytes, this);
-    this.replica.apply(this.replica.appliedIndex + 1, bytes, this.term);
+    this.replicated.apply(this.replicated.appliedIndex + 1, bytes, this.term);
   }
 }
 
@@ -136,12 +138,12 @@ test("timers fire once after their delay, in order, unless they were replaced or
     timers.clear("cleared");
   });
   fixture.pass(99);
-  assert.equal([fixture.tick(), fixture.replica.deadlines.firstDueInMs], [[], 1]);
+  assert.equal([fixture.tick(), fixture.replicated.deadlines.firstDueInMs], [[], 1]);
   fixture.pass(2);
   fixture.onFire = (_id, { timers }) => timers.clear("a");
   assert.equal([fixture.tick(), fixture.tick()], [["first12", "c", "b"], []]);
   fixture.pass(100);
-  assert.equal([fixture.tick(), fixture.replica.deadlines.size], [["replaced"], 0]);
+  assert.equal([fixture.tick(), fixture.replicated.deadlines.size], [["replaced"], 0]);
 });
 
 test("a timer that sets itself again without a delay fires once in each tick, and one that throws is gone", () => {
@@ -181,10 +183,10 @@ test("without a reading, the wall clocks count for a timer but not for a monoton
   const fixture = new Fixture();
   fixture.setBoth(HOUR_MS);
   fixture.elect(-HOUR_MS);
-  assert.equal([fixture.tick(), fixture.replica.time.elapsedMs], [[], 0]);
+  assert.equal([fixture.tick(), fixture.replicated.time.elapsedMs], [[], 0]);
   fixture.elect(HOUR_MS + 1);
   assert.equal(fixture.tick({ term: 1, clockMs: 5_000, ageMs: 1 }), ["timer"]);
-  assert.is(fixture.replica.deadlines.firstDueInMs, HOUR_MS + 1);
+  assert.is(fixture.replicated.deadlines.firstDueInMs, HOUR_MS + 1);
 });
 
 test("a reading from before the last entry does not count for a monotonic timer", () => {
@@ -192,16 +194,16 @@ test("a reading from before the last entry does not count for a monotonic timer"
   fixture.setBoth(1_000);
   const { term, clockMs } = fixture.elect(-HOUR_MS);
   assert.equal(fixture.tick({ term, clockMs: clockMs - 500, ageMs: 1_501 }), ["timer"]);
-  assert.equal([fixture.replica.time.elapsedMs, fixture.replica.time.uptimeMs], [1_001, 0]);
+  assert.equal([fixture.replicated.time.elapsedMs, fixture.replicated.time.uptimeMs], [1_001, 0]);
 });
 
 test("downtime counts as far as the clock of the host, or else that of the storage, confirms the wall clocks", async () => {
   const fixture = new Fixture();
   const count = async (...args: Parameters<Fixture["takeOver"]>): Promise<number> => {
     await fixture.restore();
-    const before = fixture.replica.time.uptimeMs;
+    const before = fixture.replicated.time.uptimeMs;
     fixture.takeOver(...args);
-    return fixture.replica.time.uptimeMs - before;
+    return fixture.replicated.time.uptimeMs - before;
   };
   assert.is(await count(HOUR_MS, "a", 10_000, HOUR_MS), 0, "the last leader has named no host");
   assert.is(await count(HOUR_MS, "a", 15_002, HOUR_MS), 5_000, "the wall clock and the storage were set");
@@ -210,7 +212,7 @@ test("downtime counts as far as the clock of the host, or else that of the stora
   assert.is(await count(HOUR_MS, "b", HOUR_MS, 3_000), 3_000, "the wall clock of another host is ahead");
   assert.is(await count(2_000, "", 100, HOUR_MS), 2_000, "the clock of the storage was set");
   assert.is(await count(2_000, "", 100, 2_000), 2_000, "two unknown hosts");
-  fixture.replica.skipTo(1_000);
+  fixture.replicated.skipTo(1_000);
   assert.is(await count(HOUR_MS, "", 100, HOUR_MS), 0, "later entries are lost");
 });
 
@@ -224,8 +226,8 @@ test("the end of a process ends its session, and fires only the timers that are 
     for (const id of ["replaced", "cleared", "other"]) timers.set(id, HOUR_MS, { monotonic: true });
   });
   await fixture.restore();
-  assert.equal([fixture.endProcess("another"), fixture.replica.sessionCount], [[], 1]);
-  assert.equal([fixture.endProcess("own"), fixture.replica.sessionCount], [["tied"], 0]);
+  assert.equal([fixture.endProcess("another"), fixture.replicated.sessionCount], [[], 1]);
+  assert.equal([fixture.endProcess("own"), fixture.replicated.sessionCount], [["tied"], 0]);
 });
 
 test("a snapshot has the time and the timers of its moment, in their order", async () => {
@@ -237,12 +239,12 @@ test("a snapshot has the time and the timers of its moment, in their order", asy
     for (const id of ids) timers.set(id, 100);
     timers.set("never", Number.MAX_SAFE_INTEGER);
   });
-  const { time } = fixture.replica;
-  const [bytes, snapshot] = [[...fixture.replica.snapshot().pieces], fixture.replica.snapshot()];
+  const { time } = fixture.replicated;
+  const [bytes, snapshot] = [[...fixture.replicated.snapshot().pieces], fixture.replicated.snapshot()];
   fixture.pass(101);
   fixture.tick();
   await fixture.restore(snapshot);
-  assert.equal([fixture.replica.time, [...fixture.replica.snapshot().pieces]], [time, bytes]);
+  assert.equal([fixture.replicated.time, [...fixture.replicated.snapshot().pieces]], [time, bytes]);
   assert.equal(fixture.tick(), ["monotonic7", ...ids]);
 });
 

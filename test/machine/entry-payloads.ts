@@ -1,5 +1,5 @@
 /**
- * Generates log entries for property tests of replicas: sessions that open and expire, retries, gaps and invalid bytes.
+ * Generates log entries for property tests of nodes: sessions that open and expire, retries, gaps and invalid bytes.
  */
 
 import * as fc from "fast-check";

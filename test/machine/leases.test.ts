@@ -1,9 +1,9 @@
-/** The leases of the replica, and their attachments. */
+/** The leases of the replicated state, and their attachments. */
 
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { type ApplyContext, Replica, type ReplicaMachine } from "../../src/machine/index.ts";
+import { type ApplyContext, type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
 import { MAX_LEASES } from "../../src/platform/limits.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
@@ -13,14 +13,14 @@ import type { Applied } from "../../src/transport/protocol/outcome.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("replica: leases");
+const test = suite("replicated state: leases");
 
 const TTL_MS = 1_000;
 
-/** A replica whose machine attaches the ids in a command, and detaches those that start with a minus. */
-class Fixture implements ReplicaMachine {
+/** A replicated state whose machine attaches the ids in a command, and detaches those that start with a minus. */
+class Fixture implements RawMachine {
   readonly fired: string[] = [];
-  readonly replica = new Replica(this, () => {});
+  readonly replicated = new ReplicatedState(this, () => {});
   clockMs = 1;
   principal: Principal = UNRESTRICTED;
   #next = 1;
@@ -44,7 +44,7 @@ class Fixture implements ReplicaMachine {
   entry(payload: Payload): Applied | null {
     const bytes = encodePayload(payload);
     stampTimes(bytes, { timeMs: 1, clockMs: this.clockMs });
-    return this.replica.apply(this.replica.appliedIndex + 1, bytes);
+    return this.replicated.apply(this.replicated.appliedIndex + 1, bytes);
   }
 
   /** Applies the commands in one entry, and returns the status of each. */
@@ -85,7 +85,7 @@ test("a lease ends one time to live after its last renewal, and then accepts nei
   assert.equal(fixture.tick(1), ["x", "y"]);
   fixture.entry({ type: "renew-leases", ids: ["a"] });
   assert.equal(fixture.send(call("a", 1, "z"), { type: "token", id: "a" }), ["ended", "ended"]);
-  assert.equal([fixture.replica.leases.size, fixture.replica.deadlines.size], [0, 0]);
+  assert.equal([fixture.replicated.leases.size, fixture.replicated.deadlines.size], [0, 0]);
 });
 
 test("a release fires the attachments of its handle, except those that were detached or have moved", () => {
@@ -110,15 +110,15 @@ test("an entry fires a bounded number of attachments, and a lease that has begun
   fixture.entry({ type: "renew-leases", ids: ["a"] });
   const counts = [1, 1, 1].map((ms) => fixture.tick(ms).length);
   assert.equal(counts, [MAX_FIRED_PER_ENTRY, MAX_FIRED_PER_ENTRY - 1, 0]);
-  assert.is(fixture.replica.leases.size, 0);
+  assert.is(fixture.replicated.leases.size, 0);
 });
 
 test("a snapshot has the leases, and fires their attachments in the same order", async () => {
   const [original, copy] = [new Fixture(), new Fixture()];
   original.send(open("a"), call("a", 2, "z b"), call("a", 1, "y a"));
-  const { index, pieces } = original.replica.snapshot();
+  const { index, pieces } = original.replicated.snapshot();
   const expected = original.tick(TTL_MS + 1);
-  await copy.replica.restore(index, fromDisk(pieces));
+  await copy.replicated.restore(index, fromDisk(pieces));
   assert.equal([copy.tick(TTL_MS), copy.tick(1)], [[], expected]);
   assert.is(expected.length, 4);
 });
@@ -133,9 +133,9 @@ test("a revocation ends what the secret has attached, also if other secrets have
   sendAs("eve", "first", call("a", 1, "in-other-lease"), open("b"), call("b", 1, "in-own-lease"));
   sendAs("eve", "second", call("b", 2, "-nothing"));
   const restored = new Fixture();
-  const { index, pieces } = fixture.replica.snapshot();
-  await restored.replica.restore(index, fromDisk(pieces));
-  assert.is(restored.replica.stateBytes, fixture.replica.stateBytes);
+  const { index, pieces } = fixture.replicated.snapshot();
+  await restored.replicated.restore(index, fromDisk(pieces));
+  assert.is(restored.replicated.stateBytes, fixture.replicated.stateBytes);
   restored.entry({ type: "revoke-secret", id: "first" });
   assert.equal(restored.fired, ["in-other-lease", "in-own-lease"]);
 });
@@ -144,8 +144,8 @@ test("after entries were lost, a lease can't be renewed, and its attachments sta
   const fixture = new Fixture();
   fixture.send(open("a"), call("a", 1, "x"));
   fixture.tick(TTL_MS - 1);
-  fixture.replica.skipTo(1_000);
-  assert.is(fixture.replica.leases.ttlMsOf("a"), null);
+  fixture.replicated.skipTo(1_000);
+  assert.is(fixture.replicated.leases.ttlMsOf("a"), null);
   assert.equal([fixture.tick(0), fixture.tick(TTL_MS)], [[], []]);
   fixture.entry({ type: "renew-leases", ids: ["a"] });
   assert.equal(fixture.tick(1), ["x"]);
@@ -156,7 +156,7 @@ test("invalid commands of leases fail, and so does attaching without a lease", (
   const invalid = [open("a 1"), open(""), { ...open("a"), ttlMs: 0 }, encodeLeaseCommand(open("a")).subarray(0, 5)];
   const withoutLease = Uint8Array.of(120);
   assert.equal(new Set(fixture.send(...invalid, withoutLease)), new Set(["failed"]));
-  assert.is(fixture.replica.leases.size, 0);
+  assert.is(fixture.replicated.leases.size, 0);
 });
 
 test.slow("the number of leases is bounded", () => {

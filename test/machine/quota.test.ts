@@ -4,7 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { DeferredSizes } from "../../src/machine/deferred-sizes.ts";
-import { newDiskQuota, OverQuota, ReplicaQuota, readQuota, writeQuota } from "../../src/machine/quota.ts";
+import { newDiskQuota, OverQuota, readQuota, StateQuota, writeQuota } from "../../src/machine/quota.ts";
 import { ByteReader, ByteWriter } from "../../src/platform/codec/bytes.ts";
 import { suite } from "../support/suite.ts";
 
@@ -17,7 +17,7 @@ const NONE = new DeferredSizes(() => undefined);
 /** A state that consists of the sizes of its names, such as "queues/mail". */
 class Fixture {
   readonly sizes = new Map<string, number>();
-  readonly quota = new ReplicaQuota({
+  readonly quota = new StateQuota({
     usedBytes: () => this.#sum(""),
     payloadBytes: () => 0,
     timers: () => NONE,

@@ -12,7 +12,7 @@ import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../src/features/queue/machine/producers.ts";
-import { defineMachine, Machines, Replica } from "../../src/machine/index.ts";
+import { defineMachine, Machines, ReplicatedState } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { Tables } from "../../src/machine/typed/tables.ts";
 import { copyOfPlain } from "../../src/platform/codec/plain-value.ts";
@@ -117,20 +117,20 @@ async function getMemory(): Promise<number> {
   return heapUsed + arrayBuffers;
 }
 
-function newReplica(): { readonly replica: Replica; getBytes(): number } {
+function newState(): { readonly replicated: ReplicatedState; getBytes(): number } {
   const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...BUILT_IN_MACHINES, things]);
-  const replica = new Replica(machines, (_, error) => assert.unreachable(error));
-  return { replica, getBytes: () => replica.stateBytes + machines.cacheBytes };
+  const replicated = new ReplicatedState(machines, (_, error) => assert.unreachable(error));
+  return { replicated, getBytes: () => replicated.stateBytes + machines.cacheBytes };
 }
 
 /** Applies commands until the estimated size of the state is `bytes`. */
 async function fill(
-  { replica, getBytes }: ReturnType<typeof newReplica>,
+  { replicated, getBytes }: ReturnType<typeof newState>,
   commandOf: (i: number) => Uint8Array,
   bytes: number,
 ): Promise<void> {
   const apply = (payload: Parameters<typeof encodePayload>[0]): unknown =>
-    replica.apply(replica.appliedIndex + 1, encodePayload(payload));
+    replicated.apply(replicated.appliedIndex + 1, encodePayload(payload));
   apply({ type: "open-session" });
   for (const { name } of [queues, things]) apply({ type: "activate", name, version: 1 });
   for (let at = 1; getBytes() < bytes; at += BATCH) {
@@ -145,13 +145,13 @@ if (!hasV8) test.skip("values take about as much memory as estimated", "the esti
 
 for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
   test.slow(`${name} take about as much memory as estimated, also after a snapshot`, async () => {
-    const [first, second] = [newReplica(), newReplica()];
-    await fill(newReplica(), commandOf, WARM_UP_BYTES);
+    const [first, second] = [newState(), newState()];
+    await fill(newState(), commandOf, WARM_UP_BYTES);
     const start = await getMemory();
     await fill(first, commandOf, STATE_BYTES);
-    const { replica } = first;
+    const { replicated } = first;
     const filled = await getMemory();
-    await second.replica.restore(replica.appliedIndex, fromDisk(replica.snapshot().pieces));
+    await second.replicated.restore(replicated.appliedIndex, fromDisk(replicated.snapshot().pieces));
     const ratios = [filled - start, (await getMemory()) - filled].map((bytes) => bytes / first.getBytes());
     assert.is(second.getBytes(), first.getBytes());
     test.note([`${name}: memory / estimate ${ratios.map((ratio) => ratio.toFixed(2)).join(", after a snapshot ")}`]);

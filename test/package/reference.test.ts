@@ -42,14 +42,14 @@ declare global {
   const url: string;
   const folder: string;
   // Functions that the guides assume in the reader's program.
-  function outbox(signal: AbortSignal): AsyncIterable<string>;
+  function unsentMails(signal: AbortSignal): AsyncIterable<string>;
   function send(mail: string): Promise<void>;
   function writeInvoice(options: { fencingToken: number; signal: AbortSignal }): Promise<void>;
 }
 `;
 
 Object.assign(globalThis, {
-  outbox: async function* () {
+  unsentMails: async function* () {
     yield "a mail";
   },
   send: async () => {},

@@ -145,8 +145,8 @@ export class Checker {
   }
 
   /** A server votes for at most one candidate in a term, also after a crash (paper, 5.2). */
-  #checkVotes({ config, outbox }: Server): void {
-    for (const { to, message } of outbox) {
+  #checkVotes({ config, outgoing }: Server): void {
+    for (const { to, message } of outgoing) {
       if (message.type !== "request-vote-response" || message.isPreVote || message.rejection !== null) continue;
       const key = `${config.incarnation} in term ${message.term}`;
       const other = this.#votes.get(key) ?? to;

@@ -353,9 +353,9 @@ export class Cluster {
 
   /** Moves the messages that the servers have sent to the queues. */
   #collect(): void {
-    for (const { id, config, outbox } of this.#servers.values()) {
-      if (outbox.length === 0) continue;
-      for (const { to, message } of outbox.splice(0)) {
+    for (const { id, config, outgoing } of this.#servers.values()) {
+      if (outgoing.length === 0) continue;
+      for (const { to, message } of outgoing.splice(0)) {
         const openLink = pair(id, to);
         if (this.#cut.has(openLink) || this.#blocked.has(openLink) || this.#servers.get(to)?.isRunning !== true)
           continue;

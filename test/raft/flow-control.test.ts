@@ -26,12 +26,12 @@ function leaderA(settings: RaftSettings): Server {
   return a;
 }
 
-const appendsTo = (server: Server, to: string) => ofType(server.outbox.splice(0), "append-entries", to);
+const appendsTo = (server: Server, to: string) => ofType(server.outgoing.splice(0), "append-entries", to);
 
 test("as long as the leader does not know where the logs match, it sends one AppendEntries at a time", () => {
   const a = serverA();
   makeLeader(a);
-  a.outbox = [];
+  a.outgoing = [];
   for (let i = 0; i < 5; i++) a.propose(`x = ${i}`);
   assert.equal(appendsTo(a, "b"), [], "the probe is in flight");
 
@@ -41,7 +41,7 @@ test("as long as the leader does not know where the logs match, it sends one App
 
 test("at most `maxAppendsInFlight` AppendEntries are in flight to a follower", () => {
   const a = leaderA({ maxAppendsInFlight: 3 });
-  a.outbox = [];
+  a.outgoing = [];
   for (let i = 0; i < 10; i++) a.propose(`x = ${i}`);
   assert.equal(
     appendsTo(a, "b").map(({ entries }) => entries.length),
@@ -57,7 +57,7 @@ test("at most `maxAppendsInFlight` AppendEntries are in flight to a follower", (
 test("an acknowledgement covers all earlier AppendEntries", () => {
   const a = leaderA({ maxAppendsInFlight: 3 });
   for (let i = 0; i < 3; i++) a.propose(`x = ${i}`);
-  a.outbox = [];
+  a.outgoing = [];
   a.receive("b", appendEntriesAccepted(1, 4));
   for (let i = 0; i < 3; i++) a.propose(`y = ${i}`);
 
@@ -66,7 +66,7 @@ test("an acknowledgement covers all earlier AppendEntries", () => {
 
 test("at most `maxAppendBytesInFlight` bytes are in flight, plus one AppendEntries", () => {
   const a = leaderA({ maxAppendsInFlight: 100, maxAppendBytes: 150, maxAppendBytesInFlight: 300 });
-  a.outbox = [];
+  a.outgoing = [];
   for (let i = 0; i < 20; i++) a.propose("0123456789"); // 42 bytes each.
   const bytes = appendsTo(a, "b").flatMap(({ entries }) => entries).length * 42;
 
@@ -77,7 +77,7 @@ test("at most `maxAppendBytesInFlight` bytes are in flight, plus one AppendEntri
 
 test("an AppendEntries has at most `maxAppendBytes` bytes, unless a single entry is larger", () => {
   const a = leaderA({ maxAppendBytes: 100 });
-  a.outbox = [];
+  a.outgoing = [];
   const propose = (text: string) => ({ type: "propose", ticket: 0, payload: new TextEncoder().encode(text) }) as const;
   a.step(propose("0123456789"), propose("0123456789"), propose("0123456789"), propose("x".repeat(500)), propose("z"));
 
@@ -90,7 +90,7 @@ test("an AppendEntries has at most `maxAppendBytes` bytes, unless a single entry
 test("proposals of one step are sent in one AppendEntries and written together", () => {
   const a = leaderA({});
   a.isDiskSlow = true;
-  a.outbox = [];
+  a.outgoing = [];
   const proposals = [1, 2, 3].map((ticket) => ({ type: "propose", ticket, payload: new Uint8Array(1) }) as const);
   a.step(...proposals);
 
@@ -210,13 +210,13 @@ test("a lost AppendEntries is sent again after an election timeout", () => {
 
 /** For longer than an election timeout, b responds only to heartbeats. Returns the other messages that it receives. */
 function sentWithoutAcknowledgement(a: Server): Message[] {
-  a.outbox = [];
+  a.outgoing = [];
   const endMs = a.clock.nowMs + a.config.electionTimeoutMaxMs + a.config.heartbeatMs;
   while (a.clock.nowMs < endMs) {
     a.waitForDeadline();
     a.receive("b", heartbeatResponse(a.raft.term, 1));
   }
-  const sent = a.outbox.splice(0).filter(({ to, message }) => to === "b" && message.type !== "heartbeat");
+  const sent = a.outgoing.splice(0).filter(({ to, message }) => to === "b" && message.type !== "heartbeat");
   return sent.map(({ message }) => message);
 }
 
@@ -274,7 +274,7 @@ test("an AppendEntries is sent again if its acknowledgement is lost", () => {
 test("the next AppendEntries after a lost one is rejected, and the missing entries are sent again", () => {
   const a = leaderA({});
   a.propose("x = 1"); // Lost.
-  a.outbox = [];
+  a.outgoing = [];
   a.propose("x = 2");
   const [retry] = ofType(a.receive("b", appendEntriesRejected(1, 2, 2)), "append-entries", "b");
 

@@ -63,7 +63,7 @@ function leaderA(voters?: readonly NodeId[]): Server {
   makeLeader(a);
   for (const peer of a.voters.slice(1)) a.receive(peer, appendEntriesAccepted(1, 1));
   for (const peer of ["d", "e"]) a.step({ type: "link-up", peer });
-  a.outbox = [];
+  a.outgoing = [];
   return a;
 }
 
@@ -83,7 +83,7 @@ function followerWith(roles: Readonly<Record<NodeId, MemberRole>>, commit = 1): 
   const a = serverA();
   const entries = [...appendEntries({ term: 1, prev: [0, 0], entries: [1] }).entries, configurationEntry(2, 1, roles)];
   a.receive("b", { ...appendEntries({ term: 1, prev: [0, 0], commit }), entries });
-  a.outbox = [];
+  a.outgoing = [];
   return a;
 }
 

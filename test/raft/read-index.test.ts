@@ -205,7 +205,7 @@ test("a leader does not keep confirmed rounds in memory, also in a single-node c
 function followerA(): Server {
   const a = serverA();
   a.receive("b", appendEntries({ term: 1, prev: [0, 0], entries: [1], commit: 1 }));
-  a.outbox = [];
+  a.outgoing = [];
   return a;
 }
 

@@ -121,7 +121,7 @@ export class Server {
   writes: Write[] = [];
   /** The results of pending log reads, with the entries that were on disk when they were requested. */
   pendingLogReads: Extract<RaftInput, { type: "log-read" }>[] = [];
-  outbox: OutgoingMessage[] = [];
+  outgoing: OutgoingMessage[] = [];
   /** The entries that the state machine has applied since the last start. */
   applied: Entry[] = [];
   appliedIndex = 0;
@@ -240,7 +240,7 @@ export class Server {
     this.#raft = null;
     this.writes = [];
     this.pendingLogReads = [];
-    this.outbox = [];
+    this.outgoing = [];
   }
 
   restart(): void {
@@ -250,7 +250,7 @@ export class Server {
 
   /** Passes inputs to the core, and those that result from its effects. Returns the messages that were sent. */
   step(...inputs: readonly RaftInput[]): OutgoingMessage[] {
-    const sentBefore = this.outbox.length;
+    const sentBefore = this.outgoing.length;
     let batch: readonly RaftInput[] = inputs;
     for (let steps = 0; batch.length > 0; steps++) {
       assert.ok(steps < MAX_STEPS, `${this.id} never stops`);
@@ -265,7 +265,7 @@ export class Server {
       if (!this.isDiskSlow) this.#finishWrites(this.writes.length);
       batch = this.#nextInputs;
     }
-    return this.outbox.slice(sentBefore);
+    return this.outgoing.slice(sentBefore);
   }
 
   receive(from: NodeId, ...messages: readonly Message[]): OutgoingMessage[] {
@@ -341,11 +341,11 @@ export class Server {
 
   /** Completes the oldest writes, by default all. Returns the messages that waited for them. */
   fsync(count = this.writes.length): OutgoingMessage[] {
-    const sentBefore = this.outbox.length;
+    const sentBefore = this.outgoing.length;
     this.#nextInputs = [];
     this.#finishWrites(count);
     if (this.#nextInputs.length > 0) this.step(...this.#nextInputs);
-    return this.outbox.slice(sentBefore);
+    return this.outgoing.slice(sentBefore);
   }
 
   finishLogRead(): OutgoingMessage[] {
@@ -408,7 +408,7 @@ export class Server {
   }
 
   #send(outgoing: OutgoingMessage): void {
-    if (outgoing.to !== this.id) this.outbox.push(outgoing);
+    if (outgoing.to !== this.id) this.outgoing.push(outgoing);
     else this.#nextInputs.push({ type: "message", from: this.id, message: outgoing.message });
   }
 }

@@ -46,7 +46,7 @@ function leaderA(settings: RaftSettings = {}): Server {
   assert.is(a.raft.commitIndex, 5);
   a.takeSnapshot();
   a.compact(3);
-  a.outbox = [];
+  a.outgoing = [];
   return a;
 }
 
@@ -116,9 +116,9 @@ test("a follower does not acknowledge its commit index before these entries are 
   a.isDiskSlow = true;
   a.receive("b", appendEntries({ term: 1, prev: [0, 0], entries: [1, 1], commit: 2 }));
   a.receive("b", installSnapshot(1, [2, 1]));
-  assert.equal(a.outbox, []);
+  assert.equal(a.outgoing, []);
   a.fsync();
-  assert.equal(recipientsOf(a.outbox, "append-entries-accepted"), ["b", "b"]);
+  assert.equal(recipientsOf(a.outgoing, "append-entries-accepted"), ["b", "b"]);
 });
 
 test("a snapshot whose entries are all committed changes neither the log nor the state machine (etcd#1763)", () => {
@@ -198,9 +198,9 @@ test("the log on disk is reset in the same write as the entries that follow, so 
   assert.is(a.writes.length, 1);
   const persist = a.writes[0]?.persist;
   assert.equal([persist?.reset, persist?.entries.map(({ index }) => index)], [{ index: 9, term: 2 }, [10, 11]]);
-  assert.equal(a.outbox, [], "nothing is acknowledged before the write");
+  assert.equal(a.outgoing, [], "nothing is acknowledged before the write");
   a.fsync();
-  assert.equal(ofType(a.outbox, "append-entries-accepted", "b"), [
+  assert.equal(ofType(a.outgoing, "append-entries-accepted", "b"), [
     appendEntriesAccepted(2, 9),
     appendEntriesAccepted(2, 11),
   ]);

@@ -1,6 +1,6 @@
 /** A context for tests of a single part of a node: its clock is set by hand, and nothing else is real. */
 
-import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
+import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS, type Limits } from "../../src/platform/limits.ts";
 import { createAbortableTimers } from "../../src/platform/runtime/async/abort.ts";
 import { standardRandom } from "../../src/platform/runtime/clock.ts";
@@ -36,7 +36,7 @@ export interface ContextOptions {
   readonly configurations?: readonly ConfigurationEntry[];
   readonly url?: string;
   readonly limits?: Partial<Limits>;
-  readonly machine?: Partial<ReplicaMachine>;
+  readonly machine?: Partial<RawMachine>;
   readonly clock?: ManualClock;
   readonly directories?: readonly string[];
   readonly joinUrls?: readonly string[];
@@ -48,7 +48,7 @@ export interface ContextOptions {
 }
 
 /** Answers every command and query with itself. */
-export const ECHO: ReplicaMachine = {
+export const ECHO: RawMachine = {
   apply: (command) => command,
   query: (query) => query,
   snapshot: () => [],
@@ -84,7 +84,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     markRemoved: () => Promise.resolve(),
   };
   const state = new NodeState("member", () => {});
-  state.stepReplica("caught-up");
+  state.stepService("caught-up");
   const context: TestContext = {
     clock,
     random: standardRandom,
@@ -99,7 +99,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     shared: null,
     ifLocked: (run: () => void) => run(),
     raft,
-    replica: new Replica({ ...ECHO, ...options.machine }, () => {}),
+    replicated: new ReplicatedState({ ...ECHO, ...options.machine }, () => {}),
     // Not copied, because tests pass objects with getters.
     wal: (options.wal ?? {}) as Wal,
     store: Object.assign(options.store ?? {}, {
@@ -119,7 +119,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
       getConnectFailure: () => null,
       getMetrics: () => "",
       stopForGood: (failure) => void context.failures.push(failure),
-      stopAsDiverged: () => state.stepReplica("stop"),
+      stopAsDiverged: () => state.stepService("stop"),
     },
     peers: new Peers(raft, identity.incarnationOf),
     state,

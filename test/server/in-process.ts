@@ -13,7 +13,7 @@ import {
   type NodeEvent,
   realEnvironment,
 } from "../../src/index.ts";
-import type { ReplicaMachine } from "../../src/machine/index.ts";
+import type { RawMachine } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import type { Raft } from "../../src/raft/index.ts";
@@ -32,7 +32,7 @@ const TIMING: Timing = { heartbeatMs: 50, electionTimeoutMinMs: 300, electionTim
 
 export interface NodeChanges {
   readonly environment?: Environment;
-  readonly machine?: ReplicaMachine;
+  readonly machine?: RawMachine;
   readonly limits?: Partial<Limits>;
   readonly members?: readonly Member[];
   readonly directories?: readonly string[];

@@ -57,7 +57,7 @@ test("a protocol version is activated once all members are connected and speak i
     assert.equal(activation.getDue(), [], "it is already proposed");
     activation.resetProposals();
     assert.equal(activation.getDue(), due, "the proposal may be lost with its leader");
-    context.replica.apply(1, encodePayload({ type: "activate", name: "", version: next.highest }));
+    context.replicated.apply(1, encodePayload({ type: "activate", name: "", version: next.highest }));
     activation.resetProposals();
     assert.equal(activation.getDue(), [], "it is active");
   } finally {

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { realEnvironment } from "../../src/index.ts";
-import { Replica } from "../../src/machine/index.ts";
+import { ReplicatedState } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/index.ts";
@@ -63,7 +63,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     ifLocked: (run: () => void) => run(),
     rejectSecrets: () => {},
     raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),
-    replica: new Replica(new KeyValueMachine(), () => {}),
+    replicated: new ReplicatedState(new KeyValueMachine(), () => {}),
     wal,
     store: await SnapshotStore.open(disk, "/n1", { salt: 1 }),
     identity: createContext().identity,

@@ -109,7 +109,7 @@ test("a transfer to a node that replays can be repeated, also if that node is re
   withLeader(async ({ n2, node }) => {
     const transfer = codeOf(node.ask({ type: "transfer", to: "n2" }, ASK));
     await n2.received.when("the request to take over", ({ type }) => type === "timeout-now");
-    for (const state of ["replaying", "serving"] as const) n2.n1.tell({ type: "replica-state", state });
+    for (const state of ["replaying", "serving"] as const) n2.n1.tell({ type: "service-state", state });
     assert.is(await transfer, "BUSY");
   }));
 

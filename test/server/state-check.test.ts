@@ -41,8 +41,8 @@ function setUp(members: readonly string[] = ["n1", "n2", "n3"]) {
     system: { ...context.system, stopAsDiverged: (index) => stops.push(index) },
   });
   const apply = (payload: Uint8Array, isCheck: boolean): void => {
-    const index = logIndex(context.replica.appliedIndex + 1);
-    context.replica.apply(index, payload);
+    const index = logIndex(context.replicated.appliedIndex + 1);
+    context.replicated.apply(index, payload);
     check.handleApplied({ index, term: term(1), kind: EntryKind.command, payload }, isCheck);
   };
   const sent = n2.messages as StateDigest[];
@@ -160,7 +160,7 @@ test("a state that a majority has is confirmed, and a node with another state st
 
 test("digests that arrive before this node has applied the check are compared afterwards", () => {
   const { context, check, applyCheck, stops } = setUp();
-  const form = context.replica.snapshotFormat;
+  const form = context.replicated.snapshotFormat;
   for (const id of ["n2", "n3"]) check.handleDigest(id, { type: "state-digest", index: 1, form, digest: "another" });
   assert.equal(stops, []);
   applyCheck();
@@ -279,7 +279,7 @@ test("a stopped node has no timer left, and starts no check", () => {
   one.pieces = 10;
   one.pieceMs = 1;
   one.applyCheck();
-  one.context.state.stepReplica("stop");
+  one.context.state.stepService("stop");
   one.check.stop();
   one.applyCheck();
   assert.equal([one.clock.timers, one.sent], [0, []]);

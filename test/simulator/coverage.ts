@@ -70,9 +70,9 @@ export const NO_COVERAGE = {
   /** Times that an actor loaded its rows, and times that it had to start again because a fault had cut off a load. */
   rowLoads: 0,
   rowLoadsCutOff: 0,
-  /** Comparisons of the replicas' states. */
+  /** Comparisons of the nodes' states. */
   comparisons: 0,
-  /** Replicas whose state was found to differ from that of a majority. */
+  /** Nodes whose state was found to differ from that of a majority. */
   divergences: 0,
   /** Diverged nodes that refused to start again, and then got an empty disk. */
   replacements: 0,

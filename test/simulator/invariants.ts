@@ -35,16 +35,16 @@ export const INVARIANTS = {
   "corruption-detected": "A node whose flushed data was corrupted while it was down does not start.",
   "disk-bounded": "After recovery, logs and snapshots stay within the configured disk space.",
 
-  // Replicas
+  // The replicated state
   "state-machine-safety":
-    "All replicas apply the same command at an index, with the same result and the same state (Figure 3).",
-  "applied-in-order": "A replica applies every committed entry once, in the order of the log.",
+    "All nodes apply the same command at an index, with the same result and the same state (Figure 3).",
+  "applied-in-order": "A node applies every committed entry once, in the order of the log.",
   "divergence-detection":
     "A node whose state differs from that of a majority stops, and starts again only with an empty disk. No other node does.",
 
   // Snapshots
   "snapshot-exact":
-    "A snapshot holds the state and the configuration that every replica has at the same index (section 7).",
+    "A snapshot holds the state and the configuration that every node has at the same index (section 7).",
   "compaction-safety": "Entries leave the log only once a durable snapshot covers them (section 7).",
 
   // Payloads

@@ -3,7 +3,7 @@
  */
 
 import type { CallOptions, Client } from "../../src/client.ts";
-import type { ReplicaMachine } from "../../src/machine/index.ts";
+import type { RawMachine } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import type { Timeline } from "./checkers/timeline.ts";
 import type { Count } from "./coverage.ts";
@@ -48,13 +48,13 @@ export interface WorkerGroup {
 
 /**
  * The state machine and the clients of a simulated cluster. For every state machine, the simulator checks the
- * invariants of Raft, and that the replicas do not diverge.
+ * invariants of Raft, and that the nodes do not diverge.
  */
 export interface Workload {
   /** Creates the state machine of a node. Called at each start of each node. */
-  machine(): ReplicaMachine;
+  machine(): RawMachine;
   /** Creates the state machine of an older version. Some runs start with it, and upgrade the nodes one by one. */
-  oldMachine?(): ReplicaMachine;
+  oldMachine?(): RawMachine;
   /**
    * Performs an operation, or a few. Called repeatedly by each worker. Errors such as `TIMEOUT` and `UNKNOWN_OUTCOME`
    * are expected while faults occur, and need not be caught. Any other error is a violation.

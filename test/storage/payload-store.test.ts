@@ -156,7 +156,7 @@ test("a file stays while a read or an older snapshot needs it", async () => {
   assert.equal(filesOn(disk), []);
 });
 
-test("the replica's files stay beside a newer snapshot that was received but not loaded", async () => {
+test("the replicated state's files stay beside a newer snapshot that was received but not loaded", async () => {
   const [sender, own] = [await setUp(), await setUp()];
   await sender.save(9, payloadsOf(1, 3));
   const payloads = payloadsOf(1, 2);

@@ -171,7 +171,7 @@ export class KeyValueMachine implements NamedMachine {
     }
   }
 
-  /** Deletes a key. The replica calls this when the key's timer has fired, or its lease has ended. */
+  /** Deletes a key. The replicated state calls this when the key's timer has fired, or its lease has ended. */
   fire(key: string, _data: unknown, context: ApplyContext): void {
     const entry = this.#entries.get(key);
     if (entry !== undefined) this.#delete(entry, context);
@@ -437,7 +437,7 @@ export class KeyValueMachine implements NamedMachine {
 /**
  * Returns true if a key's time to live has passed. An expired key can still be stored, because each log entry fires
  * only a bounded number of timers. Commands and queries must ignore such a key. The time comes from the log instead of
- * a clock, so that all replicas agree, and reads stay linearizable.
+ * a clock, so that all nodes agree, and reads stay linearizable.
  */
 const isExpired = ({ due }: StoredEntry, { elapsedMs }: Pick<ApplyContext, "elapsedMs">): boolean =>
   typeof due === "number" && due < elapsedMs;

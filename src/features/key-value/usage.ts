@@ -66,7 +66,7 @@ export class SpaceUsage {
     this.#caches = space.isCache === true ? emptyTree(compareNames) : null;
   }
 
-  /** The memory of all entries, without their timers and lease attachments, which the replica counts. */
+  /** The memory of all entries, without their timers and lease attachments, which the replicated state counts. */
   get bytes(): number {
     return this.#bytes;
   }

@@ -1,6 +1,6 @@
 /**
  * The building blocks for the argument schemas of the built-in machines. Error messages are part of a command's result,
- * so they must be equal on all replicas. For this reason they never quote the invalid value, whose text could differ
+ * so they must be equal on all nodes. For this reason they never quote the invalid value, whose text could differ
  * between runtimes.
  */
 

@@ -1,6 +1,6 @@
 /**
  * Checks of arguments for the built-in machines. Their rejections use codes of `ERROR_CODES`, and the client turns each
- * into a `ConclaveError`. The messages are part of a command's result, so they must be equal on all replicas.
+ * into a `ConclaveError`. The messages are part of a command's result, so they must be equal on all nodes.
  */
 
 import { Rejection } from "../../machine/typed/definition.ts";

@@ -4,7 +4,7 @@ import type { PayloadHandle } from "../../platform/codec/payload.ts";
 import type { TimerOptions } from "../machine.ts";
 import type { MachineWarning } from "../warnings.ts";
 
-/** The third argument of every command: time, changes, timers and leases. It is the same on every replica. */
+/** The third argument of every command: time, changes, timers and leases. It is the same on every node. */
 export interface CommandContext<Change = unknown> {
   /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
   readonly caller: string | null;

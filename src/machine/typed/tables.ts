@@ -40,7 +40,7 @@ export interface TableOptions<R> {
    */
   // biome-ignore lint/suspicious/noConfusingVoidType: most tables have no such memory
   onChange?(name: string, before: R | undefined, after: R | undefined): number | void;
-  /** Returns a more compact format than that of plain values. @param payloads see `ReplicaMachine.snapshot` */
+  /** Returns a more compact format than that of plain values. @param payloads see `RawMachine.snapshot` */
   newFormat?(payloads: PayloadHandle[]): RowFormat<R>;
 }
 
@@ -69,7 +69,7 @@ interface RowChange<R extends Row = Row> {
 /** The changes of the running command. */
 interface Journal<R extends Row = Row> {
   readonly changes: RowChange<R>[];
-  /** False between commands. A write is then a bug, because only this replica would make it. */
+  /** False between commands. A write is then a bug, because only this node would make it. */
   isOpen: boolean;
 }
 

@@ -8,7 +8,7 @@ import { isObject } from "./plain-value.ts";
 /** Smaller values stay in memory, where they take hardly more than a handle and its bookkeeping. */
 export const MIN_PAYLOAD_BYTES = 256;
 
-/** Stands for a payload. Only `id`, `byteLength` and the checksum are the same on all replicas. */
+/** Stands for a payload. Only `id`, `byteLength` and the checksum are the same on all nodes. */
 export class PayloadHandle {
   /** Unique among the payloads of a machine. Nodes use it to ask each other for a payload. */
   readonly id: number;

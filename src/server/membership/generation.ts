@@ -14,7 +14,7 @@
  * If the clock is earlier than the state itself, no generation starts.
  */
 
-import type { Replica } from "../../machine/index.ts";
+import type { ReplicatedState } from "../../machine/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { formatTime } from "../../platform/runtime/clock.ts";
 import { createConfiguration, encodeConfiguration } from "../../raft/index.ts";
@@ -41,8 +41,8 @@ export interface GenerationOptions extends Pick<NodeOptions, "environment" | "da
 
 /** The state from which a new generation starts, and its origin. */
 export interface GenerationSource {
-  readonly replica: Replica;
-  /** Has the files of the replica's payloads, in the data directory. */
+  readonly replicated: ReplicatedState;
+  /** Has the files of the replicated state's payloads, in the data directory. */
   readonly payloads: PayloadStore;
   /** The cluster that had this state. */
   readonly clusterId: string;
@@ -76,7 +76,7 @@ export async function startGeneration(
   source: GenerationSource,
 ): Promise<Generation> {
   const { disk, random } = options.environment;
-  const { replica } = source;
+  const { replicated } = source;
   const isRestored = source.backupTimeMs !== null;
   const index = readClock(options, source) * NUMBERS_PER_MS;
   const clusterId = createSuccessorId(random, source.clusterId, index, isRestored);
@@ -85,10 +85,10 @@ export async function startGeneration(
   // A restored node must not vote until a majority has joined it, because another node may have restored a backup too.
   const admitted = !isRestored || options.members.length <= 1;
   const members = createConfiguration([member]).members.map((one) => (admitted ? { ...one, incarnation } : one));
-  replica.skipTo(index, options.hasGracePeriod);
+  replicated.skipTo(index, options.hasGracePeriod);
   const header = { index, term, configuration: encodeConfiguration({ members }) };
   const data = { disk, folder: options.dataDir, salt: identity.clusterSalt };
-  await writeNewClusterSnapshot(data, clusterId, header, replica.snapshot().pieces, source.payloads);
+  await writeNewClusterSnapshot(data, clusterId, header, replicated.snapshot().pieces, source.payloads);
   await identity.forceNewCluster({ clusterId, incarnation, member, admitted });
   return { clusterId, term, index };
 }
@@ -102,7 +102,7 @@ function readClock({ environment, clockOffsetMs = 0 }: GenerationOptions, source
     const offset = clockOffsetMs === 0 ? "" : ", or correct its offset";
     throw new ConclaveError("CONFIG_INVALID", `${shows}. Set it${offset}, and start the node again.`);
   }
-  const usedMs = Math.floor(source.replica.appliedIndex / NUMBERS_PER_MS);
+  const usedMs = Math.floor(source.replicated.appliedIndex / NUMBERS_PER_MS);
   const backupMs = source.backupTimeMs ?? 0;
   if (timeMs > usedMs && timeMs > backupMs - MAX_CLOCK_SKEW_MS) return timeMs;
   throw new ConclaveError(

@@ -115,7 +115,7 @@ export class MemberHealth {
   #canServe(id: string): boolean {
     const { raft, peers, state } = this.#context;
     if (this.#admission.isDiskFull(id)) return false;
-    if (id === raft.config.id) return state.replica === "serving";
+    if (id === raft.config.id) return state.service === "serving";
     return peers.isLinked(id) && this.#machines.canRunActive(id) && peers.stateOf(id) === "serving";
   }
 

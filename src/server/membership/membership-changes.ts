@@ -60,9 +60,9 @@ export class MembershipChanges {
    */
   join(request: JoinRequest, peer: Peer, answer: Answer<NodeAnswer>): void {
     const { id, url, incarnation, wasMember, isInOwnLog } = request;
-    const { raft, replica, identity } = this.#context;
+    const { raft, replicated, identity } = this.#context;
     this.#admission.checkLeadership();
-    checkProtocolVersion(replica.protocolVersion, peer.hello.versions.highest);
+    checkProtocolVersion(replicated.protocolVersion, peer.hello.versions.highest);
     const member = findMember(getConfiguration(raft), id);
     if (member === undefined) {
       if (wasMember) throw new ConclaveError("FORBIDDEN", `${id} was removed from the cluster.`);

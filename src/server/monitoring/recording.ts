@@ -8,12 +8,12 @@ import type { Peers } from "../membership/peers.ts";
 
 type RecordingContext = Pick<NodeContext, "cluster" | "raft" | "recorder" | "getHosting"> & {
   readonly peers: Pick<Peers, "isLinked">;
-  readonly replica?: QuotaSizes;
+  readonly replicated?: QuotaSizes;
 };
 
 /** Returns a `Recording` with the records after the number `after`, as JSON. */
 export function getRecording(
-  { cluster, raft, peers, recorder, replica, getHosting }: RecordingContext,
+  { cluster, raft, peers, recorder, replicated, getHosting }: RecordingContext,
   members: readonly MemberView[],
   after: number,
 ): string {
@@ -33,7 +33,7 @@ export function getRecording(
       isLinked: id === ownId || peers.isLinked(id),
     })),
     hosting: getHosting?.(),
-    quotas: replica && describeQuotas(replica),
+    quotas: replicated && describeQuotas(replicated),
     next,
     hasMore,
     endMs: null,

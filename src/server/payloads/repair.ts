@@ -67,12 +67,12 @@ export class PayloadRepair {
    * @throws ConclaveError `BUSY`, `DISK_FAILED`
    */
   async find(ids: readonly number[], index: number): Promise<Copies> {
-    const { limits, replica, state, store } = this.#context;
+    const { limits, replicated, state, store } = this.#context;
     state.check("write-snapshot");
     if (this.#isSearching) throw busy("This node is searching payloads for another node.", REPAIR_RETRY_MS);
     this.#isSearching = true;
     try {
-      const snapshot = replica.snapshot();
+      const snapshot = replicated.snapshot();
       const answer = {
         type: "payloads",
         copies: [] as [number, Uint8Array][],
@@ -124,9 +124,13 @@ export class PayloadRepair {
 
   /** Returns the payloads for which the answer had no room. @throws ConclaveError */
   async #ask(from: string, payloads: readonly PayloadHandle[]): Promise<PayloadHandle[]> {
-    const { peers, raft, replica, store, onEvent, requestAdvance } = this.#context;
+    const { peers, raft, replicated, store, onEvent, requestAdvance } = this.#context;
     const request = { type: "read-payloads", ids: payloads.map(({ id }) => id), index: raft.snapshot.index } as const;
-    const answer = await peers.ask(from, request, MIN_TIMEOUT_MS + Math.ceil(replica.stateBytes / STATE_BYTES_PER_MS));
+    const answer = await peers.ask(
+      from,
+      request,
+      MIN_TIMEOUT_MS + Math.ceil(replicated.stateBytes / STATE_BYTES_PER_MS),
+    );
     if (answer.type !== "payloads") return [];
     const copies = new Map(answer.copies);
     const left = payloads.filter((payload) => {

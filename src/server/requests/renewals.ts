@@ -59,11 +59,11 @@ export class Renewals {
 
   /** Queues a renewal. `answer` fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
   add(id: string, link: Origin, answer: Answer<NodeAnswer>): void {
-    const { clock, replica } = this.#context;
+    const { clock, replicated } = this.#context;
     this.#admission.checkRenewal(link);
     this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });
     // An unknown lease is renewed through the log too, because a new leader might not have applied its creation yet.
-    const ttlMs = replica.leases.ttlMsOf(id) ?? 0;
+    const ttlMs = replicated.leases.ttlMsOf(id) ?? 0;
     const maxWaitMs = this.#stalls.lagMs > MAX_WAIT_MS ? HURRIED_WAIT_MS : MAX_WAIT_MS;
     const dueMs = this.#proposedMs + Math.min(ttlMs * WAIT_SHARE, maxWaitMs);
     if (dueMs <= clock.nowMs() || this.#waiting.length === MAX_RENEWALS_PER_ENTRY) this.#propose();
@@ -71,7 +71,7 @@ export class Renewals {
   }
 
   #propose(): void {
-    const { clock, replica } = this.#context;
+    const { clock, replicated } = this.#context;
     const renewals = this.#waiting;
     this.#waiting = [];
     this.#alarm.cancel();
@@ -88,7 +88,7 @@ export class Renewals {
       for (const { id, answer, item } of renewals) {
         this.#admission.renewals.complete(item);
         if (this.#renewedMs.get(id) === beforeMs) this.#renewedMs.delete(id);
-        if (error === null && replica.leases.ttlMsOf(id) !== null) answer.ok({ type: "done" });
+        if (error === null && replicated.leases.ttlMsOf(id) !== null) answer.ok({ type: "done" });
         else answer.fail(error ?? new ConclaveError("LOST", "The lease has ended."));
       }
     };
@@ -104,10 +104,10 @@ export class Renewals {
    * earlier.
    */
   #aliveUntilMs(id: string): number {
-    const { raft, replica } = this.#context;
-    const ttlMs = replica.leases.ttlMsOf(id);
-    if (ttlMs === null || replica.time.term !== raft.term) return Number.NEGATIVE_INFINITY;
-    const appliedMs = replica.time.clockMs + replica.deadlines.dueInMs("lease", id);
+    const { raft, replicated } = this.#context;
+    const ttlMs = replicated.leases.ttlMsOf(id);
+    if (ttlMs === null || replicated.time.term !== raft.term) return Number.NEGATIVE_INFINITY;
+    const appliedMs = replicated.time.clockMs + replicated.deadlines.dueInMs("lease", id);
     return Math.max(appliedMs, (this.#renewedMs.get(id) ?? Number.NEGATIVE_INFINITY) + ttlMs);
   }
 }

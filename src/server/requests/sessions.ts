@@ -43,11 +43,11 @@ export class Sessions {
 
   /** @throws ConclaveError as `Admission.checkCommand`; `BUSY` if too many sessions are open */
   open(peer: Peer | null, secret: string, answer: Answer<NodeAnswer>): void {
-    const { replica, limits, actor } = this.#context;
+    const { replicated, limits, actor } = this.#context;
     this.#admission.checkCommand(peer);
-    const maxSessions = Math.min(limits.maxSessions, maxSessionsOf(replica.quotaBytes));
-    if (replica.sessionCount + this.#opening.size >= maxSessions && !this.#makeRoom()) {
-      throw busy(`${replica.sessionCount} sessions are open, of at most ${maxSessions}.`, RETRY_MS);
+    const maxSessions = Math.min(limits.maxSessions, maxSessionsOf(replicated.quotaBytes));
+    if (replicated.sessionCount + this.#opening.size >= maxSessions && !this.#makeRoom()) {
+      throw busy(`${replicated.sessionCount} sessions are open, of at most ${maxSessions}.`, RETRY_MS);
     }
     const principal = peer?.identity ?? UNRESTRICTED;
     if (peer !== null && (this.#opened.get(peer)?.size ?? 0) >= MAX_SESSIONS_PER_LINK) {
@@ -94,10 +94,10 @@ export class Sessions {
   }
 
   handleLinkLost(peer: Peer): void {
-    const { clock, replica } = this.#context;
+    const { clock, replicated } = this.#context;
     for (const session of this.#held.get(peer) ?? []) {
       this.#heldBy.delete(session);
-      if (replica.hasSession(session)) this.#lastUsedMs.set(session, clock.nowMs());
+      if (replicated.hasSession(session)) this.#lastUsedMs.set(session, clock.nowMs());
     }
     this.#held.delete(peer);
     this.#opened.delete(peer);
@@ -130,19 +130,21 @@ export class Sessions {
    * proposed to end any.
    */
   #makeRoom(): boolean {
-    const { downtime, replica } = this.#context;
+    const { downtime, replicated } = this.#context;
     if (downtime === undefined || this.#opening.size > 0) return false;
-    const sessions = [...replica.sessions()].filter(({ id }) => !this.#heldBy.has(id)).slice(0, MAX_EXPIRED_PER_ENTRY);
+    const sessions = [...replicated.sessions()]
+      .filter(({ id }) => !this.#heldBy.has(id))
+      .slice(0, MAX_EXPIRED_PER_ENTRY);
     if (sessions.length > 0) this.#proposals.propose({ type: "expire-sessions", sessions });
     return sessions.length > 0;
   }
 
   #findIdle(): { readonly id: number; readonly next: number }[] {
-    const { clock, limits, replica } = this.#context;
+    const { clock, limits, replicated } = this.#context;
     const nowMs = clock.nowMs();
     const idle: { readonly id: number; readonly next: number }[] = [];
     const lastUsedMs = new Map<number, number>();
-    for (const session of replica.sessions()) {
+    for (const session of replicated.sessions()) {
       if (this.#heldBy.has(session.id)) continue;
       const usedMs = this.#lastUsedMs.get(session.id) ?? nowMs;
       lastUsedMs.set(session.id, usedMs);
@@ -153,15 +155,15 @@ export class Sessions {
   }
 
   #forgetEnded(): void {
-    const { replica } = this.#context;
+    const { replicated } = this.#context;
     for (const [session, peer] of this.#heldBy) {
       // The id of a session is the index of its entry. So a session above the applied index might not be open yet.
-      if (session > replica.appliedIndex || replica.hasSession(session)) continue;
+      if (session > replicated.appliedIndex || replicated.hasSession(session)) continue;
       this.#heldBy.delete(session);
       this.#held.get(peer)?.delete(session);
     }
     for (const [peer, sessions] of this.#opened) {
-      for (const session of sessions) if (!replica.hasSession(session)) sessions.delete(session);
+      for (const session of sessions) if (!replicated.hasSession(session)) sessions.delete(session);
       // Removes the connection here too, because it may have been lost before its session was opened.
       if (sessions.size === 0) this.#opened.delete(peer);
     }

@@ -6,7 +6,7 @@
  * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader.
  */
 
-import type { Replica } from "../../machine/index.ts";
+import type { ReplicatedState } from "../../machine/index.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
@@ -96,7 +96,7 @@ export interface TopicsOptions {
   readonly limits: Limits;
   /** Returns the term that this node leads; null if it does not lead. */
   getTerm(): number | null;
-  readonly replica: Pick<Replica, "revokedSecrets" | "quotaBytes">;
+  readonly replicated: Pick<ReplicatedState, "revokedSecrets" | "quotaBytes">;
 }
 
 /**
@@ -181,7 +181,8 @@ export class Topics {
       // Ignores most requests whose sender expects no answer, because only the answer can slow a sender down.
       if (delivery.answer === null && !WITHOUT_ANSWER.includes(delivery.message.type)) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
-      if (delivery.sender.peer.identity.secretIds.some((id) => this.#options.replica.revokedSecrets.has(id))) continue;
+      if (delivery.sender.peer.identity.secretIds.some((id) => this.#options.replicated.revokedSecrets.has(id)))
+        continue;
       yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
     }
   }
@@ -277,7 +278,7 @@ export class Topics {
       caller: identity.caller,
       secretIds: identity.secretIds,
       user: identity.token?.subject ?? null,
-      quotaBytes: this.#options.replica.quotaBytes,
+      quotaBytes: this.#options.replicated.quotaBytes,
       body,
     };
     return yield* this.#publish("call", host, encodeValue(call));

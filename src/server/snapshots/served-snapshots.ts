@@ -31,7 +31,7 @@ interface ServedSnapshot {
 type ServedSnapshotsContext = Pick<NodeContext, "clock" | "cluster"> & {
   readonly identity: Pick<NodeContext["identity"], "clusterId">;
   readonly actor: Pick<NodeContext["actor"], "watch">;
-  readonly replica: Pick<NodeContext["replica"], "appliedIndex">;
+  readonly replicated: Pick<NodeContext["replicated"], "appliedIndex">;
   readonly store: Pick<SnapshotStore, "latest"> & {
     readonly payloads: Pick<SnapshotStore["payloads"], "needsRewrite">;
   };
@@ -61,7 +61,7 @@ export class ServedSnapshots {
 
   /** Answers with a snapshot of this moment or later, and keeps it for the process. */
   begin(peer: Peer | null, answer: Answer<NodeAnswer>): void {
-    const { store, replica, cluster, identity, clock, actor } = this.#context;
+    const { store, replicated, cluster, identity, clock, actor } = this.#context;
     const process = processOf(peer);
     // Drops the requests of this client whose connection was lost, because the client now starts again.
     for (const backup of this.#backups) {
@@ -82,7 +82,7 @@ export class ServedSnapshots {
     this.#backups.add(backup);
     if (peer !== null) actor.watch(peer);
     const { latest } = store;
-    const isCurrent = latest !== null && latest.index >= replica.appliedIndex && !store.payloads.needsRewrite;
+    const isCurrent = latest !== null && latest.index >= replicated.appliedIndex && !store.payloads.needsRewrite;
     (isCurrent ? Promise.resolve(latest) : this.#snapshots.write()).then(
       (info) => {
         const { index } = info;

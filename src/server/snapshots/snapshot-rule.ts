@@ -40,14 +40,14 @@ export interface Mark {
   readonly payloadBytes: number;
 }
 
-type RuleContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replica" | "shared" | "state" | "store" | "wal">;
+type RuleContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replicated" | "shared" | "state" | "store" | "wal">;
 
 export class SnapshotRule {
   readonly #context: RuleContext;
   /** The total time that this node has spent on applying entries, and when it has applied the last one. */
   #workMs = 0;
   #workedMs = 0;
-  /** The counters of the snapshot that the replica has most recently written or loaded. */
+  /** The counters of the snapshot that the replicated state has most recently written or loaded. */
   #last: Mark;
   /** The value that `addedPayloadBytes` would have if no payload were in memory. */
   #writtenBytes = 0;
@@ -68,7 +68,7 @@ export class SnapshotRule {
   }
 
   mark(): Mark {
-    const { addedPayloadBytes, payloadBytes } = this.#context.replica;
+    const { addedPayloadBytes, payloadBytes } = this.#context.replicated;
     return { workMs: this.#workMs, addedPayloadBytes, payloadBytes };
   }
 
@@ -98,11 +98,11 @@ export class SnapshotRule {
 
   /** When the next snapshot is due, by `clock.nowMs`; infinite if the present state needs none. */
   get dueMs(): number {
-    const { raft, replica, state, store } = this.#context;
+    const { raft, replicated, state, store } = this.#context;
     if (this.#retryMs !== null) return this.#endedMs + this.#retryMs;
     if (store.payloads.needsRewrite || this.hasManyUnwritten || this.#isLogFull) return 0;
     // A snapshot of a node that is catching up would be outdated at once.
-    if (state.replica === "replaying" || replica.appliedIndex < raft.snapshot.index) return Number.POSITIVE_INFINITY;
+    if (state.service === "replaying" || replicated.appliedIndex < raft.snapshot.index) return Number.POSITIVE_INFINITY;
     const pausedMs = this.#endedMs + PAUSE_PER_COST * this.#costMs;
     if (this.isReplaySlow) return Math.min(pausedMs, this.#workedMs + IDLE_MS);
     return this.#freesSpace ? pausedMs : Number.POSITIVE_INFINITY;
@@ -115,8 +115,8 @@ export class SnapshotRule {
 
   /** True if the payloads in memory call for a snapshot. On a small disk, their copy in the log does so earlier. */
   get hasManyUnwritten(): boolean {
-    const { limits, replica } = this.#context;
-    const diskBytes = Math.max(replica.diskQuotaBytes / 4, limits.smallPayloadFileBytes);
+    const { limits, replicated } = this.#context;
+    const diskBytes = Math.max(replicated.diskQuotaBytes / 4, limits.smallPayloadFileBytes);
     return this.#unwrittenBytes >= Math.min(Steps.snapshot * this.#payloadStepBytes, diskBytes);
   }
 
@@ -145,20 +145,20 @@ export class SnapshotRule {
 
   /** An upper bound of the size of the payloads that are only in memory and in the log. */
   get #unwrittenBytes(): number {
-    return this.#context.replica.addedPayloadBytes - this.#writtenBytes;
+    return this.#context.replicated.addedPayloadBytes - this.#writtenBytes;
   }
 
   get #payloadStepBytes(): number {
-    const { limits, replica } = this.#context;
-    return Math.min(limits.maxLogBytes / 2, replica.quotaBytes / 4);
+    const { limits, replicated } = this.#context;
+    return Math.min(limits.maxLogBytes / 2, replicated.quotaBytes / 4);
   }
 
   /** Counts only applied entries, because a snapshot can't replace the others. */
   get #isLogFull(): boolean {
-    const { limits, raft, replica, wal } = this.#context;
+    const { limits, raft, replicated, wal } = this.#context;
     const maxBytes = LOG_SHARE * limits.maxLogBytes;
-    if (wal.bytes < maxBytes || replica.appliedIndex <= raft.snapshot.index) return false;
-    const unappliedBytes = replica.appliedIndex < raft.log.lastIndex ? wal.bytesAfter(replica.appliedIndex) : 0;
+    if (wal.bytes < maxBytes || replicated.appliedIndex <= raft.snapshot.index) return false;
+    const unappliedBytes = replicated.appliedIndex < raft.log.lastIndex ? wal.bytesAfter(replicated.appliedIndex) : 0;
     return wal.bytesAfter(raft.snapshot.index) - unappliedBytes >= maxBytes;
   }
 
@@ -170,18 +170,18 @@ export class SnapshotRule {
    * The time to encode and to store a snapshot. The wait for the disk is estimated, because a load would distort it.
    */
   get #costMs(): number {
-    const { replica, shared, store } = this.#context;
-    const encodingMs = Math.max(this.#encodingMs, replica.stateBytes / STATE_BYTES_PER_MS);
+    const { replicated, shared, store } = this.#context;
+    const encodingMs = Math.max(this.#encodingMs, replicated.stateBytes / STATE_BYTES_PER_MS);
     const storingMs = (store.latest?.bytes ?? 0) / (shared === null ? DISK_BYTES_PER_MS : DATABASE_BYTES_PER_MS);
     return Math.max(MIN_COST_MS, encodingMs + storingMs);
   }
 
   get #freesSpace(): boolean {
-    const { limits, replica, store } = this.#context;
+    const { limits, replicated, store } = this.#context;
     const { payloads } = store;
     if (payloads.current.files.length === 0) return false;
-    const addedBytes = replica.addedPayloadBytes - this.#last.addedPayloadBytes;
-    const deletedBytes = Math.min(payloads.bytes, this.#last.payloadBytes + addedBytes - replica.payloadBytes);
+    const addedBytes = replicated.addedPayloadBytes - this.#last.addedPayloadBytes;
+    const deletedBytes = Math.min(payloads.bytes, this.#last.payloadBytes + addedBytes - replicated.payloadBytes);
     return deletedBytes + payloads.reclaimableBytes >= limits.smallPayloadFileBytes;
   }
 }

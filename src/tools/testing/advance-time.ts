@@ -2,7 +2,7 @@
  * Advances the time of a test cluster. Thirty days have 26 million heartbeats, so the time passes in two ways:
  *
  * - A **step** moves all clocks to the next timer. The cluster does everything that it does in production.
- * - A **skip** moves only the time of day, up to the next timer of a state machine. The replicas count a skip as they
+ * - A **skip** moves only the time of day, up to the next timer of a state machine. The nodes count a skip as they
  *   count downtime: delayed jobs and keys age, and leases do not. So a skip can't take anything from its holder.
  *
  * A lease that is no longer renewed must expire, though. So the time passes in steps as long as the cluster might be
@@ -11,7 +11,7 @@
 
 import type { ClusterTime } from "../../machine/cluster-time.ts";
 import type { Deadlines } from "../../machine/deadlines.ts";
-import type { Replica } from "../../machine/index.ts";
+import type { ReplicatedState } from "../../machine/index.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
@@ -47,8 +47,8 @@ export interface AdvancedCluster {
   getFaultMs(): number;
   /** Whether a client was created with `secret` or `accessToken`, which can both hold a secret that expires. */
   readonly hasOwnSecrets: boolean;
-  /** Returns the replica of the leader; without a leader, that of any running node. Null if no node runs. */
-  findReplica(): { readonly replica: Replica; readonly isLeader: boolean } | null;
+  /** Returns the replicated state of the leader; without a leader, that of any running node. Null if no node runs. */
+  findState(): { readonly replicated: ReplicatedState; readonly isLeader: boolean } | null;
   /** Whether a client renews this lease, and the network is not partitioned. */
   isRenewed(lease: string): boolean;
   /** @throws ConclaveError `CLOSED` */
@@ -126,11 +126,11 @@ export class TimeAdvance {
    * Returns the time until the next timer of a state machine, or 0 if the cluster might be about to detect a failure.
    */
   #getSkippableMs(): number {
-    const { clock, getFaultMs, findReplica } = this.#cluster;
+    const { clock, getFaultMs, findState } = this.#cluster;
     if (clock.nowMs() < getFaultMs() + RECOVERY_MS) return 0;
-    const found = findReplica();
+    const found = findState();
     if (found === null) return Number.POSITIVE_INFINITY;
-    const { deadlines } = found.replica;
+    const { deadlines } = found.replicated;
     // Without a leader nothing fires, but the holders still notice that their leases end.
     const lastEndMs = this.#watchExpiries(deadlines, found.isLeader);
     if (lastEndMs !== null && (found.isLeader || clock.nowMs() <= lastEndMs)) return 0;
@@ -145,7 +145,7 @@ export class TimeAdvance {
    * Returns the `nowMs` by which every `Expiry` has ended that was not renewed during this advance. Returns null if all
    * were renewed.
    */
-  #watchExpiries(deadlines: Replica["deadlines"], hasLeader: boolean): number | null {
+  #watchExpiries(deadlines: ReplicatedState["deadlines"], hasLeader: boolean): number | null {
     const { uptimeMs } = deadlines.time;
     const before = this.#expiries;
     this.#expiries = new Map();
@@ -168,8 +168,8 @@ export class TimeAdvance {
 }
 
 /**
- * Lets a replica count a skip, which it sees as a jump of the time of day between two entries. This depends only on the
- * log, so all replicas agree, also after a restart.
+ * Lets a node count a skip, which it sees as a jump of the time of day between two entries. This depends only on the
+ * log, so all nodes agree, also after a restart.
  *
  * @param last the time at the previous log entry
  */

@@ -126,8 +126,8 @@ export class Link {
   #usage: LinkUsage | null = null;
   #hasOpened = false;
   /** Frames that leave at the end of this turn of the event loop. */
-  #outbox: Uint8Array[] = [];
-  #outboxBytes = 0;
+  #batch: Uint8Array[] = [];
+  #batchBytes = 0;
   readonly #calls = new FlowControl(TrafficClass.call, (frame) => this.#post(frame));
   readonly #bulk = new FlowControl(TrafficClass.bulk, (frame) => this.#post(frame));
   /**
@@ -220,7 +220,7 @@ export class Link {
 
   /** How many bytes wait in this process to be sent. */
   get bufferedBytes(): number {
-    return this.#outboxBytes + this.#calls.waitingBytes + this.#bulk.waitingBytes + this.#socket.bufferedBytes;
+    return this.#batchBytes + this.#calls.waitingBytes + this.#bulk.waitingBytes + this.#socket.bufferedBytes;
   }
 
   /**
@@ -480,17 +480,17 @@ export class Link {
 
   #post(frame: Uint8Array): void {
     const maxBytes = Math.min(MAX_JOINED_BYTES, this.#owner.limits.maxMessageBytes);
-    if (this.#outboxBytes + frame.byteLength > maxBytes || this.#outbox.length === MAX_FRAMES) this.#flush();
-    if (this.#outbox.push(frame) === 1) runSoon(() => this.#flush());
-    this.#outboxBytes += frame.byteLength;
+    if (this.#batchBytes + frame.byteLength > maxBytes || this.#batch.length === MAX_FRAMES) this.#flush();
+    if (this.#batch.push(frame) === 1) runSoon(() => this.#flush());
+    this.#batchBytes += frame.byteLength;
   }
 
   #flush(): void {
-    const [first] = this.#outbox;
+    const [first] = this.#batch;
     if (first === undefined) return;
-    const message = this.#outbox.length === 1 ? first : join(this.#outbox);
-    this.#outbox = [];
-    this.#outboxBytes = 0;
+    const message = this.#batch.length === 1 ? first : join(this.#batch);
+    this.#batch = [];
+    this.#batchBytes = 0;
     if (this.#state === "open") this.#socket.send(message);
   }
 
@@ -540,7 +540,7 @@ export class Link {
     this.#state = "closed";
     this.#timer.cancel();
     this.#expiryTimer?.cancel();
-    this.#outbox = [];
+    this.#batch = [];
     this.#parts = null;
     this.#owner.onClose(
       this,

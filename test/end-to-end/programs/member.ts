@@ -57,7 +57,7 @@ async function writeOne(): Promise<void> {
 
 serveCalls({
   status: () => node.status(),
-  /** The entries of this replica. */
+  /** The entries of this node. */
   entries: () => ledger.entries(undefined, { consistency: "stale", node: id, ...LONG }),
 
   /** Starts a continuous writer. */

@@ -1,4 +1,4 @@
-/** The one-way calls of actors in a replica whose quota is used up. */
+/** The one-way calls of actors in a node whose quota is used up. */
 
 // @deno-in-full @bun-in-full
 

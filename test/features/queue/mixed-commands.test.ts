@@ -57,7 +57,7 @@ function viewOf(machine: Machine, queue: string): unknown[] {
 }
 
 /** Applies each command to two machines. One of them is checked, and the other one restarts from its snapshots. */
-class Replicas {
+class States {
   /** The commands so far, for the report of a failure. */
   readonly log: string[] = [];
   readonly checked: Machine;
@@ -114,12 +114,12 @@ class Replicas {
 }
 
 /** @param seeds one for each step, so that fast-check can remove steps from a sequence that fails */
-async function runSteps(replicas: Replicas, mix: number, seeds: readonly number[]): Promise<void> {
-  const { checked, restarted, send } = replicas;
+async function runSteps(states: States, mix: number, seeds: readonly number[]): Promise<void> {
+  const { checked, restarted, send } = states;
   const commands = new RandomCommands(new Prng(mix));
   for (const prng of seeds.map((seed) => new Prng(seed))) {
     if (prng.chance(0.1)) await restarted.restart();
-    if (prng.chance(0.07)) replicas.advance(prng.below(700), 1 + prng.below(5));
+    if (prng.chance(0.07)) states.advance(prng.below(700), 1 + prng.below(5));
     else {
       await commands.sendOne(prng, send, checked.timeMs).catch((error: Error) => {
         if (!REJECTIONS.includes(error.message)) throw error;
@@ -130,7 +130,7 @@ async function runSteps(replicas: Replicas, mix: number, seeds: readonly number[
   await stopAdding(send);
   let unfinished = await runJobs(send);
   for (let round = 0; round < 10 && unfinished !== null; round++) {
-    replicas.advance(1_000, 100);
+    states.advance(1_000, 100);
     unfinished = await runJobs(send);
   }
   assert.is(unfinished, null);
@@ -142,9 +142,9 @@ test("random commands on a few ids keep the rules, also after a snapshot, and le
   const seeds = fc.array(seed, { maxLength: 150, size: "max" });
   await fc.assert(
     fc.asyncProperty(sizes, seed, seeds, async (sizes, mix, seeds) => {
-      const replicas = new Replicas(sizes);
-      await runSteps(replicas, mix, seeds).catch((error: unknown) => {
-        throw new Error(`${error}\nafter these commands:\n${replicas.log.join("\n")}`, { cause: error });
+      const states = new States(sizes);
+      await runSteps(states, mix, seeds).catch((error: unknown) => {
+        throw new Error(`${error}\nafter these commands:\n${states.log.join("\n")}`, { cause: error });
       });
     }),
     { numRuns: runs(200), includeErrorInReport: true },

@@ -62,7 +62,7 @@ const bank = definePlainMachine({
   },
 });
 
-/** The machines of one replica. Each command and activation is a new entry of the log. */
+/** The machines of one node. Each command and activation is a new entry of the log. */
 class Fixture {
   readonly set = new Map<string, { readonly delayMs: number; readonly data: Uint8Array }>();
   index = 0;
@@ -380,7 +380,7 @@ test("a snapshot contains the state, changes and tokens at the time it was taken
   assert.equal(piecesOf(other.machines), piecesOf(fixture.machines));
 });
 
-/** The first byte of the root machine's pieces. The replica checks their number. */
+/** The first byte of the root machine's pieces. The replicated state checks their number. */
 const ROOT = 3;
 
 test("restoring a snapshot without one of its pieces fails and changes nothing", async () => {
@@ -450,7 +450,7 @@ test("a newer program runs the old version until the new one is activated", asyn
   assert.equal(mixed.changes("bank", 1), { type: "compacted", firstRevision: 3 });
   assert.is(mixed.do("bank", "transfer", { from: "ann", to: "bob", amount: 10 }).type, "done");
   assert.equal(mixed.ask("bank", "balance", { name: "ann" }), { type: "done", value: -21 });
-  // A replica that restores an older snapshot and applies the same log reaches the same state.
+  // A node that restores an older snapshot and applies the same log reaches the same state.
   const late = new Fixture(bank2);
   await late.machines.restore(from(pieces));
   late.index = mixed.index - 2;
@@ -492,7 +492,7 @@ function failureOf(run: () => void): ConclaveError {
   throw new Error("nothing was thrown");
 }
 
-test("an upgrade can't change the old state, which the check before it would do on one replica only", () => {
+test("an upgrade can't change the old state, which the check before it would do on one node only", () => {
   const fill = (_: unknown, old: { value: unknown }): void => void Object.assign(old, { value: null });
   const changing = { ...bank2, upgrade: { from: bank, fill } };
   const fixture = new Fixture(changing);

@@ -52,16 +52,16 @@ test("a result, changes, timers or a rejection beyond the limit fail with ANSWER
     },
     queries: { read: (_, count: number) => copies(count) },
   });
-  const replica = new TestMachine(large);
-  const before = replica.content;
+  const replicated = new TestMachine(large);
+  const before = replicated.content;
   for (const by of ["result", "emit", "timer", "rejection"]) {
-    assert.throws(() => replica.command("send", { by, count: 300 }), /ANSWER_TOO_LARGE/, by);
+    assert.throws(() => replicated.command("send", { by, count: 300 }), /ANSWER_TOO_LARGE/, by);
   }
-  assert.throws(() => replica.query("read", 300), /ANSWER_TOO_LARGE/);
-  assert.is(replica.content, before);
-  for (const by of ["result", "emit", "timer"]) replica.command("send", { by, count: 7 });
-  assert.throws(() => replica.command("send", { by: "rejection", count: 7 }), /AS_ASKED/);
-  assert.is(replica.query("read", 7).length, 7);
+  assert.throws(() => replicated.query("read", 300), /ANSWER_TOO_LARGE/);
+  assert.is(replicated.content, before);
+  for (const by of ["result", "emit", "timer"]) replicated.command("send", { by, count: 7 });
+  assert.throws(() => replicated.command("send", { by: "rejection", count: 7 }), /AS_ASKED/);
+  assert.is(replicated.query("read", 7).length, 7);
 });
 
 test.virtual("the result and the messages of an actor's method are bounded", async () => {
@@ -81,7 +81,7 @@ test.virtual("the result and the messages of an actor's method are bounded", asy
   await Promise.all([one.result(0), one.send(2)]);
 });
 
-test("a replica reports ten failures of its machine in ten seconds, with short texts", () => {
+test("a node reports ten failures of its machine in ten seconds, with short texts", () => {
   const lengths: number[] = [];
   let elapsedMs = 0;
   const report = limitFailures(

@@ -47,7 +47,7 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "disk-full", isFull: true },
   { type: "clocks", readings: [] },
   { type: "machines", machines: [] },
-  { type: "replica-state", state: "serving" },
+  { type: "service-state", state: "serving" },
   { type: "state-digest", index: 1, form: "1", digest: "x" },
 ];
 

@@ -11,7 +11,7 @@ import { decodePage } from "../../../src/features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import { hasCode, realEnvironment } from "../../../src/index.ts";
-import { Replica } from "../../../src/machine/index.ts";
+import { ReplicatedState } from "../../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { createConfiguration, EntryKind, encodeConfiguration, logIndex } from "../../../src/raft/index.ts";
@@ -90,9 +90,9 @@ async function createDisk({ hasSnapshot = false } = {}): Promise<MemoryDisk> {
   for (const entry of createEntries(6)) await wal.append({ reset: null, entries: [entry], state });
   await wal.close();
   if (hasSnapshot) {
-    const replica = new Replica(new KeyValueMachine(), () => {});
-    for (const { index, payload } of createEntries(3)) replica.apply(index, payload);
-    const { index, pieces } = replica.snapshot();
+    const replicated = new ReplicatedState(new KeyValueMachine(), () => {});
+    for (const { index, payload } of createEntries(3)) replicated.apply(index, payload);
+    const { index, pieces } = replicated.snapshot();
     await store.write({ index, term: 3, configuration: encodeConfiguration(createConfiguration(FOUNDERS)) }, pieces);
   }
   return disk;
@@ -127,14 +127,14 @@ async function recoverFrom(disk: MemoryDisk): Promise<RecoveredNode> {
   const recovery = new Recovery(snapshot, 1_000_000);
   const wal = await Wal.open(disk, FOLDER, { ...walOptions(), salt: identity.salt }, recovery);
   const { log, hardState, configurations } = recovery.recovered;
-  const replica = new Replica(new KeyValueMachine(), () => {});
-  if (snapshot.index > 0) await replica.restore(snapshot.index, store.read(snapshot.index));
+  const replicated = new ReplicatedState(new KeyValueMachine(), () => {});
+  if (snapshot.index > 0) await replicated.restore(snapshot.index, store.read(snapshot.index));
   const last = log.lastIndex;
   const rest =
     last > snapshot.index ? await wal.read(snapshot.index + 1, last, 1_000_000, (at) => log.termAt(logIndex(at))) : [];
-  for (const { index, payload } of rest) replica.apply(index, payload);
+  for (const { index, payload } of rest) replicated.apply(index, payload);
   await wal.close();
-  const page = decodePage(replica.query(encodeQuery({ op: "list", prefix: "", after: "", limit: 100 })));
+  const page = decodePage(replicated.query(encodeQuery({ op: "list", prefix: "", after: "", limit: 100 })));
   return {
     clusterId,
     incarnation,
@@ -142,7 +142,7 @@ async function recoverFrom(disk: MemoryDisk): Promise<RecoveredNode> {
     term: Math.max(hardState.term, snapshot.term),
     lastIndex: last,
     keys: page.entries.map(({ key }) => key),
-    sessions: [...replica.sessions()].map(({ id }) => id),
+    sessions: [...replicated.sessions()].map(({ id }) => id),
   };
 }
 

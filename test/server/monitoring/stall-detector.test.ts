@@ -95,7 +95,7 @@ test("the lag is the longest delay of the last ten to twenty seconds", () => {
 
 test("a stopped detector has no timer left, and reports no stalls", () => {
   const { clock, events, state, detector } = setUp();
-  state.stepReplica("stop");
+  state.stepService("stop");
   detector.stop();
   assert.is(clock.timers, 0);
   clock.block(10_000);

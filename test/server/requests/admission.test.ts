@@ -73,9 +73,9 @@ test("commands are rejected while too much waits for the leader's disk, although
 });
 
 test("a batch needs an open session, valid numbers, and a size that fits into a message", () => {
-  const { replica, admission } = setUp({ limits: { maxSessionWindow: 4, maxMessageBytes: 3_000 } });
-  replica.apply(1, encodePayload({ type: "open-session" }));
-  replica.apply(2, null);
+  const { replicated, admission } = setUp({ limits: { maxSessionWindow: 4, maxMessageBytes: 3_000 } });
+  replicated.apply(1, encodePayload({ type: "open-session" }));
+  replicated.apply(2, null);
   const batchOf = (changes: object, bytes = 1): Uint8Array => {
     const commands = [new Uint8Array(bytes)];
     return encodeBatch({ type: "commands", session: 1, floor: 1, first: 1, commands, ...changes });
@@ -93,8 +93,8 @@ test("a batch needs an open session, valid numbers, and a size that fits into a 
 });
 
 test("a batch of several commands is limited to the size that clients send, so that applying it does not take long", () => {
-  const { replica, admission } = setUp();
-  replica.apply(1, encodePayload({ type: "open-session" }));
+  const { replicated, admission } = setUp();
+  replicated.apply(1, encodePayload({ type: "open-session" }));
   const check = (...sizes: readonly number[]): string => {
     const commands = sizes.map((bytes) => new Uint8Array(bytes));
     return codeOf(() =>

@@ -1,7 +1,7 @@
 /** Queries that wait: answered when there is a result or their time is over, within limits, and in slices. */
 
 import * as assert from "uvu/assert";
-import type { ChangeListener, ReplicaMachine } from "../../../src/machine/index.ts";
+import type { ChangeListener, RawMachine } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import { MAX_POLL_WAIT_MS } from "../../../src/server/requests/polls.ts";
@@ -18,17 +18,17 @@ import { createContext, createPeer, follow } from "../context.ts";
 function setUp(limits: object = {}, changes: object = {}) {
   const clock = new ManualClock();
   const state = { costMs: 0, attempts: 0, answers: [] as string[] };
-  const machine: Partial<ReplicaMachine> = {
+  const machine: Partial<RawMachine> = {
     poll: ([index = 0, bytes = 0]) => {
       clock.advance(state.costMs);
       state.attempts++;
       if (index === 255) throw new Error("this query fails");
-      return replica.appliedIndex >= index ? new Uint8Array(bytes) : null;
+      return replicated.appliedIndex >= index ? new Uint8Array(bytes) : null;
     },
     ...changes,
   };
   const context = createContext({ clock, limits, machine });
-  const { raft, replica } = context;
+  const { raft, replicated } = context;
   follow(raft, "n2");
   const { polls } = createParts(context);
   const answerTo = (name: string): Answer<NodeAnswer> => ({
@@ -51,7 +51,7 @@ function setUp(limits: object = {}, changes: object = {}) {
     add: (name: string, index: number, { waitMs = 1_000, id = ++lastId, peer = client, bytes = 0 } = {}): void =>
       polls.add({ id, waitMs, query: Uint8Array.of(index, bytes) }, peer, answerTo(name)),
     applyTo: (index: number): void => {
-      while (replica.appliedIndex < index) replica.apply(replica.appliedIndex + 1, null);
+      while (replicated.appliedIndex < index) replicated.apply(replicated.appliedIndex + 1, null);
     },
     setLeader: (leader: string | null): void => follow(raft, leader),
   });
@@ -227,7 +227,7 @@ function setUpWithTopics() {
   const node = setUp({ maxWatches: 100 }, changes);
   return Object.assign(node, {
     change: (topic: string | null): void => {
-      node.applyTo(node.context.replica.appliedIndex + 1);
+      node.applyTo(node.context.replicated.appliedIndex + 1);
       report(topic);
       node.run();
     },

@@ -30,7 +30,7 @@ function setUp(limits: object = {}) {
   };
   const context = createContext({ clock, limits, machine });
   const { reads } = createParts(context);
-  const { replica } = context;
+  const { replicated } = context;
   return Object.assign(state, {
     context,
     clock,
@@ -51,7 +51,7 @@ function setUp(limits: object = {}) {
     addStale: (queries: readonly Uint8Array[], answer: Answer<NodeAnswer>, minIndex = 0, link: Origin = null): void =>
       reads.add({ consistency: "stale", anywhere: true, minIndex, queries: encodeList(queries) }, answer, link),
     applyTo: (index: number): void => {
-      while (replica.appliedIndex < index) replica.apply(replica.appliedIndex + 1, null);
+      while (replicated.appliedIndex < index) replicated.apply(replicated.appliedIndex + 1, null);
     },
   });
 }
@@ -270,7 +270,7 @@ test("a read that a majority has confirmed does not expire, unlike stale reads b
 test("a node that has stopped leaves no timer, and sets no new one", () => {
   const node = setUp();
   readStale(node, 1);
-  node.context.state.stepReplica("stop");
+  node.context.state.stepService("stop");
   node.context.timers.setTimer(1, () => {});
   assert.is(node.clock.timers, 0);
 });

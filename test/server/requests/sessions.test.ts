@@ -9,17 +9,17 @@ import { createContext, createPeer } from "../context.ts";
 
 const TIMEOUT_MS = 1_000;
 
-/** A replica with sessions 1, 2, 3, … */
+/** A replicated state with sessions 1, 2, 3, … */
 function setUp(count: number) {
   const watched: Peer[] = [];
   const actor = { watch: (peer: Peer) => void watched.push(peer) };
-  const { clock, replica, ...context } = createContext({ limits: { sessionTimeoutMs: TIMEOUT_MS }, actor });
-  for (let index = 1; index <= count; index++) replica.apply(index, encodePayload({ type: "open-session" }));
+  const { clock, replicated, ...context } = createContext({ limits: { sessionTimeoutMs: TIMEOUT_MS }, actor });
+  for (let index = 1; index <= count; index++) replicated.apply(index, encodePayload({ type: "open-session" }));
   const proposals: Payload[] = [];
   const propose = (payload: Payload | Uint8Array): void => {
     if (!(payload instanceof Uint8Array)) proposals.push(payload);
   };
-  const sessions = new Sessions({ ...context, clock, replica }, { checkCommand: () => {} }, { propose });
+  const sessions = new Sessions({ ...context, clock, replicated }, { checkCommand: () => {} }, { propose });
   const moveTo = (ms: number): void => clock.advance(ms - clock.nowMs());
   /** The sessions that the leader proposes to end at this time. */
   const proposalsAt = (ms: number) => {
@@ -29,7 +29,7 @@ function setUp(count: number) {
   };
   const expiredAt = (ms: number) => proposalsAt(ms).flat();
   const idsAt = (ms: number): number[] => expiredAt(ms).map(({ id }) => id);
-  return { sessions, replica, watched, moveTo, proposalsAt, expiredAt, idsAt };
+  return { sessions, replicated, watched, moveTo, proposalsAt, expiredAt, idsAt };
 }
 
 const test = suite("node: sessions");
@@ -108,14 +108,17 @@ test("the node watches a connection from its first session on, and again after i
 });
 
 test("the proposal contains the next command number of the session, so that a session in use does not end", () => {
-  const { replica, expiredAt } = setUp(1);
-  replica.apply(2, encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(0)] }));
+  const { replicated, expiredAt } = setUp(1);
+  replicated.apply(
+    2,
+    encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(0)] }),
+  );
   expiredAt(0);
   assert.equal(expiredAt(TIMEOUT_MS), [{ id: 1, next: 2 }]);
 });
 
 test("unknown sessions are forgotten with their connection, and ended ones at the next check", () => {
-  const { sessions, replica } = setUp(1);
+  const { sessions, replicated } = setUp(1);
   for (let i = 0; i < 100; i++) {
     const other = createPeer(`other ${i}`);
     sessions.hold(1_000 + i, other);
@@ -126,7 +129,7 @@ test("unknown sessions are forgotten with their connection, and ended ones at th
   sessions.hold(1, client);
   sessions.hold(2, client); // Entry 2 may open it.
   assert.is(sessions.size, 2);
-  replica.apply(2, null);
+  replicated.apply(2, null);
   sessions.expire(false);
   assert.is(sessions.size, 1, "entry 2 opened no session");
 });

@@ -42,14 +42,14 @@ function setUp() {
       return state.latest;
     },
   };
-  const replica = {
+  const replicated = {
     get appliedIndex() {
       return state.applied;
     },
   };
   const actor = { watch: (peer: Peer) => void state.watched.push(peer) };
   const served = new ServedSnapshots(
-    { clock, cluster: "test", identity: { clusterId: "c1" }, replica, store, actor },
+    { clock, cluster: "test", identity: { clusterId: "c1" }, replicated, store, actor },
     {
       write: () => {
         const writing = Promise.withResolvers<SnapshotInfo>();

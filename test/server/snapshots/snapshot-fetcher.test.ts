@@ -67,7 +67,7 @@ test("a snapshot that does not fit on the disk leaves space for votes, and is fe
 
 test("a node that stops closes the file of a snapshot, and keeps the received part", async () => {
   const { context, disk, fetch } = await createFetcher((offset) => {
-    if (offset > 0) context.state.stepReplica("stop");
+    if (offset > 0) context.state.stepService("stop");
   });
   const operations: DiskOperation[] = [];
   disk.delay = (operation) => {

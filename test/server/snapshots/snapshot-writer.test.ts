@@ -82,7 +82,7 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
       keepOnly: () => Promise.resolve(),
     },
   });
-  const { raft, replica, events } = created;
+  const { raft, replicated, events } = created;
   const context: NodeContext = {
     ...created,
     submit: (input) => {
@@ -112,9 +112,9 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
   /** Applies entries, one in each turn. Appends each first, unless it was received. */
   const append = async (count: number): Promise<void> => {
     for (let i = 0; i < count; i++) {
-      if (replica.appliedIndex === lastIndex) receive(1);
-      const index = logIndex(replica.appliedIndex + 1);
-      replica.apply(index, null);
+      if (replicated.appliedIndex === lastIndex) receive(1);
+      const index = logIndex(replicated.appliedIndex + 1);
+      replicated.apply(index, null);
       const startMs = created.clock.nowMs();
       created.clock.advance(state.entryMs);
       rule.handleApplied(startMs, created.clock.nowMs());
@@ -190,10 +190,10 @@ test("an idle node writes a snapshot if the replay would take longer than that",
 test("a slow replay causes a snapshot only once the node has caught up", async () => {
   const one = setUp(1_000_000);
   one.entryMs = 10;
-  one.node.stepReplica("restore-started");
-  one.node.stepReplica("restored");
+  one.node.stepService("restore-started");
+  one.node.stepService("restored");
   await one.append(100);
-  one.node.stepReplica("caught-up");
+  one.node.stepService("caught-up");
   await one.append(1);
   assert.equal(one.written, [101]);
 });
@@ -243,7 +243,7 @@ test("a node that stops does not finish its snapshot", async () => {
   const started = codeOf(one.writer.next());
   one.writer.run();
   await turns();
-  one.node.stepReplica("stop");
+  one.node.stepService("stop");
   one.isDiskBlocked = false;
   assert.is(await started, "CLOSED");
   assert.equal([one.written, one.events], [[], []]);
@@ -293,7 +293,7 @@ test("a snapshot in progress fails if the node stops, for example because its st
   const started = codeOf(one.writer.next());
   await one.append(1);
   const waiting = codeOf(one.writer.next());
-  one.node.stepReplica("stop");
+  one.node.stepService("stop");
   one.writer.stop();
   assert.is(await waiting, "CLOSED");
   one.isDiskBlocked = false;

@@ -1,6 +1,6 @@
 /** Checks what nodes report and decide against the state of the whole cluster, which no single node knows. */
 
-import type { MachineVersion, ReplicaMachine } from "../../../src/machine/index.ts";
+import type { MachineVersion, RawMachine } from "../../../src/machine/index.ts";
 import { type Entry, EntryKind } from "../../../src/raft/index.ts";
 import type { NodeEvent, Timing } from "../../../src/server/index.ts";
 import { decodePayload } from "../../../src/transport/protocol/entry.ts";
@@ -54,10 +54,10 @@ export class EventChecker {
 
   #checkDivergence(id: string, event: NodeEvent): void {
     const { raftChecker, report } = this.#options;
-    const { replicas, configuration } = raftChecker;
+    const { states, configuration } = raftChecker;
     if (event.type === "diverged") {
       const memberCount = configuration?.members.length ?? 0;
-      if (!replicas.isDiverged(id) && !replicas.canMajorityBeWrong(memberCount)) {
+      if (!states.isDiverged(id) && !states.canMajorityBeWrong(memberCount)) {
         const others = event.others.join(" and ");
         report(
           "divergence-detection",
@@ -65,7 +65,7 @@ export class EventChecker {
         );
       }
     }
-    if (event.type === "states-differ" && !replicas.wasAnyDiverged) {
+    if (event.type === "states-differ" && !states.wasAnyDiverged) {
       report("divergence-detection", `${id} reports that states differ at entry ${event.index}, but all are equal`);
     }
     if (event.type === "comparison-failed") {
@@ -111,5 +111,5 @@ function getActivation({ kind, payload }: Entry): MachineVersion | null {
   return decoded.type === "activate" && decoded.name !== "" ? decoded : null;
 }
 
-const supports = (machine: ReplicaMachine, { name, version }: MachineVersion): boolean =>
+const supports = (machine: RawMachine, { name, version }: MachineVersion): boolean =>
   machine.supported?.().some((one) => one.name === name && one.versions.includes(version)) === true;

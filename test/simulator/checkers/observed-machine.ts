@@ -1,14 +1,14 @@
-/** Wraps state machines to observe what the replicas apply. */
+/** Wraps state machines to observe what the nodes apply. */
 
 import { crc32 } from "node:zlib";
-import type { ApplyContext, ReplicaMachine } from "../../../src/machine/index.ts";
+import type { ApplyContext, RawMachine } from "../../../src/machine/index.ts";
 import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
 import { checksumOf } from "../../../src/platform/codec/payload-checksum.ts";
 
 /** Returns a state machine that forwards to `machine` everything except the given methods. */
-export function overrideMachine(machine: ReplicaMachine, overrides: Partial<ReplicaMachine>): ReplicaMachine {
+export function overrideMachine(machine: RawMachine, overrides: Partial<RawMachine>): RawMachine {
   const forwarded: Record<string, unknown> = { ...overrides };
   for (let object: object = machine; object !== Object.prototype; object = Object.getPrototypeOf(object)) {
     for (const name of Object.getOwnPropertyNames(object)) {
@@ -18,14 +18,14 @@ export function overrideMachine(machine: ReplicaMachine, overrides: Partial<Repl
       else Object.defineProperty(forwarded, name, { enumerable: true, get: () => Reflect.get(machine, name) });
     }
   }
-  return forwarded as unknown as ReplicaMachine;
+  return forwarded as unknown as RawMachine;
 }
 
 /** Calls `onApplied` after each command. */
 export const observeCommands = (
-  machine: ReplicaMachine,
+  machine: RawMachine,
   onApplied: (command: Uint8Array, context: ApplyContext, result: Uint8Array) => void,
-): ReplicaMachine =>
+): RawMachine =>
   overrideMachine(machine, {
     apply: (command, context) => {
       const result = machine.apply(command, context);
@@ -34,7 +34,7 @@ export const observeCommands = (
     },
   });
 
-export interface ReplicaObserver {
+export interface StateObserver {
   /** Returns true if `checkState` should be called before a command of the entry at `index`. */
   needsState(index: number): boolean;
   /** Receives the digest of the current state. */
@@ -57,7 +57,7 @@ export interface ReplicaObserver {
  * Wraps a state machine so that it reports to `observer`. The wrapper splits snapshots into small parts, so that even a
  * small state is transferred in several parts.
  */
-export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserver): ReplicaMachine {
+export function observeState(machine: RawMachine, observer: StateObserver): RawMachine {
   const beforeCommand = (index: number): void => {
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
@@ -70,7 +70,7 @@ export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserve
     };
     return { ...context, countPayloads };
   };
-  /** Also reports a command that the quota rejects, because all replicas have to reject the same commands. */
+  /** Also reports a command that the quota rejects, because all nodes have to reject the same commands. */
   const applyOrReject = (command: Uint8Array, context: ApplyContext): Uint8Array => {
     try {
       return machine.apply(command, withPayloadCount(context));
@@ -125,8 +125,8 @@ export function observeReplica(machine: ReplicaMachine, observer: ReplicaObserve
   });
 }
 
-/** Returns a CRC of the state's sizes, snapshot and payloads. Replicas with equal states must agree on all three. */
-export function digestOf(machine: ReplicaMachine): number {
+/** Returns a CRC of the state's sizes, snapshot and payloads. Nodes with equal states must agree on all three. */
+export function digestOf(machine: RawMachine): number {
   const payloads: PayloadHandle[] = [];
   let digest = crc32(`${machine.bytes} ${machine.cacheBytes} ${machine.payloadBytes}`);
   for (const piece of machine.snapshot(payloads)) digest = crc32(piece, digest);
@@ -134,13 +134,13 @@ export function digestOf(machine: ReplicaMachine): number {
 }
 
 /** Returns the handles in a state. A handle that several rows share occurs several times. */
-export function payloadsOf(machine: ReplicaMachine): PayloadHandle[] {
+export function payloadsOf(machine: RawMachine): PayloadHandle[] {
   const payloads: PayloadHandle[] = [];
   for (const _ of machine.snapshot(payloads));
   return payloads;
 }
 
-/** Adds those properties of payloads to a CRC that are the same on all replicas. */
+/** Adds those properties of payloads to a CRC that are the same on all nodes. */
 export const addPayloads = (digest: number, payloads: readonly PayloadHandle[]): number =>
   payloads.reduce((sum, one) => crc32(`${one.id} ${one.byteLength} ${checksumOf(one)},`, sum), digest);
 

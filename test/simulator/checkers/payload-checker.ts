@@ -3,7 +3,7 @@
  * take bounded memory and disk space. Reads the disks itself, so that a bug in a node can't mislead it.
  */
 
-import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import type { RawMachine } from "../../../src/machine/index.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
 import { checksumOf, checksumOfBytes, isContentOf } from "../../../src/platform/codec/payload-checksum.ts";
 import type { Limits } from "../../../src/platform/limits.ts";
@@ -74,9 +74,9 @@ export class PayloadChecker {
   /**
    * Called after a command has added payloads.
    *
-   * @param growth see `ReplicaObserver.payloadsAdded`
+   * @param growth see `StateObserver.payloadsAdded`
    */
-  handleAdded(host: Host, machine: ReplicaMachine, index: number, addedBytes: number, growth: number): void {
+  handleAdded(host: Host, machine: RawMachine, index: number, addedBytes: number, growth: number): void {
     const observed = this.#observe(host);
     const unwritten = [...new Set(payloadsOf(machine))].filter(({ home }) => home instanceof Uint8Array);
     const term = host.raft?.log.termAt(logIndex(index)) ?? 0;
@@ -110,7 +110,7 @@ export class PayloadChecker {
    * flushed, so each payload has to be intact both with and without these changes.
    */
   checkDisk(host: Host): void {
-    if (this.#origins.size === 0 || this.#raftChecker.replicas.wasAnyDiverged) return;
+    if (this.#origins.size === 0 || this.#raftChecker.states.wasAnyDiverged) return;
     const [present, flushed] = [host.disk, host.disk.crash()];
     const durable = readSnapshots(flushed).slice(-1);
     const newer = readSnapshots(present).filter(({ index }) => index >= (durable[0]?.index ?? 0));
@@ -129,7 +129,7 @@ export class PayloadChecker {
 
   /** Checks a snapshot that has just got its name, and so has not replaced the earlier data of its node yet. */
   checkNewSnapshot(host: Host, path: string, isReceived: boolean): void {
-    if (this.#origins.size === 0 || this.#raftChecker.replicas.wasAnyDiverged) return;
+    if (this.#origins.size === 0 || this.#raftChecker.states.wasAnyDiverged) return;
     const { excused } = this.#observe(host);
     for (const { id, home } of parseSnapshot(CLUSTER, host.disk.bytesOf(path))?.payloads ?? []) {
       if (home !== null || excused.has(id)) continue;

@@ -22,8 +22,8 @@ import type { DurableLog, DurableState } from "./durable-log.ts";
 import type { DurableSnapshot } from "./durable-snapshots.ts";
 import { MembershipChecker } from "./membership-checker.ts";
 import { isQuorum } from "./quorums.ts";
-import { areBytesEqual, ReplicaChecker } from "./replica-checker.ts";
 import { ServerDisks } from "./server-disks.ts";
+import { areBytesEqual, StateChecker } from "./state-checker.ts";
 import type { Timeline } from "./timeline.ts";
 
 /** A running server, with its state after its most recent event. */
@@ -70,7 +70,7 @@ export interface RaftCheckerOptions {
 }
 
 export class RaftChecker {
-  readonly replicas: ReplicaChecker;
+  readonly states: StateChecker;
   readonly disks = new ServerDisks();
   readonly #options: RaftCheckerOptions;
   readonly #memberships: MembershipChecker;
@@ -91,7 +91,7 @@ export class RaftChecker {
   constructor(options: RaftCheckerOptions) {
     const { report, count } = options;
     this.#options = options;
-    this.replicas = new ReplicaChecker(report);
+    this.states = new StateChecker(report);
     this.#memberships = new MembershipChecker(report, count);
   }
 
@@ -140,12 +140,12 @@ export class RaftChecker {
     this.#servers.set(id, server);
     this.#checkBase(id, server);
     this.#checkNewEntries(id, server);
-    this.replicas.started(id, snapshot.index);
+    this.states.started(id, snapshot.index);
   }
 
   serverStopped(id: string): void {
     this.#servers.delete(id);
-    this.replicas.stopped(id);
+    this.states.stopped(id);
   }
 
   snapshotSaved(id: string, snapshot: DurableSnapshot): void {
@@ -157,7 +157,7 @@ export class RaftChecker {
       report("snapshot-exact", `${id} has a snapshot of entry ${index} ${terms}`);
     }
     this.#memberships.checkSnapshot(id, snapshot);
-    if (this.replicas.wasAnyDiverged) return;
+    if (this.states.wasAnyDiverged) return;
     const expected = this.#snapshots.get(index);
     if (expected === undefined) this.#snapshots.set(index, { id, digest });
     else if (expected.digest !== digest) {
@@ -198,10 +198,10 @@ export class RaftChecker {
     for (const voter of event.votes) this.#checkVote(id, event.term, voter);
   }
 
-  /** Called when a replica has applied the next command of an entry. */
+  /** Called when a node has applied the next command of an entry. */
   commandApplied(id: string, index: number, command: Uint8Array, result: Uint8Array): void {
     const server = this.#servers.get(id);
-    if (server !== undefined) this.replicas.applied(id, index, server.raft.commitIndex, command, result);
+    if (server !== undefined) this.states.applied(id, index, server.raft.commitIndex, command, result);
   }
 
   #checkRecovery(id: string, raft: Raft, disk: DurableLog): void {

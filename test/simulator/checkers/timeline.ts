@@ -1,6 +1,6 @@
 /**
  * Records the virtual time at which a leader has put its timestamps on each entry. From this, it calculates how much
- * time the replicas are allowed to count between two entries. The checkers of timers use these bounds, and do not trust
+ * time the nodes are allowed to count between two entries. The checkers of timers use these bounds, and do not trust
  * the times in the log.
  */
 

@@ -30,10 +30,10 @@ export class Availability {
 
   /**
    * Returns healthy nodes that reach each other and are enough to elect a leader. Returns null if there are too few,
-   * and also while the state of a replica has diverged.
+   * and also while the state of a node has diverged.
    */
   findMajority(): readonly string[] | null {
-    if (this.#raftChecker.replicas.isAnyDiverged || !this.#endState.canContinueWithout(null)) return null;
+    if (this.#raftChecker.states.isAnyDiverged || !this.#endState.canContinueWithout(null)) return null;
     const { network, timing, clockRates } = this.#context;
     // With such slow round trips, each new leader steps down before its first heartbeat is answered (paper, 5.6).
     if (network.maxRoundTripMs * clockRates.max >= timing.electionTimeoutMinMs) return null;

@@ -436,8 +436,8 @@ export class SimulatedCluster {
    * correct, and the cluster can continue after the node has lost its data.
    */
   applyTwice(id: string): boolean {
-    const { replicas } = this.#options.raftChecker;
-    if (replicas.isAnyDiverged || [...this.#hosts.values()].some(({ appliesTwice }) => appliesTwice)) return false;
+    const { states } = this.#options.raftChecker;
+    if (states.isAnyDiverged || [...this.#hosts.values()].some(({ appliesTwice }) => appliesTwice)) return false;
     // A node that is still comparing its state would report the result for the state before this fault.
     if (this.#getHost(id).node?.status().state !== "sound" || !this.canLoseData(id)) return false;
     this.#getHost(id).appliesTwice = true;
@@ -461,8 +461,8 @@ export class SimulatedCluster {
 
   /** True if no majority of the voters has a correct state. A person has to decide then which state is correct. */
   get hasLostCorrectMajority(): boolean {
-    const { replicas, configuration } = this.#options.raftChecker;
-    return configuration !== null && !isQuorum(configuration, ({ id }) => !replicas.isDiverged(id));
+    const { states, configuration } = this.#options.raftChecker;
+    return configuration !== null && !isQuorum(configuration, ({ id }) => !states.isDiverged(id));
   }
 
   /** True if every node reports the state `sound`: none has stopped with `DIVERGED`, and none has found a difference. */

@@ -1,7 +1,7 @@
 /** A host (computer) of the simulated cluster: the node that runs on it, and its disk, which survives restarts. */
 
 import type { ClusterNode } from "../../../src/join/index.ts";
-import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import type { RawMachine } from "../../../src/machine/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { DiskSpace } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
@@ -36,7 +36,7 @@ export interface Host {
   process: Process | null;
   /** Null until `join` has returned. */
   node: ClusterNode | null;
-  machine: ReplicaMachine | null;
+  machine: RawMachine | null;
   raft: Raft | null;
   /** The client of the node, from its start until it shuts down or exits. */
   client: SimulatedClient | null;

@@ -2,13 +2,13 @@
 
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { JoinOptions } from "../../../src/join/options.ts";
-import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import type { RawMachine } from "../../../src/machine/index.ts";
 import type { Disk } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
 import type { EventChecker } from "../checkers/event-checker.ts";
-import { observeReplica } from "../checkers/observed-machine.ts";
+import { observeState } from "../checkers/observed-machine.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
 import type { RaftChecker } from "../checkers/raft-checker.ts";
 import type { ReadinessChecker } from "../checkers/readiness-checker.ts";
@@ -68,7 +68,7 @@ export class NodeStarter {
     this.#peers = Object.fromEntries(ids.map((id) => [id, getUrl(id)]));
   }
 
-  start(host: Host, machine: ReplicaMachine, isOldVersion: boolean): void {
+  start(host: Host, machine: RawMachine, isOldVersion: boolean): void {
     const { id } = host;
     const { scheduler, network, prng, hasSecrets, clockRates } = this.#context;
     const process = new Process(scheduler, network, prng.fork(), {
@@ -112,7 +112,7 @@ export class NodeStarter {
     return getDiskBytes(id) === undefined ? observed : { ...observed, space };
   }
 
-  #join(host: Host, process: Process, machine: ReplicaMachine): void {
+  #join(host: Host, process: Process, machine: RawMachine): void {
     const { onNodeStart, onClientStart, onStartFailed, onFailed } = this.#options;
     const { scheduler, limits } = this.#context;
     const recorder = onNodeStart === undefined ? undefined : new Recorder(getVirtualClock(scheduler));
@@ -166,13 +166,13 @@ export class NodeStarter {
     };
   }
 
-  #observeMachine(host: Host, process: Process, machine: ReplicaMachine): ReplicaMachine {
+  #observeMachine(host: Host, process: Process, machine: RawMachine): RawMachine {
     const { id } = host;
     const { raftChecker, payloadChecker } = this.#options;
-    const { replicas } = raftChecker;
-    return observeReplica(machine, {
-      needsState: (index) => replicas.needsState(id, index),
-      checkState: (digest) => replicas.checkState(id, digest),
+    const { states } = raftChecker;
+    return observeState(machine, {
+      needsState: (index) => states.needsState(id, index),
+      checkState: (digest) => states.checkState(id, digest),
       applied: (index, command, result) => {
         process.spendTime(this.#context.prng.skewed(0, host.maxApplyMs));
         raftChecker.commandApplied(id, index, command, result);
@@ -182,7 +182,7 @@ export class NodeStarter {
       shouldApplyTwice: () => host.appliesTwice,
       diverged: () => {
         host.appliesTwice = false;
-        replicas.diverged(id);
+        states.diverged(id);
       },
       restored: (digest) => {
         if (process.isAlive) this.#stateRestored(host, digest);
@@ -210,7 +210,7 @@ export class NodeStarter {
     if (host.dataState === "diverged") host.dataState = "intact";
     raftChecker.serverStarted(id, raft, durableLog);
     for (const digest of initialStates.splice(0)) {
-      raftChecker.replicas.restored(id, raft.snapshot.index, digest);
+      raftChecker.states.restored(id, raft.snapshot.index, digest);
     }
   }
 
@@ -226,7 +226,7 @@ export class NodeStarter {
     const next = pendingRestores.shift();
     if (next === undefined)
       this.#context.report("applied-in-order", `${id} restores a snapshot that it did not report`);
-    else this.#options.raftChecker.replicas.restored(id, next, digest);
+    else this.#options.raftChecker.states.restored(id, next, digest);
   }
 
   #handleEvent(host: Host, event: NodeEvent): void {

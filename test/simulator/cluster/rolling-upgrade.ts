@@ -3,14 +3,14 @@
  * rollback takes a node back to the old version for some time.
  */
 
-import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import type { RawMachine } from "../../../src/machine/index.ts";
 import type { Host } from "./host.ts";
 import type { ClusterContext } from "./settings.ts";
 
 export interface RollingUpgradeOptions {
-  createMachine(): ReplicaMachine;
+  createMachine(): RawMachine;
   /** Creates the state machine of an old version, with which the cluster starts; null for the newest version. */
-  readonly createOldMachine: (() => ReplicaMachine) | null;
+  readonly createOldMachine: (() => RawMachine) | null;
 }
 
 /** The part of a simulated cluster that an upgrade uses. A node that was stopped starts again by itself. */
@@ -85,7 +85,7 @@ export class RollingUpgrade {
     return this.#context.scheduler.nowMs < (this.#upgradesMs.get(id) ?? 0);
   }
 
-  createMachine(id: string): ReplicaMachine {
+  createMachine(id: string): RawMachine {
     const { createMachine, createOldMachine } = this.#options;
     return createOldMachine !== null && this.isOld(id) ? createOldMachine() : createMachine();
   }

@@ -6,12 +6,12 @@
 
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { JoinOptions } from "../../../src/join/options.ts";
-import type { ReplicaMachine } from "../../../src/machine/index.ts";
+import type { RawMachine } from "../../../src/machine/index.ts";
 import type { ErrorCode } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { findMember, getConfiguration } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
-import { observeReplica, type ReplicaObserver } from "../checkers/observed-machine.ts";
+import { observeState, type StateObserver } from "../checkers/observed-machine.ts";
 import { Process } from "../engine/process.ts";
 import type { Invariant } from "../invariants.ts";
 import type { Host } from "./host.ts";
@@ -33,7 +33,7 @@ type Schedule = (delayMs: number, act: () => void) => void;
 export interface WrongDisksOptions {
   getHost(id: string): Host;
   getJoinOptions(host: Host, process: Process): JoinOptions;
-  createMachine(): ReplicaMachine;
+  createMachine(): RawMachine;
   kill(id: string): void;
   start(id: string): void;
   /** Makes the leader append an entry, so that an earlier copy of a disk becomes outdated. */
@@ -45,8 +45,8 @@ const MAX_STOP_MS = 5_000;
 /** Within this time, even a node with the slowest clock has told the other members how much of its log is durable. */
 const WATERMARK_MS = 500;
 const ACCURATE_CLOCK = { min: 1, max: 1 };
-/** The node needs `observeReplica` only to read the snapshots on the disk, which have the format of that wrapper. */
-const NO_OBSERVER: ReplicaObserver = {
+/** The node needs `observeState` only to read the snapshots on the disk, which have the format of that wrapper. */
+const NO_OBSERVER: StateObserver = {
   needsState: () => false,
   checkState: () => {},
   applied: () => {},
@@ -118,7 +118,7 @@ export class WrongDisks {
     const setOutcome = (value: unknown): void => {
       outcome = value;
     };
-    joinWithHooks(options, { machine: observeReplica(this.#options.createMachine(), NO_OBSERVER), limits })
+    joinWithHooks(options, { machine: observeState(this.#options.createMachine(), NO_OBSERVER), limits })
       .then(async ({ stopped }) => (await stopped)?.code)
       .then(setOutcome, setOutcome);
     const endMs = scheduler.nowMs + MAX_STOP_MS;

@@ -4,7 +4,7 @@ import type { Mutant } from "./mutant.ts";
 
 const TOKEN_ACCESS = "server/requests/token-access.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"] } as const;
-/** Replicas have to read snapshots. */
+/** Nodes have to read snapshots. */
 const RESTARTS = {
   ...ADVERSARY,
   profile: "faulty",
@@ -293,7 +293,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "machine/replica.ts",
+        file: "machine/replicated-state.ts",
         find: "this.#leases.endAllOf(decoded.id, this.#runner.fire)",
         replace: "true",
       },
@@ -304,7 +304,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     rule: "A command that follows the revocation of its secret in the log is not applied.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [{ file: "machine/replica.ts", find: "!isRevoked && ", replace: "" }],
+    edits: [{ file: "machine/replicated-state.ts", find: "!isRevoked && ", replace: "" }],
   },
   {
     name: "caller-from-call",
@@ -411,7 +411,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ...RESTARTS,
     edits: [
       {
-        file: "machine/replica-snapshot.ts",
+        file: "machine/state-snapshot.ts",
         find: "newSession(0, reader.shortText(), readPrincipal(reader))",
         replace: "newSession(0, reader.shortText(), { ...readPrincipal(reader), secretIds: [] })",
       },

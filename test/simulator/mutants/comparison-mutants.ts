@@ -1,18 +1,18 @@
-/** Mutants of the comparison of replicas, and of the stop of a diverged node. */
+/** Mutants of the comparison of nodes, and of the stop of a diverged node. */
 
 import type { Mutant } from "./mutant.ts";
 
 export const COMPARISON_MUTANTS: readonly Mutant[] = [
   {
     name: "states-of-different-entries-compared",
-    rule: "Replicas compare their states at the same entry.",
+    rule: "Nodes compare their states at the same entry.",
     profile: "faulty",
     caughtBy: ["divergence-detection"],
     edits: [
       {
         file: "server/state-check.ts",
-        find: "const pieces = replica.snapshot().pieces[Symbol.iterator]();",
-        replace: "const pieces = (function* () { yield* replica.snapshot().pieces; })();",
+        find: "const pieces = replicated.snapshot().pieces[Symbol.iterator]();",
+        replace: "const pieces = (function* () { yield* replicated.snapshot().pieces; })();",
       },
     ],
   },

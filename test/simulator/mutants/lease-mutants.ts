@@ -1,4 +1,4 @@
-/** Mutants of leases, in the replica and in the client. */
+/** Mutants of leases, in the replicated state and in the client. */
 
 import type { Mutant } from "./mutant.ts";
 
@@ -24,7 +24,13 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["attachments"],
     caughtBy: ["mutual-exclusion"],
-    edits: [{ file: "machine/replica.ts", find: "for (const id of decoded.ids) this.#leases.renew(id);", replace: "" }],
+    edits: [
+      {
+        file: "machine/replicated-state.ts",
+        find: "for (const id of decoded.ids) this.#leases.renew(id);",
+        replace: "",
+      },
+    ],
   },
   {
     name: "lease-restarts-with-leader",
@@ -34,7 +40,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["lease-on-time"],
     edits: [
       {
-        file: "machine/replica.ts",
+        file: "machine/replicated-state.ts",
         find: '      case "tick":',
         replace: '      case "tick":\n        if (decoded.readings.length > 0) this.#leases.renewAll();',
       },

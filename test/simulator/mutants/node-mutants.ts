@@ -39,7 +39,7 @@ export const NODE_MUTANTS: readonly Mutant[] = [
     profile: "adversarial",
     edits: [
       {
-        file: "server/outbox.ts",
+        file: "server/raft-sender.ts",
         find: "(this.#held[0]?.seq ?? Number.POSITIVE_INFINITY) <= this.#durableSeq",
         replace: "this.#held.length > 0",
       },

@@ -56,7 +56,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "received-payloads-deleted-early",
-    rule: "The payload files of a received snapshot are kept, although the replica has not loaded that snapshot yet.",
+    rule: "The payload files of a received snapshot are kept, although the replicated state has not loaded that snapshot yet.",
     ...BACKLOGS,
     faultKinds: ["isolation", "long-outage", "membership-change", "slow-disk"],
     edits: [{ file: "storage/payload-store.ts", find: "...listed, ...this.#incoming, ", replace: "...listed, " }],
@@ -69,7 +69,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     caughtBy: ["payloads-exact"],
     edits: [
       {
-        file: "machine/replica-snapshot.ts",
+        file: "machine/state-snapshot.ts",
         find: 'const holes = outcome.type === "applied" ? outcome.holes : undefined;',
         replace: "const holes = undefined;",
       },
@@ -84,7 +84,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     // The snapshot moves a copy of the handle. The handle itself follows only while a job has it too.
     edits: [
       {
-        file: "machine/replica-snapshot.ts",
+        file: "machine/state-snapshot.ts",
         find: "writer.count(bytesAfter);\n    payloads.push(payload);",
         replace: "writer.count(bytesAfter);\n    payloads.push(Object.create(payload));",
       },

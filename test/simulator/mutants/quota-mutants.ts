@@ -75,12 +75,12 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "quota-not-restored",
-    rule: "A replica that has read a snapshot rejects the same commands as the others.",
+    rule: "A node that has read a snapshot rejects the same commands as the others.",
     profile: "faulty",
     features: ["quota"],
     edits: [
       {
-        file: "machine/replica.ts",
+        file: "machine/replicated-state.ts",
         find: "      this.#quota.state = quota;\n",
         replace: "",
       },

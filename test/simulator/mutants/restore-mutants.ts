@@ -12,7 +12,7 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["generations-apart"],
     edits: [
       {
-        file: "machine/replica.ts",
+        file: "machine/replicated-state.ts",
         find: "this.#machine.skipNumbers?.(index);",
         replace: "this.#machine.skipNumbers?.(this.#appliedIndex + 1_000_000);",
       },

@@ -9,20 +9,20 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
     profile: "adversarial",
     edits: [
       {
-        file: "machine/replica.ts",
+        file: "machine/replicated-state.ts",
         find: "  get sessionCount(): number {",
         replace:
           "  forget(): void {\n    this.#sessions = new ClientSessions();\n  }\n\n  get sessionCount(): number {",
       },
       {
         file: "server/run.ts",
-        find: "replica.setTracer(",
-        replace: `const apply = replica.apply.bind(replica);
-  replica.apply = (index, payload) => {
-    if (index === commitIndex + 1 && commitIndex > 0) replica.forget();
+        find: "replicated.setTracer(",
+        replace: `const apply = replicated.apply.bind(replicated);
+  replicated.apply = (index, payload) => {
+    if (index === commitIndex + 1 && commitIndex > 0) replicated.forget();
     return apply(index, payload);
   };
-  replica.setTracer(`,
+  replicated.setTracer(`,
       },
     ],
   },

@@ -79,7 +79,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     profile: "adversarial",
     edits: [
       {
-        file: "machine/replica.ts",
+        file: "machine/replicated-state.ts",
         find: "new ClientSessions(sessions);",
         replace: "new ClientSessions();",
       },

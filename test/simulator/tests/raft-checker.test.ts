@@ -30,7 +30,7 @@ interface Cluster {
   /** The reported invariants. */
   readonly violations: string[];
   readonly rafts: ReadonlyMap<string, Raft>;
-  /** Applies a command of an entry to a replica. */
+  /** Applies a command of an entry to a node. */
   apply(id: string, index: number, command?: number, result?: number): void;
 }
 
@@ -54,25 +54,25 @@ function startServers({ areAllRegistered = true } = {}): Cluster {
   return { checker, violations, rafts, apply };
 }
 
-test("replicas may apply the same commands at different times", () => {
+test("nodes may apply the same commands at different times", () => {
   const { violations, apply } = startServers();
   for (const id of NODES) for (const index of [2, 3, 3, 7, 10]) apply(id, index);
   assert.equal(violations, []);
 });
 
-test("a replica must not apply an uncommitted entry", () => {
+test("a node must not apply an uncommitted entry", () => {
   const { violations, apply } = startServers();
   apply("n1", 11);
   assert.equal(violations, ["applied-in-order"]);
 });
 
-test("a replica must not apply an entry after a later one", () => {
+test("a node must not apply an entry after a later one", () => {
   const { violations, apply } = startServers();
   for (const index of [2, 3, 2]) apply("n1", index);
   assert.equal(violations, ["applied-in-order"]);
 });
 
-test("a replica must not skip an entry that another one applies", () => {
+test("a node must not skip an entry that another one applies", () => {
   for (const [first, second] of [
     [
       [2, 3, 4],
@@ -90,14 +90,14 @@ test("a replica must not skip an entry that another one applies", () => {
   }
 });
 
-test("a replica must not apply a command twice that another one applies once", () => {
+test("a node must not apply a command twice that another one applies once", () => {
   const { violations, apply } = startServers();
   for (const index of [2, 3]) apply("n1", index);
   for (const index of [2, 2, 3]) apply("n2", index);
   assert.equal(violations, ["applied-in-order"]);
 });
 
-test("replicas must apply the same command with the same result", () => {
+test("nodes must apply the same command with the same result", () => {
   const { violations, apply } = startServers();
   apply("n1", 2, 1, 1);
   apply("n2", 2, 1, 2);

@@ -96,17 +96,17 @@ test("a correct state machine violates no invariant, whatever faults occur", asy
   }
 });
 
-test("a state machine that uses random numbers is detected, because its replicas diverge", async () => {
+test("a state machine that uses random numbers is detected, because its nodes diverge", async () => {
   const { violation } = await run(1, () => new Bank((amount) => amount + Math.random()));
   assert.is(violation?.invariant, "state-machine-safety");
 });
 
-test("a state machine that reads the clock is detected, because its replicas diverge", async () => {
+test("a state machine that reads the clock is detected, because its nodes diverge", async () => {
   const { violation } = await run(1, () => new Bank((amount) => amount + performance.now()));
   assert.is(violation?.invariant, "state-machine-safety");
 });
 
-test("a mistake that all replicas make is detected by the check of the workload", async () => {
+test("a mistake that all nodes make is detected by the check of the workload", async () => {
   const { violation } = await run(1, () => new Bank((amount) => (amount === 13 ? 12 : amount)));
   assert.is(violation?.invariant, "workload");
   assert.match(violation?.detail ?? "", /the total is \d+/);

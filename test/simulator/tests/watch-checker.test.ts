@@ -57,14 +57,14 @@ const createContext = (index: number): ApplyContext => ({
   attachments: { hasLease: () => false, attach: () => {}, detach: () => {} },
 });
 
-/** A store with two replicas, and clients whose watches return what the test determines. */
+/** A store with two nodes, and clients whose watches return what the test determines. */
 class ObservedStore {
   readonly checker = new WatchChecker();
-  readonly #replicas = [new KeyValueMachine(), new KeyValueMachine()].map((machine) => this.checker.observe(machine));
+  readonly #states = [new KeyValueMachine(), new KeyValueMachine()].map((machine) => this.checker.observe(machine));
 
   apply(commands: readonly (KeyValueCommand | TransactionCommand)[]): void {
-    for (const replica of this.#replicas) {
-      for (const [i, command] of commands.entries()) replica.apply(encodeCommand(command), createContext(i + 1));
+    for (const replicated of this.#states) {
+      for (const [i, command] of commands.entries()) replicated.apply(encodeCommand(command), createContext(i + 1));
     }
   }
 

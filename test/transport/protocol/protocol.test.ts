@@ -104,7 +104,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "start-cluster": fc.record({ type: literal("start-cluster"), isForced: fc.boolean() }),
   leave: fc.record({ type: literal("leave"), term: count }),
   compare: fc.record({ type: literal("compare") }),
-  "replica-state": fc.record({ type: literal("replica-state"), state: fc.constantFrom("serving", "stopping") }),
+  "service-state": fc.record({ type: literal("service-state"), state: fc.constantFrom("serving", "stopping") }),
   change: fc.record({ type: literal("change"), changes: fc.array(change, { maxLength: 5 }) }),
   members: fc.record({ type: literal("members"), ofLeader: fc.constant(true as const) }, { requiredKeys: ["type"] }),
   "take-snapshot": fc.record({ type: literal("take-snapshot") }),

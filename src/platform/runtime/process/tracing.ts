@@ -19,7 +19,7 @@ export interface TraceContexts {
     index?: number;
     /**
      * A W3C `traceparent`. A subscriber to `start` can set it. It is then stored in the log with the command, and each
-     * replica publishes `conclave.apply`.
+     * node publishes `conclave.apply`.
      */
     traceparent?: string;
   };
@@ -73,7 +73,7 @@ export interface TraceContexts {
     /** A subscriber to `start` can set it, to run the method within a context of its own. */
     around?: <T>(run: () => T) => T;
   };
-  /** A replica applies a command that has a `traceparent`. This event is synchronous. */
+  /** A node applies a command that has a `traceparent`. This event is synchronous. */
   readonly "conclave.apply": {
     /** The id of the node. */
     readonly node: string;

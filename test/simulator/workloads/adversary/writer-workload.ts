@@ -1,6 +1,6 @@
 /**
  * Adversaries with the secret of a client. Such a secret can change all data, so these runs have no victims. But no
- * message must crash a node or make the replicas differ, and the secret must be of no use after it is revoked.
+ * message must crash a node or make the nodes differ, and the secret must be of no use after it is revoked.
  */
 
 import { locks } from "../../../../src/features/lock/machine.ts";
@@ -70,7 +70,7 @@ export const createWriterWorkload: CreateFeatureWorkload = ({ report, timeline }
       else await adversary.submit(createCommand(prng), { isDamaged: prng.chance(0.2) });
     },
     finish: async (worker) => {
-      // Replicas that have read a snapshot must end the same sessions and leases as the other replicas.
+      // Nodes that have read a snapshot must end the same sessions and leases as the other nodes.
       await worker.client.cluster.revokeSecret(WRITER);
       const adversary = new Adversary(worker, writerRole("last"), report);
       await checkRevocation(worker, adversary);

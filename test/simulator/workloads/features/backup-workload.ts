@@ -7,7 +7,7 @@ import { saveBackup } from "../../../../src/backup.ts";
 import { decodePage } from "../../../../src/features/key-value/answers.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
-import { Replica } from "../../../../src/machine/replica.ts";
+import { ReplicatedState } from "../../../../src/machine/replicated-state.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
@@ -74,7 +74,7 @@ async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
   const machine = overrideMachine(program, {
     restore: (parts, payloads) => program.restore(joinParts(parts), payloads),
   });
-  await new Replica(machine).restore(index, readBackup(disk, PATH));
+  await new ReplicatedState(machine).restore(index, readBackup(disk, PATH));
   const values = CELLS.map((definition) => {
     const result = decodeCallResult(program.query(encodeCall(definition, { type: "query", name: "get", args: null })));
     return result.type === "done" ? Number(result.value) : 0; // The machine might not have been active yet.

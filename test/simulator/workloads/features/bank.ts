@@ -1,6 +1,6 @@
 /**
  * A bank: a state machine in which bugs are easy to detect. Money is moved, but never created or lost. The emitted
- * changes are numbered. The results contain everything that must be equal on all replicas, such as fencing tokens
+ * changes are numbered. The results contain everything that must be equal on all nodes, such as fencing tokens
  * and times.
  */
 
@@ -60,7 +60,7 @@ class NewBankState extends BankState {
 
 type Context = CommandContext<BankChange>;
 
-/** The result of a command. It must be equal on all replicas. */
+/** The result of a command. It must be equal on all nodes. */
 export interface Receipt {
   /** The number of the change. */
   readonly number: number;

@@ -1,5 +1,5 @@
 /**
- * Reports each command and timer in the log once, when the first replica has applied it. From these reports, the
+ * Reports each command and timer in the log once, when the first node has applied it. From these reports, the
  * checkers of the features work out which client must hold a lock or a job. They do not trust the state machines.
  */
 
@@ -7,7 +7,7 @@ import type { Emission } from "../../../../src/client/machine-client.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/answers.ts";
 import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
-import type { ApplyContext, MachineWarning, ReplicaMachine } from "../../../../src/machine/index.ts";
+import type { ApplyContext, MachineWarning, RawMachine } from "../../../../src/machine/index.ts";
 import { OverQuota } from "../../../../src/machine/quota.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import type { Hole } from "../../../../src/platform/codec/payload.ts";
@@ -58,7 +58,7 @@ export class LogObserver {
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
   readonly #spaces: { readonly name: string; readonly listener: (change: KeyChange) => void; next: number }[] = [];
-  /** The newest command or timer that any replica has applied. */
+  /** The newest command or timer that any node has applied. */
   #last = { index: 0, position: 0, elapsedMs: 0 };
   #latestTimeMs = 0;
   /** The ids that are attached to leases. They are kept apart from the timers, because a timer can have the same id. */
@@ -103,8 +103,8 @@ export class LogObserver {
     this.#spaces.push({ name, listener, next: 1 });
   }
 
-  /** Wraps the state machines of a replica, so that they report to this observer. */
-  observe(machines: ReplicaMachine): ReplicaMachine {
+  /** Wraps the state machines of a node, so that they report to this observer. */
+  observe(machines: RawMachine): RawMachine {
     return overrideMachine(machines, {
       activate: (activation, context) => {
         const { name, version } = activation;
@@ -146,7 +146,7 @@ export class LogObserver {
   }
 
   /** Checks here that the disk quota lets workers take jobs, because that error need not reach the workload. */
-  #apply(machines: ReplicaMachine, command: Uint8Array, context: ApplyContext): Uint8Array {
+  #apply(machines: RawMachine, command: Uint8Array, context: ApplyContext): Uint8Array {
     try {
       return machines.apply(command, this.#observeEffects(machines, context));
     } catch (error) {
@@ -157,7 +157,7 @@ export class LogObserver {
     }
   }
 
-  /** Returns true if no replica has applied this command or timer before. */
+  /** Returns true if no node has applied this command or timer before. */
   #isNew(context: ApplyContext): boolean {
     const { index, position, elapsedMs, loggedAt: timeMs } = context;
     const last = this.#last;
@@ -168,7 +168,7 @@ export class LogObserver {
     return true;
   }
 
-  #observeEffects(machines: ReplicaMachine, context: ApplyContext): ApplyContext {
+  #observeEffects(machines: RawMachine, context: ApplyContext): ApplyContext {
     return {
       ...context,
       countPayloads: (bytes) => {
@@ -203,7 +203,7 @@ export class LogObserver {
     };
   }
 
-  #reportKeys(machines: ReplicaMachine): void {
+  #reportKeys(machines: RawMachine): void {
     for (const space of this.#spaces) {
       const query = { op: "changes", prefix: "", fromRevision: space.next, limit: MAX_CHANGES } as const;
       const page = decodeChanges(machines.query(encodeQuery(query, space.name)));
@@ -213,7 +213,7 @@ export class LogObserver {
     }
   }
 
-  #reportCommand(machines: ReplicaMachine, command: Uint8Array, result: Uint8Array): void {
+  #reportCommand(machines: RawMachine, command: Uint8Array, result: Uint8Array): void {
     const { machine } = describeCall(command);
     if (!this.#listeners.has(machine)) return;
     const decoded = decodeCallResult(result);
@@ -225,7 +225,7 @@ export class LogObserver {
     this.#report(machines, machine, { type: "command", name, args, result: decoded });
   }
 
-  #report(machines: ReplicaMachine, machine: string, event: ObservedMachineEvent): void {
+  #report(machines: RawMachine, machine: string, event: ObservedMachineEvent): void {
     const readChanges = (topic: string | null, fromRevision: number) => {
       const query = { type: "changes", topic, fromRevision, limit: MAX_CHANGES } as const;
       return decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));

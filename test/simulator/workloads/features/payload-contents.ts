@@ -1,6 +1,6 @@
 /** The bytes of every payload that a command has added, so that checkers need not read the disk of a node. */
 
-import type { ReplicaMachine } from "../../../../src/machine/index.ts";
+import type { RawMachine } from "../../../../src/machine/index.ts";
 import type { Hole, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
 import { fillHoles } from "../../../../src/platform/codec/value-codec.ts";
 import { payloadsOf } from "../../checkers/observed-machine.ts";
@@ -9,7 +9,7 @@ export class PayloadContents {
   readonly #byId = new Map<number, Uint8Array>();
 
   /** Copies the new payloads of a state. Call it right after their command, while they are still in memory. */
-  addFrom(machine: ReplicaMachine): void {
+  addFrom(machine: RawMachine): void {
     for (const payload of payloadsOf(machine)) this.#get(payload);
   }
 
@@ -19,7 +19,7 @@ export class PayloadContents {
   }
 
   /** Returns the pieces of a machine's snapshot, followed by its payloads. */
-  snapshotOf(machine: ReplicaMachine): Uint8Array[] {
+  snapshotOf(machine: RawMachine): Uint8Array[] {
     const payloads: PayloadHandle[] = [];
     return [...machine.snapshot(payloads), ...payloads.map((payload) => this.#get(payload))];
   }

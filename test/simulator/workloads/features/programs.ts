@@ -3,7 +3,7 @@
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import { type Context, State } from "../../../../src/features/queue/machine/state.ts";
-import type { ReplicaMachine } from "../../../../src/machine/index.ts";
+import type { RawMachine } from "../../../../src/machine/index.ts";
 import { type BuiltInMachine, Machines } from "../../../../src/machine/machines.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { bank, oldBank } from "./bank.ts";
@@ -17,7 +17,7 @@ const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltI
     ? machine
     : { ...machine, changes: { ...machine.changes, maxCount: MAX_CHANGES } };
 
-/** The sizes with which all replicas of a run apply the commands of queues. */
+/** The sizes with which all nodes of a run apply the commands of queues. */
 export interface QueueSizes {
   /** See `State.batchSize`. With a small size, even a small queue needs several commands for a drain. */
   readonly batchSize: number;
@@ -55,21 +55,20 @@ const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ n
  * @param others the machines of the workloads, or another definition of the bank.
  */
 export const createProgram = (
-  keyValueStore: ReplicaMachine,
+  keyValueStore: RawMachine,
   others: readonly AnyMachine[] = [],
   sizes = REAL_SIZES,
-): ReplicaMachine =>
-  new Machines(keyValueStore, [...createFeatures(sizes), ...(hasBank(others) ? [] : [bank]), ...others]);
+): RawMachine => new Machines(keyValueStore, [...createFeatures(sizes), ...(hasBank(others) ? [] : [bank]), ...others]);
 
 /**
  * Returns the state machines of an older release. If the workload uses the bank, only the bank has an older version.
  * Otherwise the release lacks most machines.
  */
 export function createOldProgram(
-  keyValueStore: ReplicaMachine,
+  keyValueStore: RawMachine,
   others: readonly AnyMachine[],
   sizes: QueueSizes,
-): ReplicaMachine {
+): RawMachine {
   const complete = [...createFeatures(sizes), ...others].filter(({ name }) => name !== bank.name);
   const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
   return new Machines(keyValueStore, machines);

@@ -1,20 +1,20 @@
 /**
- * Detects stale reads. A replica that serves a read must have applied at least as much of the log as any replica had
- * applied when the client sent the read (thesis, 6.4). Checking values alone would reveal a stale replica only if the
+ * Detects stale reads. A node that serves a read must have applied at least as much of the log as any node had
+ * applied when the client sent the read (thesis, 6.4). Checking values alone would reveal a stale node only if the
  * key has changed.
  */
 
 import { decodeQuery } from "../../../../src/features/key-value/payloads.ts";
-import type { ReplicaMachine } from "../../../../src/machine/index.ts";
+import type { RawMachine } from "../../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
 import { observeCommands } from "../../checkers/observed-machine.ts";
 
 const PREFIX = "probe-";
 
 export class ReadProbes {
-  /** The index that a replica must have applied to serve the read of each key. */
+  /** The index that a node must have applied to serve the read of each key. */
   readonly #requiredIndexes = new Map<string, number>();
-  /** The highest index that any replica has applied. */
+  /** The highest index that any node has applied. */
   #appliedIndex = 0;
   #error: string | null = null;
 
@@ -31,7 +31,7 @@ export class ReadProbes {
   }
 
   /** Returns a state machine whose reads are checked. Its snapshots contain the applied index. */
-  observe(machine: ReplicaMachine): ReplicaMachine {
+  observe(machine: RawMachine): RawMachine {
     let appliedIndex = 0;
     const observed = observeCommands(machine, (_command, { index }) => {
       appliedIndex = index;
@@ -44,7 +44,7 @@ export class ReadProbes {
         const requiredIndex = query.op === "get" ? (this.#requiredIndexes.get(query.key) ?? 0) : 0;
         if (appliedIndex < requiredIndex) {
           const required = `entry ${requiredIndex} was applied before the client sent it`;
-          this.#error ??= `a replica serves a read at entry ${appliedIndex}, but ${required}`;
+          this.#error ??= `a node serves a read at entry ${appliedIndex}, but ${required}`;
         }
         return machine.query(bytes, time);
       },

@@ -11,7 +11,7 @@ import {
   type Operation,
   type Value,
 } from "../../../../src/features/key-value/payloads.ts";
-import type { ApplyContext, ReplicaMachine } from "../../../../src/machine/index.ts";
+import type { ApplyContext, RawMachine } from "../../../../src/machine/index.ts";
 import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
 import type { Worker } from "../../workload.ts";
 import { ChangeChecker } from "../change-checker.ts";
@@ -55,14 +55,14 @@ export class WatchChecker {
   }
 
   /** Returns a state machine whose commands are observed. */
-  observe(machine: ReplicaMachine): ReplicaMachine {
+  observe(machine: RawMachine): RawMachine {
     const observed = observeCommands(machine, (command, context, result) => {
       this.#applied(decodeCommand(command), context, result);
     });
     return overrideMachine(observed, {
       fire: (key, data, context, kind) => {
         machine.fire?.(key, data, context, kind);
-        // Counts the expiry only for the first replica. For later replicas, the key is already gone here, or a later
+        // Counts the expiry only for the first node. For later nodes, the key is already gone here, or a later
         // command has written it again.
         const { index, position } = this.#expiries.get(key)?.since ?? context;
         if ((context.index - index || context.position - position) > 0) this.#expire(key, context);
@@ -103,7 +103,7 @@ export class WatchChecker {
     // A command first deletes those of its keys that have expired.
     if (!("prefix" in command)) for (const key of keysOf(command)) if (isExpired(key)) this.#expire(key, context);
     const changes = this.#getChanges(command, result, isExpired);
-    // Records the changes only for the first replica. The other replicas repeat the same revisions later.
+    // Records the changes only for the first node. The other nodes repeat the same revisions later.
     if (changes[0]?.[0].revision === this.revision + 1) for (const made of changes) this.#add(made, context);
   }
 

@@ -6,7 +6,7 @@ import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
 import type { Change, Client, LeaderInfo, NodeReport } from "../../../../src/client.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
-import { Replica } from "../../../../src/machine/index.ts";
+import { ReplicatedState } from "../../../../src/machine/index.ts";
 import { ConclaveError } from "../../../../src/platform/errors.ts";
 import { standardClock } from "../../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
@@ -602,9 +602,9 @@ async function clientWithBackup(): Promise<{
   disk: MemoryDisk;
   given: unknown[];
 }> {
-  const replica = new Replica(new KeyValueMachine(), () => {});
-  replica.apply(1, null);
-  const { index, pieces } = replica.snapshot();
+  const replicated = new ReplicatedState(new KeyValueMachine(), () => {});
+  replicated.apply(1, null);
+  const { index, pieces } = replicated.snapshot();
   const other = new MemoryDisk(["node"]);
   const store = await SnapshotStore.open(other, "node", { salt: clusterSaltOf({ cluster: "demo" }) });
   await store.write({ index, term: 1, configuration: new Uint8Array(0) }, pieces);

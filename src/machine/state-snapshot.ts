@@ -1,5 +1,5 @@
 /**
- * The format of a replica's snapshot. Each piece starts with a tag, in this order:
+ * The format of a snapshot of the replicated state. Each piece starts with a tag, in this order:
  *
  *     protocolVersion   the active protocol version, if it is not the first one
  *     sessions          client sessions, each with its stored outcomes
@@ -10,7 +10,7 @@
  *     deadlines         the time of the cluster, and its deadlines
  *     leases            the leases, and their attachments
  *     headEnd           number of the pieces before it
- *     machine           the pieces of `ReplicaMachine.snapshot`
+ *     machine           the pieces of `RawMachine.snapshot`
  *     end               number of these pieces, index
  *
  * The handles of payloads are pieces of their own, without a tag. They precede the piece that refers to them.

@@ -1,7 +1,7 @@
-/** Measures how fast a replica applies log entries, and how fast their parts are encoded and decoded. */
+/** Measures how fast a node applies log entries, and how fast their parts are encoded and decoded. */
 
 import { bench, do_not_optimize, group } from "mitata";
-import { Replica } from "../../machine/replica.ts";
+import { ReplicatedState } from "../../machine/replicated-state.ts";
 import { decodePayload, encodePayload } from "../../transport/protocol/entry.ts";
 import { encodeOutcomes } from "../../transport/protocol/outcome.ts";
 import { KeyValueMachine } from "./machine.ts";
@@ -22,25 +22,25 @@ function* entries(session: number, size: number): Generator<Uint8Array, never> {
   }
 }
 
-/** Returns a replica that has all keys, and a function that returns its next entry. */
-function createReplica(size: number): { readonly replica: Replica; next(): Uint8Array } {
-  const replica = new Replica(new KeyValueMachine(), (_index, error) => {
+/** Returns a replicated state that has all keys, and a function that returns its next entry. */
+function createState(size: number): { readonly replicated: ReplicatedState; next(): Uint8Array } {
+  const replicated = new ReplicatedState(new KeyValueMachine(), (_index, error) => {
     throw new Error(error);
   });
-  replica.apply(1, encodePayload({ type: "open-session" }));
+  replicated.apply(1, encodePayload({ type: "open-session" }));
   const payloads = entries(1, size);
   const next = (): Uint8Array => payloads.next().value;
-  for (let left = KEYS / size; left > 0; left--) replica.apply(replica.appliedIndex + 1, next());
-  return { replica, next };
+  for (let left = KEYS / size; left > 0; left--) replicated.apply(replicated.appliedIndex + 1, next());
+  return { replicated, next };
 }
 
 group("apply entries that set some of 100,000 keys", () => {
   for (const size of [1, BATCH]) {
     bench(`${size} ${size === 1 ? "command" : "commands"} per entry`, function* () {
-      const { replica, next } = createReplica(size);
+      const { replicated, next } = createState(size);
       yield {
         [0]: next,
-        bench: (payload: Uint8Array) => do_not_optimize(replica.apply(replica.appliedIndex + 1, payload)),
+        bench: (payload: Uint8Array) => do_not_optimize(replicated.apply(replicated.appliedIndex + 1, payload)),
       };
     });
   }

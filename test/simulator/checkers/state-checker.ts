@@ -1,11 +1,11 @@
 /**
- * Checks that all replicas apply the same commands in the same order, with the same results and states. A replica can
+ * Checks that all nodes apply the same commands in the same order, with the same results and states. A node can
  * skip entries by restoring a snapshot.
  */
 
 import type { ReportViolation } from "../invariants.ts";
 
-/** How far a replica has applied the log. */
+/** How far a node has applied the log. */
 interface AppliedPosition {
   readonly index: number;
   /** The number of commands applied from the entry at `index`; null if a snapshot covers this entry. */
@@ -22,25 +22,25 @@ const ENTRIES_PER_COMPARISON = 16;
 
 const LOG_START: AppliedPosition = { index: 0, commands: 0 };
 
-export class ReplicaChecker {
+export class StateChecker {
   readonly #report: ReportViolation;
   readonly #progress = new Map<string, AppliedPosition>();
-  /** The number of commands in each entry. It is known once a replica has applied a later entry. */
+  /** The number of commands in each entry. It is known once a node has applied a later entry. */
   readonly #commandCounts: number[] = [];
-  /** The commands of each entry, as the first replica applied them. */
+  /** The commands of each entry, as the first node applied them. */
   readonly #applied: AppliedCommand[][] = [];
-  /** The state after each compared entry, and the first replica that reached it. */
+  /** The state after each compared entry, and the first node that reached it. */
   readonly #states = new Map<number, { readonly id: string; readonly digest: number }>();
-  /** The replicas whose state has diverged. Their states are not compared with those of other replicas. */
+  /** The nodes whose state has diverged. Their states are not compared with those of other nodes. */
   readonly #diverged = new Set<string>();
-  /** All replicas that have diverged after the most recent call of `diverged`, even if they are correct again. */
+  /** All nodes that have diverged after the most recent call of `diverged`, even if they are correct again. */
   readonly #everDiverged = new Set<string>();
 
   constructor(report: ReportViolation) {
     this.#report = report;
   }
 
-  /** Called when a fault has made the state of a replica diverge. All states were correct before that fault. */
+  /** Called when a fault has made the state of a node diverge. All states were correct before that fault. */
   diverged(id: string): void {
     this.#everDiverged.clear();
     this.#everDiverged.add(id);
@@ -65,7 +65,7 @@ export class ReplicaChecker {
     return this.wasAnyDiverged && 2 * this.#everDiverged.size >= members;
   }
 
-  /** Called when a replica has started with the snapshot at `index`. The index is 0 without a snapshot. */
+  /** Called when a node has started with the snapshot at `index`. The index is 0 without a snapshot. */
   started(id: string, index: number): void {
     this.#progress.set(id, index === 0 ? LOG_START : { index, commands: null });
     if (index === 0) this.#diverged.delete(id);
@@ -83,7 +83,7 @@ export class ReplicaChecker {
     this.started(id, index);
     const last = this.#lastEntryWithCommands(index);
     if (!this.wasAnyDiverged) this.#compare(id, last, digest);
-    // The snapshot might itself be wrong: a diverged replica can write and send one until it is detected.
+    // The snapshot might itself be wrong: a diverged node can write and send one until it is detected.
     else if (this.#states.get(last)?.digest === digest) this.#diverged.delete(id);
     else {
       this.#diverged.add(id);
@@ -92,7 +92,7 @@ export class ReplicaChecker {
   }
 
   /**
-   * Returns true if the state of a replica should be compared before it applies a command of the entry at `nextIndex`.
+   * Returns true if the state of a node should be compared before it applies a command of the entry at `nextIndex`.
    */
   needsState(id: string, nextIndex: number): boolean {
     const progress = this.#progress.get(id);
@@ -106,7 +106,7 @@ export class ReplicaChecker {
     this.#compare(id, this.#lastEntryWithCommands(progress.index), digest);
   }
 
-  /** Called when a replica has applied the next command of an entry. */
+  /** Called when a node has applied the next command of an entry. */
   applied(id: string, index: number, commitIndex: number, command: Uint8Array, result: Uint8Array): void {
     const progress = this.#progress.get(id) ?? LOG_START;
     const isRepeated = index < progress.index || (index === progress.index && progress.commands === null);
@@ -117,12 +117,12 @@ export class ReplicaChecker {
     }
     const position = index === progress.index ? (progress.commands ?? 0) : 0;
     this.#progress.set(id, { index, commands: position + 1 });
-    if (this.isDiverged(id)) return; // A diverged replica can also fire other timers, so nothing is compared.
+    if (this.isDiverged(id)) return; // A diverged node can also fire other timers, so nothing is compared.
     if (index > progress.index) this.#checkCommandCounts(id, progress, index);
     this.#checkResult(id, index, position, { command, result });
   }
 
-  /** Checks that all replicas apply the same number of commands from each entry before `end`. */
+  /** Checks that all nodes apply the same number of commands from each entry before `end`. */
   #checkCommandCounts(id: string, { index: from, commands }: AppliedPosition, end: number): void {
     for (let index = from; index < end; index++) {
       if (index === from && commands === null) continue; // The snapshot covers this entry.
@@ -144,9 +144,9 @@ export class ReplicaChecker {
     }
     const name = `command ${position + 1} of entry ${index}`;
     if (!areBytesEqual(expected.command, command)) {
-      this.#report("state-machine-safety", `${id} applies a different ${name} than other replicas`);
+      this.#report("state-machine-safety", `${id} applies a different ${name} than other nodes`);
     } else if (!areBytesEqual(expected.result, result)) {
-      this.#report("state-machine-safety", `${id} returns a different result for ${name} than other replicas`);
+      this.#report("state-machine-safety", `${id} returns a different result for ${name} than other nodes`);
     }
   }
 

@@ -3,18 +3,18 @@
 import * as assert from "uvu/assert";
 import { type AppendEntries, type Entry, EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import { RoundTrips } from "../../src/server/monitoring/round-trips.ts";
-import { Outbox } from "../../src/server/outbox.ts";
+import { RaftSender } from "../../src/server/raft-sender.ts";
 import { decodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { suite } from "../support/suite.ts";
 import { connect, createContext } from "./context.ts";
 
-/** The outbox of n1, and the bytes that each other member was sent. */
+/** The sender of n1, and the bytes that each other member was sent. */
 function setUp() {
   const context = createContext();
   const peers = new Map(connect(context, "n2", "n3").map((peer) => [peer.hello.name, peer]));
   const sent = (name: string): Uint8Array[] =>
     peers.get(name)?.messages.flatMap((message) => (message.type === "raft" ? [message.packed] : [])) ?? [];
-  return { context, outbox: new Outbox(context, new RoundTrips(context)), sent };
+  return { context, raftSender: new RaftSender(context, new RoundTrips(context)), sent };
 }
 
 const entry = (index: number): Entry => ({
@@ -34,13 +34,13 @@ const append = (entries: readonly Entry[], changes: Partial<AppendEntries> = {})
   ...changes,
 });
 
-const test = suite("node: outbox");
+const test = suite("node: sender of Raft messages");
 
 test("an AppendEntries that is the same for several followers is encoded once", () => {
-  const { outbox, sent } = setUp();
+  const { raftSender, sent } = setUp();
   const [first, second] = [entry(1), entry(2)];
   const next = { prevLogIndex: logIndex(1), prevLogTerm: term(1) };
-  outbox.send([
+  raftSender.send([
     { to: "n2", message: append([first]) },
     { to: "n2", message: append([second], next) },
     { to: "n3", message: append([first]) },
@@ -51,7 +51,7 @@ test("an AppendEntries that is the same for several followers is encoded once", 
 });
 
 test("AppendEntries that differ in anything are encoded separately", () => {
-  const { outbox, sent } = setUp();
+  const { raftSender, sent } = setUp();
   const first = entry(1);
   const messages = [
     append([first]),
@@ -60,19 +60,19 @@ test("AppendEntries that differ in anything are encoded separately", () => {
     append([]),
     append([{ ...first, payload: Uint8Array.of(9) }]),
   ];
-  outbox.send(messages.map((message) => ({ to: "n2", message })));
+  raftSender.send(messages.map((message) => ({ to: "n2", message })));
   assert.equal(sent("n2").map(decodeMessage), messages);
 });
 
 test("messages that depend on a write are sent once that write is durable, also to this node itself", () => {
-  const { context, outbox, sent } = setUp();
+  const { context, raftSender, sent } = setUp();
   context.raft.persistSeq = 2;
-  outbox.sendAfterPersist(["n1", "n2"].map((to) => ({ to, message: append([]) })));
-  outbox.handlePersisted(1);
+  raftSender.sendAfterPersist(["n1", "n2"].map((to) => ({ to, message: append([]) })));
+  raftSender.handlePersisted(1);
   assert.equal([sent("n2").length, context.inputs], [0, []]);
-  outbox.handlePersisted(2);
+  raftSender.handlePersisted(2);
   assert.equal([sent("n2").length, context.inputs], [1, [{ type: "message", from: "n1", message: append([]) }]]);
-  outbox.sendAfterPersist([{ to: "n3", message: append([]) }]);
+  raftSender.sendAfterPersist([{ to: "n3", message: append([]) }]);
   assert.is(sent("n3").length, 1, "nothing else has to be written");
 });
 

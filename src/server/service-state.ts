@@ -1,16 +1,16 @@
-/** The states of a node's replica, and their transitions. `node-state.ts` owns the state, and says what each allows. */
+/** The service states of a node, and their transitions. `node-state.ts` owns the state, and says what each allows. */
 
 /**
- * - `replaying`: the replica applies the log after a start or a snapshot, and has not caught up with a leader yet.
- * - `serving`: the replica has caught up.
+ * - `replaying`: the node applies the log after a start or a snapshot, and has not caught up with a leader yet.
+ * - `serving`: the node has caught up.
  * - `stuck`: its snapshots fail, and payloads pile up in its memory, so that it might soon stop applying entries.
- * - `restoring`: the replica loads a snapshot of the leader, because the node's log was too far behind.
+ * - `restoring`: the node loads a snapshot of the leader, because its log was too far behind.
  * - `stopping`: the node is about to stop. It completes the commands that it has accepted.
  * - `stopped`: the node was closed, or has failed.
  */
-export type ReplicaState = "replaying" | "serving" | "stuck" | "restoring" | "stopping" | "stopped";
+export type ServiceState = "replaying" | "serving" | "stuck" | "restoring" | "stopping" | "stopped";
 
-export type ReplicaEvent =
+export type ServiceEvent =
   | "caught-up"
   | "snapshots-fail"
   | "snapshots-work"
@@ -20,7 +20,7 @@ export type ReplicaEvent =
   | "stop";
 
 /** Returns the state after an event. */
-export function nextReplicaState(state: ReplicaState, event: ReplicaEvent): ReplicaState {
+export function nextServiceState(state: ServiceState, event: ServiceEvent): ServiceState {
   const isRunning = state === "replaying" || state === "serving" || state === "stuck";
   switch (event) {
     case "caught-up":

@@ -9,7 +9,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../src/features/key-value/payloads.ts";
-import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
+import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
 import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
 import { encodePayload } from "../../src/transport/protocol/entry.ts";
@@ -18,24 +18,31 @@ import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { payload } from "./entry-payloads.ts";
 
-const test = suite("replica: snapshots");
+const test = suite("replicated state: snapshots");
 
-const newReplica = (machine: ReplicaMachine = new KeyValueMachine()): Replica => new Replica(machine, () => {});
-const applyNext = (replica: Replica, bytes: Uint8Array | null): Applied | null =>
-  replica.apply(replica.appliedIndex + 1, bytes);
-const stateOf = (replica: Replica): string =>
-  Buffer.concat([...replica.snapshot().pieces] as Uint8Array[]).toString("hex");
+const newState = (machine: RawMachine = new KeyValueMachine()): ReplicatedState =>
+  new ReplicatedState(machine, () => {});
+const applyNext = (replicated: ReplicatedState, bytes: Uint8Array | null): Applied | null =>
+  replicated.apply(replicated.appliedIndex + 1, bytes);
+const stateOf = (replicated: ReplicatedState): string =>
+  Buffer.concat([...replicated.snapshot().pieces] as Uint8Array[]).toString("hex");
 
-function openSession(replica: Replica): number {
-  const applied = applyNext(replica, encodePayload({ type: "open-session" }));
+function openSession(replicated: ReplicatedState): number {
+  const applied = applyNext(replicated, encodePayload({ type: "open-session" }));
   if (applied?.type !== "session-opened") throw new Error("no session was opened");
   return applied.session;
 }
 
 /** Increments "n" `count` times, with commands numbered from `first` on. Returns their outcomes. */
-function increment(replica: Replica, session: number, first: number, count: number, floor = 1): readonly Outcome[] {
+function increment(
+  replicated: ReplicatedState,
+  session: number,
+  first: number,
+  count: number,
+  floor = 1,
+): readonly Outcome[] {
   const commands = Array.from({ length: count }, () => encodeCommand({ op: "increment", key: "n", by: 1 }));
-  const applied = applyNext(replica, encodePayload({ type: "commands", session, floor, first, commands }));
+  const applied = applyNext(replicated, encodePayload({ type: "commands", session, floor, first, commands }));
   if (applied?.type !== "outcomes") throw new Error(`the batch ended as ${applied?.type}`);
   return applied.outcomes;
 }
@@ -49,15 +56,15 @@ async function failureOf(promise: Promise<void>): Promise<string> {
   return "none";
 }
 
-test("a snapshot contains the state at its index, and a replica that restores it continues like the others", () =>
+test("a snapshot contains the state at its index, and a node that restores it continues like the others", () =>
   fc.assert(
     fc.asyncProperty(
       fc.array(payload, { minLength: 1, maxLength: 40 }),
       fc.array(payload, { maxLength: 20 }),
       fc.array(payload, { maxLength: 20 }),
       async (before, during, after) => {
-        const [taken, plain, restored] = [newReplica(), newReplica(), newReplica()];
-        for (const bytes of before) for (const replica of [taken, plain]) applyNext(replica, bytes);
+        const [taken, plain, restored] = [newState(), newState(), newState()];
+        for (const bytes of before) for (const replicated of [taken, plain]) applyNext(replicated, bytes);
 
         const { index, pieces } = taken.snapshot();
         assert.is(index, before.length);
@@ -85,37 +92,37 @@ test("a snapshot contains the state at its index, and a replica that restores it
         }
         for (const bytes of [...before, ...after]) applyNext(taken, bytes);
         assert.is(stateOf(restored), stateOf(plain));
-        assert.is(stateOf(taken), stateOf(plain), "taking a snapshot has no effect on the replica");
+        assert.is(stateOf(taken), stateOf(plain), "taking a snapshot has no effect on the replicated state");
       },
     ),
   ));
 
 test("a command that is retried after a restore returns the same result, and is not applied again", async () => {
-  const [replica, restored] = [newReplica(), newReplica()];
-  const session = openSession(replica);
-  const outcomes = increment(replica, session, 1, 3);
-  const { index, pieces } = replica.snapshot();
+  const [replicated, restored] = [newState(), newState()];
+  const session = openSession(replicated);
+  const outcomes = increment(replicated, session, 1, 3);
+  const { index, pieces } = replicated.snapshot();
   await restored.restore(index, fromDisk(pieces));
   const before = stateOf(restored).slice(-100);
   assert.equal(increment(restored, session, 2, 2), outcomes.slice(1));
-  assert.equal(increment(restored, session, 4, 1), increment(replica, session, 4, 1));
+  assert.equal(increment(restored, session, 4, 1), increment(replicated, session, 4, 1));
   assert.is.not(stateOf(restored).slice(-100), before);
 });
 
 test("sessions that are used, opened or expire while a snapshot is read do not change it", async () => {
-  const [replica, restored] = [newReplica(), newReplica()];
-  const sessions = Array.from({ length: 5_000 }, () => openSession(replica));
+  const [replicated, restored] = [newState(), newState()];
+  const sessions = Array.from({ length: 5_000 }, () => openSession(replicated));
   const [first = 0, second = 0, last = 0] = [sessions[0], sessions[1], sessions.at(-1)];
-  increment(replica, first, 1, 1);
-  const state = stateOf(replica);
+  increment(replicated, first, 1, 1);
+  const state = stateOf(replicated);
 
-  const { index, pieces } = replica.snapshot();
+  const { index, pieces } = replicated.snapshot();
   const iterator = pieces[Symbol.iterator]();
   const read = [iterator.next().value];
-  increment(replica, last, 1, 2);
-  increment(replica, first, 2, 1, 2); // Drops the first outcome.
-  applyNext(replica, encodePayload({ type: "expire-sessions", sessions: [{ id: second, next: 1 }] }));
-  openSession(replica);
+  increment(replicated, last, 1, 2);
+  increment(replicated, first, 2, 1, 2); // Drops the first outcome.
+  applyNext(replicated, encodePayload({ type: "expire-sessions", sessions: [{ id: second, next: 1 }] }));
+  openSession(replicated);
   for (let next = iterator.next(); next.done !== true; next = iterator.next()) read.push(next.value);
 
   assert.is(Buffer.concat(read).toString("hex"), state);
@@ -124,12 +131,12 @@ test("sessions that are used, opened or expire while a snapshot is read do not c
     [...restored.sessions()].map(({ id }) => id),
     sessions,
   );
-  assert.not(replica.hasSession(second));
+  assert.not(replicated.hasSession(second));
 });
 
 test("pieces have a bounded size, and none of the machine's pieces is created in advance", () => {
   const created: string[] = [];
-  const machine: ReplicaMachine = {
+  const machine: RawMachine = {
     apply: () => new Uint8Array(1_000),
     query: (query) => query,
     *snapshot() {
@@ -140,29 +147,29 @@ test("pieces have a bounded size, and none of the machine's pieces is created in
     },
     restore: async () => {},
   };
-  const replica = newReplica(machine);
-  for (let i = 0; i < 2_000; i++) openSession(replica);
-  increment(replica, 1, 1, 500);
-  const iterator = replica.snapshot().pieces[Symbol.iterator]();
+  const replicated = newState(machine);
+  for (let i = 0; i < 2_000; i++) openSession(replicated);
+  increment(replicated, 1, 1, 500);
+  const iterator = replicated.snapshot().pieces[Symbol.iterator]();
   const sizes: number[] = [];
   assert.equal(created, []);
   while (created.length === 0) sizes.push(iterator.next().value.byteLength);
   assert.ok(sizes.length > 8 && Math.max(...sizes) < 70_000, sizes.join());
 });
 
-/** A replica that has a state, and a snapshot of another one. */
+/** A node that has a state, and a snapshot of another one. */
 async function setUp() {
-  const [other, replica] = [newReplica(), newReplica()];
+  const [other, replicated] = [newState(), newState()];
   const session = openSession(other);
   increment(other, session, 1, 3);
   for (let i = 0; i < 10; i++) applyNext(other, null);
-  increment(replica, openSession(replica), 1, 1);
+  increment(replicated, openSession(replicated), 1, 1);
   const { index, pieces } = other.snapshot();
-  return { other, replica, index, pieces: [...pieces] as Uint8Array[], before: stateOf(replica) };
+  return { other, replicated, index, pieces: [...pieces] as Uint8Array[], before: stateOf(replicated) };
 }
 
 test("restoring pieces that are damaged, missing, out of order or of another index fails, and changes nothing", async () => {
-  const { replica, index, pieces, before } = await setUp();
+  const { replicated, index, pieces, before } = await setUp();
   const damaged: readonly (readonly Uint8Array[])[] = [
     ...pieces.map((_, i) => pieces.slice(0, i)),
     ...pieces.map((piece, i) => pieces.with(i, piece.subarray(0, -1))),
@@ -172,16 +179,16 @@ test("restoring pieces that are damaged, missing, out of order or of another ind
     ...pieces.map((piece, i) => [...pieces.toSpliced(i, 1), piece]).slice(0, -1),
   ];
   for (const [i, wrong] of damaged.entries()) {
-    assert.match(await failureOf(replica.restore(index, fromDisk(wrong))), /^(Range|Type)Error/, `${i}`);
-    assert.is(stateOf(replica), before);
+    assert.match(await failureOf(replicated.restore(index, fromDisk(wrong))), /^(Range|Type)Error/, `${i}`);
+    assert.is(stateOf(replicated), before);
   }
-  assert.match(await failureOf(replica.restore(index + 1, fromDisk(pieces))), /the snapshot has index 12, not 13/);
-  assert.is(stateOf(replica), before);
-  assert.is(replica.appliedIndex, 2);
+  assert.match(await failureOf(replicated.restore(index + 1, fromDisk(pieces))), /the snapshot has index 12, not 13/);
+  assert.is(stateOf(replicated), before);
+  assert.is(replicated.appliedIndex, 2);
 });
 
 test("if reading any piece fails, nothing changes, and the source is closed", async () => {
-  const { other, replica, index, pieces, before } = await setUp();
+  const { other, replicated, index, pieces, before } = await setUp();
   let opened = 0;
   async function* failing(after: number): AsyncGenerator<Uint8Array> {
     opened++;
@@ -193,88 +200,91 @@ test("if reading any piece fails, nothing changes, and the source is closed", as
     }
   }
   for (let after = 0; after <= pieces.length; after++) {
-    const failure = await failureOf(replica.restore(index, failing(after)));
+    const failure = await failureOf(replicated.restore(index, failing(after)));
     assert.is(opened, 0);
     if (after === pieces.length) assert.is(failure, "none", "nothing is read after the end");
     else {
       assert.is(failure, "Error: EIO");
-      assert.is(stateOf(replica), before);
+      assert.is(stateOf(replicated), before);
     }
   }
-  assert.is(stateOf(replica), stateOf(other));
+  assert.is(stateOf(replicated), stateOf(other));
 });
 
 test("if the machine rejects its pieces, the sessions and the index do not change", async () => {
   const { index, pieces } = await setUp();
-  const replica = newReplica(Object.assign(new KeyValueMachine(), { restore: () => Promise.reject(new Error("no")) }));
-  const session = openSession(replica);
-  assert.is(await failureOf(replica.restore(index, fromDisk(pieces))), "Error: no");
-  assert.is(replica.appliedIndex, 1);
-  assert.equal([...replica.sessions()], [{ id: session, next: 1 }]);
+  const replicated = newState(Object.assign(new KeyValueMachine(), { restore: () => Promise.reject(new Error("no")) }));
+  const session = openSession(replicated);
+  assert.is(await failureOf(replicated.restore(index, fromDisk(pieces))), "Error: no");
+  assert.is(replicated.appliedIndex, 1);
+  assert.equal([...replicated.sessions()], [{ id: session, next: 1 }]);
 });
 
 test("a machine does not have to read all pieces", async () => {
   const { index, pieces } = await setUp();
-  const replica = newReplica(Object.assign(new KeyValueMachine(), { restore: async () => {} }));
-  await replica.restore(index, fromDisk(pieces));
-  assert.is(replica.appliedIndex, index);
-  assert.equal([...replica.sessions()], [{ id: 1, next: 4 }]);
+  const replicated = newState(Object.assign(new KeyValueMachine(), { restore: async () => {} }));
+  await replicated.restore(index, fromDisk(pieces));
+  assert.is(replicated.appliedIndex, index);
+  assert.equal([...replicated.sessions()], [{ id: 1, next: 4 }]);
 });
 
 test("while a snapshot is restored, no entry can be applied and no other snapshot taken or restored", async () => {
-  const { replica, index, pieces } = await setUp();
-  const restoring = replica.restore(index, fromDisk(pieces));
-  assert.throws(() => applyNext(replica, null), /being restored/);
-  assert.throws(() => replica.snapshot(), /being restored/);
-  assert.match(await failureOf(replica.restore(index, fromDisk(pieces))), /being restored/);
+  const { replicated, index, pieces } = await setUp();
+  const restoring = replicated.restore(index, fromDisk(pieces));
+  assert.throws(() => applyNext(replicated, null), /being restored/);
+  assert.throws(() => replicated.snapshot(), /being restored/);
+  assert.match(await failureOf(replicated.restore(index, fromDisk(pieces))), /being restored/);
   await restoring;
-  assert.is(applyNext(replica, null), null);
+  assert.is(applyNext(replicated, null), null);
 });
 
 test("a snapshot that is older than the state can't be restored", async () => {
-  const { replica, index, pieces } = await setUp();
-  await replica.restore(index, fromDisk(pieces));
-  applyNext(replica, null);
-  assert.match(await failureOf(replica.restore(index, fromDisk(pieces))), /is older than the applied index/);
+  const { replicated, index, pieces } = await setUp();
+  await replicated.restore(index, fromDisk(pieces));
+  applyNext(replicated, null);
+  assert.match(await failureOf(replicated.restore(index, fromDisk(pieces))), /is older than the applied index/);
 });
 
 test("an entry that starts a comparison of states changes only the applied index", () => {
-  const [replica, other] = [newReplica(), newReplica()];
-  for (const one of [replica, other]) increment(one, openSession(one), 1, 3);
-  assert.equal(applyNext(replica, encodePayload({ type: "compare" })), { type: "comparing" });
+  const [replicated, other] = [newState(), newState()];
+  for (const one of [replicated, other]) increment(one, openSession(one), 1, 3);
+  assert.equal(applyNext(replicated, encodePayload({ type: "compare" })), { type: "comparing" });
   applyNext(other, null);
-  assert.is(stateOf(replica), stateOf(other));
+  assert.is(stateOf(replicated), stateOf(other));
 });
 
 test("a snapshot that is older than the state is rejected", async () => {
-  const replica = newReplica();
-  const session = openSession(replica);
-  const { index, pieces } = replica.snapshot();
+  const replicated = newState();
+  const session = openSession(replicated);
+  const { index, pieces } = replicated.snapshot();
   const read = [...pieces];
-  increment(replica, session, 1, 2);
-  assert.match(await failureOf(replica.restore(index, fromDisk(read))), /snapshot 1 is older than the applied index 2/);
+  increment(replicated, session, 1, 2);
+  assert.match(
+    await failureOf(replicated.restore(index, fromDisk(read))),
+    /snapshot 1 is older than the applied index 2/,
+  );
 });
 
 test("a release without the active protocol version rejects the activation, and snapshots after it", async () => {
   const present = PROTOCOL_VERSIONS.highest;
   const activation = encodePayload({ type: "activate", name: "", version: present + 1 });
   const message = `The cluster uses protocol version ${present + 1}, and this release of Conclave has version ${present}.`;
-  const replica = newReplica();
+  const replicated = newState();
   Object.assign(PROTOCOL_VERSIONS, { highest: present + 1 }); // The next release.
   try {
-    applyNext(replica, activation);
-    applyNext(replica, encodePayload({ type: "activate", name: "", version: present })); // Of a leader that was behind.
-    const { index, pieces } = replica.snapshot();
+    applyNext(replicated, activation);
+    applyNext(replicated, encodePayload({ type: "activate", name: "", version: present })); // Of a leader that was behind.
+    const { index, pieces } = replicated.snapshot();
     const read = [...pieces];
-    const restored = newReplica();
+    const restored = newState();
     await restored.restore(index, fromDisk(read));
     assert.is(restored.protocolVersion, present + 1);
-    assert.is(stateOf(restored), stateOf(replica));
+    assert.is(stateOf(restored), stateOf(replicated));
 
     Object.assign(PROTOCOL_VERSIONS, { highest: present });
-    assert.match(await failureOf(newReplica().restore(index, fromDisk(read))), message);
+    assert.match(await failureOf(newState().restore(index, fromDisk(read))), message);
     assert.throws(
-      () => applyNext(newReplica(), activation),
+      () => applyNext(newState(), activation),
       (error: unknown) => hasCode(error, "DATA_TOO_NEW"),
     );
   } finally {

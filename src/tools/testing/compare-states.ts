@@ -1,8 +1,10 @@
-/** Finds out whether the replicas of a test cluster differ, which means that its `StateMachine` has a bug. */
+/**
+ * Finds out whether the states of the nodes of a test cluster differ, which means that its `StateMachine` has a bug.
+ */
 
 import type { StateMachine } from "../../features/custom/state-machine.ts";
 import { machineOf } from "../../features/machines.ts";
-import { Digest, Replica } from "../../machine/index.ts";
+import { Digest, ReplicatedState } from "../../machine/index.ts";
 import type { SnapshotPiece } from "../../platform/codec/payload.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
@@ -17,34 +19,34 @@ const RULES =
   "query() must not change the state, and snapshot() and restore() must cover all of the state.";
 
 /**
- * Compares replicas that have applied the same entries, and checks that a snapshot restores the state.
+ * Compares nodes that have applied the same entries, and checks that a snapshot restores the state.
  *
- * @param replicas by the name of their node
+ * @param nodes the replicated state of each node, by its id
  * @throws ConclaveError `DIVERGED`; `MACHINE_FAILED` if `snapshot` or `restore` throws
  */
-export async function compareReplicas(
-  replicas: ReadonlyMap<string, Replica>,
+export async function compareStates(
+  nodes: ReadonlyMap<string, ReplicatedState>,
   machine: () => StateMachine,
   clock: Clock,
 ): Promise<void> {
-  const isBehind = (): boolean => new Set([...replicas.values()].map(({ appliedIndex }) => appliedIndex)).size > 1;
+  const isBehind = (): boolean => new Set([...nodes.values()].map(({ appliedIndex }) => appliedIndex)).size > 1;
   for (const endMs = clock.nowMs() + MAX_WAIT_MS; isBehind() && clock.nowMs() < endMs; ) await sleep(clock, POLL_MS);
-  const states = [...replicas].map(([id, replica]) => ({ id, ...readState(replica) }));
+  const states = [...nodes].map(([id, replicated]) => ({ id, ...readState(replicated) }));
   for (const { id, index, digest } of states) {
     const other = states.find((state) => state.index === index && state.digest !== digest);
     if (other !== undefined) throw diverged(`${id} and ${other.id} have different states after the same commands.`);
   }
   const [first] = states;
   if (first === undefined) return;
-  const restored = new Replica(machineOf({ machine }));
+  const restored = new ReplicatedState(machineOf({ machine }));
   await restored.restore(first.index, toAsync(first.pieces));
   if (readState(restored).digest !== first.digest) {
     throw diverged(`After restore(), snapshot() returns other bytes than those that ${first.id} has saved.`);
   }
 }
 
-function readState(replica: Replica): { index: number; pieces: SnapshotPiece[]; digest: string } {
-  const snapshot = replica.snapshot();
+function readState(replicated: ReplicatedState): { index: number; pieces: SnapshotPiece[]; digest: string } {
+  const snapshot = replicated.snapshot();
   const pieces = [...snapshot.pieces];
   const digest = new Digest();
   for (const piece of pieces) digest.add(piece);
@@ -56,4 +58,4 @@ async function* toAsync(pieces: readonly SnapshotPiece[]): AsyncGenerator<Snapsh
 }
 
 export const diverged = (finding: string): ConclaveError =>
-  new ConclaveError("DIVERGED", `The replicas of the StateMachine differ. ${finding} ${RULES}`);
+  new ConclaveError("DIVERGED", `The nodes' copies of the StateMachine differ. ${finding} ${RULES}`);

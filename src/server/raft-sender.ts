@@ -14,7 +14,7 @@ interface EncodedMessage {
   readonly packed: Uint8Array;
 }
 
-export class Outbox {
+export class RaftSender {
   readonly #context: NodeContext;
   readonly #roundTrips: Pick<RoundTrips, "handleSent">;
   /** The messages that wait, each with the `seq` of the write that has to be durable first. */

@@ -1,18 +1,18 @@
-/** The transitions of a replica, for every pair of state and event. */
+/** The transitions of a node, for every pair of state and event. */
 
 import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
 import { ALLOWED } from "../../src/server/node-state.ts";
-import { nextReplicaState, type ReplicaEvent, type ReplicaState } from "../../src/server/replica-state.ts";
+import { nextServiceState, type ServiceEvent, type ServiceState } from "../../src/server/service-state.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("node: states of a replica");
+const test = suite("node: states of a node");
 
 const STATES = ["replaying", "serving", "stuck", "restoring", "stopping", "stopped"] as const;
 
 /** The next state for each state in `STATES`. */
 // biome-ignore format: a table
-const EXPECTED: Readonly<Record<ReplicaEvent, readonly ReplicaState[]>> = {
+const EXPECTED: Readonly<Record<ServiceEvent, readonly ServiceState[]>> = {
   "caught-up":       ["serving",   "serving",   "stuck",     "restoring", "stopping", "stopped"],
   "snapshots-fail":  ["stuck",     "stuck",     "stuck",     "restoring", "stopping", "stopped"],
   "snapshots-work":  ["replaying", "serving",   "replaying", "restoring", "stopping", "stopped"],
@@ -24,7 +24,7 @@ const EXPECTED: Readonly<Record<ReplicaEvent, readonly ReplicaState[]>> = {
 
 test("every event leads from every state to the expected one", () => {
   for (const [event, expected] of Object.entries(EXPECTED)) {
-    const actual = STATES.map((state) => nextReplicaState(state, event as ReplicaEvent));
+    const actual = STATES.map((state) => nextServiceState(state, event as ServiceEvent));
     assert.equal(actual, expected, event);
   }
 });

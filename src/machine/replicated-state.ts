@@ -1,7 +1,7 @@
 /**
- * The replica applies committed log entries to the state machine. It also holds the client sessions (thesis, 6.3), so
- * that a retried command takes effect only once, and the commands of one client take effect in order. Its state depends
- * only on the log, so all replicas have the same state.
+ * `ReplicatedState` applies committed log entries to the state machine. It also holds the client sessions (thesis,
+ * 6.3), so that a retried command takes effect only once, and the commands of one client take effect in order. It
+ * depends only on the log, so all nodes have the same state.
  */
 
 import { isSameText } from "../platform/codec/bytes.ts";
@@ -22,12 +22,12 @@ import { callsAmong } from "../transport/protocol/leases.ts";
 import type { Applied, Outcome } from "../transport/protocol/outcome.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
-import { CommandRunner, type ReplicaTracer } from "./command-runner.ts";
+import { type ApplyTracer, CommandRunner } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
 import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
-import type { ChangeListener, ReplicaMachine, SupportedMachine } from "./machine.ts";
-import { newDiskQuota, ReplicaQuota } from "./quota.ts";
+import type { ChangeListener, RawMachine, SupportedMachine } from "./machine.ts";
+import { newDiskQuota, StateQuota } from "./quota.ts";
 import {
   checkProtocolVersion,
   deadlinePieces,
@@ -37,28 +37,28 @@ import {
   readMachine,
   snapshotPieces,
   withoutHandles,
-} from "./replica-snapshot.ts";
+} from "./state-snapshot.ts";
 import type { MachineWarning } from "./warnings.ts";
 
 /** The replicated state after the entry at `index`. */
-export interface ReplicaSnapshot {
+export interface StateSnapshot {
   readonly index: number;
   /** Can be iterated once. */
   readonly pieces: IterableIterator<SnapshotPiece>;
 }
 
-export class Replica {
+export class ReplicatedState {
   /** The time of day of the most recent backup that was recorded or restored; 0 if there was none. */
   lastBackupMs = 0;
   /** Only a test cluster sets this. It can change the time of an entry, before the entry is applied. */
   adjustTime: ((deadlines: Deadlines, last: ClusterTime) => void) | null = null;
-  readonly #machine: ReplicaMachine;
+  readonly #machine: RawMachine;
   readonly #onFailure: OnMachineFailure;
   readonly #runner: CommandRunner;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
   #sessions = new ClientSessions();
   #revokedSecrets: ReadonlySet<string> = new Set();
-  readonly #quota = new ReplicaQuota({
+  readonly #quota = new StateQuota({
     usedBytes: () => this.stateBytes,
     payloadBytes: () => this.payloadBytes,
     timers: () => this.#deadlines.sizes,
@@ -70,7 +70,7 @@ export class Replica {
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
 
-  constructor(machine: ReplicaMachine, onFailure: OnMachineFailure = () => {}) {
+  constructor(machine: RawMachine, onFailure: OnMachineFailure = () => {}) {
     this.#machine = machine;
     this.#onFailure = limitFailures(onFailure, () => this.time.elapsedMs);
     this.#runner = new CommandRunner(machine, this.#quota, this.#onFailure);
@@ -99,9 +99,10 @@ export class Replica {
   }
 
   /**
-   * Makes the replica publish the tracing event `conclave.apply` for traced commands. By default, it publishes nothing.
+   * Makes the replicated state publish the tracing event `conclave.apply` for traced commands. By default, it publishes
+   * nothing.
    */
-  setTracer(tracer: ReplicaTracer): void {
+  setTracer(tracer: ApplyTracer): void {
     this.#runner.tracer = tracer;
   }
 
@@ -121,7 +122,7 @@ export class Replica {
     return this.#machine.metrics?.() ?? [];
   }
 
-  /** Checks that this version of a machine could be activated now, see `ReplicaMachine.checkActivation`. */
+  /** Checks that this version of a machine could be activated now, see `RawMachine.checkActivation`. */
   checkActivation(activation: Activation): void {
     this.#machine.checkActivation?.(activation);
   }
@@ -134,7 +135,7 @@ export class Replica {
     return this.#protocolVersion;
   }
 
-  /** The format of snapshots. Replicas with different formats can't compare their states. */
+  /** The format of snapshots. Nodes with different formats can't compare their states. */
   get snapshotFormat(): string {
     return `${this.#protocolVersion}`;
   }
@@ -203,7 +204,7 @@ export class Replica {
    *
    * @param payload null for an entry of Raft itself, such as a configuration
    * @param term the term of the entry
-   * @throws ConclaveError as `ReplicaMachine.activate`
+   * @throws ConclaveError as `RawMachine.activate`
    */
   apply(index: number, payload: Uint8Array | null, term = 1): Applied | null {
     this.#checkUsable();
@@ -281,8 +282,8 @@ export class Replica {
   }
 
   /**
-   * Creates or upgrades a machine. If a function of the machine throws, it throws on every replica, so all
-   * replicas report the error and continue.
+   * Creates or upgrades a machine. If a function of the machine throws, it throws on every node, so all
+   * nodes report the error and continue.
    */
   #activateMachine(activation: Activation): Applied {
     const context = this.#runner.nextContext();
@@ -297,7 +298,7 @@ export class Replica {
     return { type: "machine-activated", activation, hasEffect };
   }
 
-  /** Checks the commands of a batch before it enters the log. @throws ConclaveError as `ReplicaMachine.checkCommand` */
+  /** Checks the commands of a batch before it enters the log. @throws ConclaveError as `RawMachine.checkCommand` */
   checkCommands(commands: readonly Uint8Array[], limits: Limits): void {
     const machine = this.#machine;
     if (machine.checkCommand === undefined) return;
@@ -325,7 +326,7 @@ export class Replica {
     throw new ConclaveError("BAD_MESSAGE", "This state machine does not support queries that wait for changes.");
   }
 
-  /** Returns the topic that a query to `poll` waits for, or null for any, see `ReplicaMachine.topicOf`. */
+  /** Returns the topic that a query to `poll` waits for, or null for any, see `RawMachine.topicOf`. */
   topicOf(query: Uint8Array): string | null {
     return this.#machine.topicOf?.(query) ?? null;
   }
@@ -352,9 +353,9 @@ export class Replica {
 
   /**
    * Returns a snapshot of the current state. Entries can be applied while its pieces are read. The same log gives the
-   * same bytes on every replica.
+   * same bytes on every node.
    */
-  snapshot(): ReplicaSnapshot {
+  snapshot(): StateSnapshot {
     this.#checkUsable();
     const index = this.#appliedIndex;
     const payloads: PayloadHandle[] = [];
@@ -412,7 +413,7 @@ export class Replica {
   }
 
   /**
-   * Returns null for an invalid payload, which every replica then skips. A correct leader never proposes such a
+   * Returns null for an invalid payload, which every node then skips. A correct leader never proposes such a
    * payload.
    */
   #decode(index: number, payload: Uint8Array): Payload | null {

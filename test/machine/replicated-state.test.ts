@@ -1,4 +1,4 @@
-/** The replica applies each command of a client once and in order, or never. */
+/** The replicated state applies each command of a client once and in order, or never. */
 
 // @deno-in-full
 
@@ -6,20 +6,20 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { encodeQuery } from "../../src/features/key-value/payloads.ts";
-import { Replica, type ReplicaMachine } from "../../src/machine/index.ts";
+import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { encodePayload, type Payload } from "../../src/transport/protocol/entry.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { number, payload } from "./entry-payloads.ts";
 
-const test = suite("replica");
+const test = suite("replicated state");
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
 const call = (text: string): Uint8Array => encode(text);
 const decode = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 
 /** Records its commands. The result says how many there are. "boom" throws, and "large" has a result of 1 MiB. */
-class RecordingMachine implements ReplicaMachine {
+class RecordingMachine implements RawMachine {
   readonly applied: string[] = [];
 
   apply(command: Uint8Array): Uint8Array {
@@ -38,15 +38,18 @@ class RecordingMachine implements ReplicaMachine {
   async restore(): Promise<void> {}
 }
 
-/** A replica with a recording machine, and methods that apply the next entry. */
+/** A replicated state with a recording machine, and methods that apply the next entry. */
 class Fixture {
   readonly machine = new RecordingMachine();
   readonly failures: string[] = [];
-  readonly replica = new Replica(this.machine, (index, error) => void this.failures.push(`${index}: ${error}`));
+  readonly replicated = new ReplicatedState(
+    this.machine,
+    (index, error) => void this.failures.push(`${index}: ${error}`),
+  );
 
   apply(payload: Payload | Uint8Array | null): Applied | null {
     const bytes = payload === null || payload instanceof Uint8Array ? payload : encodePayload(payload);
-    return this.replica.apply(this.replica.appliedIndex + 1, bytes);
+    return this.replicated.apply(this.replicated.appliedIndex + 1, bytes);
   }
 
   open(): number {
@@ -74,7 +77,7 @@ test("commands are applied in order, and return their results", () => {
   assert.equal(fixture.send(session, 1, ["a", "b"]), ["a is 1", "b is 2"]);
   assert.equal(fixture.send(session, 3, ["c"]), ["c is 3"]);
   assert.equal(fixture.machine.applied, ["a", "b", "c"]);
-  assert.is(decode(fixture.replica.query(call(""))), "a,b,c");
+  assert.is(decode(fixture.replicated.query(call(""))), "a,b,c");
 });
 
 test("a retried command is applied once, and returns the same result again (redisraft#13)", () => {
@@ -90,10 +93,10 @@ test("the state does not depend on the trace contexts of commands", () => {
   const traceparents = ["00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"];
   const snapshots = [{}, { traceparents }].map((traced) => {
     const fixture = new Fixture();
-    fixture.replica.setTracer({ node: "n1", afterIndex: 0 });
+    fixture.replicated.setTracer({ node: "n1", afterIndex: 0 });
     const session = fixture.open();
     fixture.apply({ type: "commands", session, floor: 1, first: 1, commands: [call("a")], ...traced });
-    return [...fixture.replica.snapshot().pieces];
+    return [...fixture.replicated.snapshot().pieces];
   });
   assert.equal(snapshots[0], snapshots[1]);
 });
@@ -129,23 +132,23 @@ test("a result is stored until its client no longer waits for it", () => {
 test("a session with too many stored results applies no commands until its client has received some, even after a restore", async () => {
   const fixture = new Fixture();
   const session = fixture.open();
-  const types = (replica: Replica, first: number, count: number, floor: number): string[] => {
+  const types = (replicated: ReplicatedState, first: number, count: number, floor: number): string[] => {
     const commands = Array.from({ length: count }, () => call("large"));
-    const applied = replica.apply(
-      replica.appliedIndex + 1,
+    const applied = replicated.apply(
+      replicated.appliedIndex + 1,
       encodePayload({ type: "commands", session, floor, first, commands }),
     );
     return applied?.type === "outcomes" ? applied.outcomes.map(({ type }) => type) : [];
   };
   const restored = new Fixture();
   const both = (...args: readonly [first: number, count: number, floor: number]): string => {
-    const found = types(fixture.replica, ...args);
-    assert.equal(types(restored.replica, ...args), found);
+    const found = types(fixture.replicated, ...args);
+    assert.equal(types(restored.replicated, ...args), found);
     return found.join(" ");
   };
-  assert.equal(types(fixture.replica, 1, 3, 1), ["applied", "applied", "applied"]);
-  const { index, pieces } = fixture.replica.snapshot();
-  await restored.replica.restore(index, fromDisk(pieces));
+  assert.equal(types(fixture.replicated, 1, 3, 1), ["applied", "applied", "applied"]);
+  const { index, pieces } = fixture.replicated.snapshot();
+  await restored.replicated.restore(index, fromDisk(pieces));
 
   assert.is(both(4, 2, 1), "applied gap");
   assert.is(both(3, 3, 1), "applied applied gap", "stored results are still returned");
@@ -175,10 +178,11 @@ test("the results that all sessions store are limited: further large ones are se
   assert.equal(fixture.send(other, 1, ["a"]), ["a is 101"]);
 
   const restored = new Fixture();
-  const { index, pieces } = fixture.replica.snapshot();
-  await restored.replica.restore(index, fromDisk(pieces));
-  for (const { replica } of [fixture, restored]) {
-    const apply = (payload: Payload): Applied | null => replica.apply(replica.appliedIndex + 1, encodePayload(payload));
+  const { index, pieces } = fixture.replicated.snapshot();
+  await restored.replicated.restore(index, fromDisk(pieces));
+  for (const { replicated } of [fixture, restored]) {
+    const apply = (payload: Payload): Applied | null =>
+      replicated.apply(replicated.appliedIndex + 1, encodePayload(payload));
     /** Sends a command with a large result twice, and returns the second outcome. */
     const retry = (session: number): string => {
       const batch = { type: "commands", session, floor: 2, first: 2, commands: [call("large")] } as const;
@@ -197,7 +201,7 @@ test("each session numbers its own commands", () => {
   assert.equal(fixture.send(one, 1, ["a"]), ["a is 1"]);
   assert.equal(fixture.send(two, 1, ["a"]), ["a is 2"]);
   assert.equal(
-    [...fixture.replica.sessions()],
+    [...fixture.replicated.sessions()],
     [
       { id: one, next: 2 },
       { id: two, next: 2 },
@@ -218,9 +222,9 @@ test("a session does not expire if it was used after the leader found it idle", 
   const [idle, busy] = [fixture.open(), fixture.open()];
   fixture.send(busy, 1, ["a"]);
   assert.is(fixture.expire({ id: idle, next: 1 }, { id: busy, next: 1 }, { id: 99, next: 1 }), 1);
-  assert.not(fixture.replica.hasSession(idle));
-  assert.ok(fixture.replica.hasSession(busy));
-  assert.is(fixture.replica.sessionCount, 1);
+  assert.not(fixture.replicated.hasSession(idle));
+  assert.ok(fixture.replicated.hasSession(busy));
+  assert.is(fixture.replicated.sessionCount, 1);
   assert.equal(fixture.send(idle, 1, ["late"]), ["session-unknown"]);
   assert.equal(fixture.send(busy, 2, ["b"]), ["b is 2"]);
 });
@@ -246,25 +250,25 @@ test("an invalid entry is reported and skipped, and the next one is applied", ()
 test("an entry without a payload advances the applied index", () => {
   const fixture = new Fixture();
   assert.is(fixture.apply(null), null);
-  assert.is(fixture.replica.appliedIndex, 1);
+  assert.is(fixture.replicated.appliedIndex, 1);
 });
 
 test("entries can't be applied twice, or out of order", () => {
   const fixture = new Fixture();
   fixture.apply(null);
-  for (const index of [0, 1, 3]) assert.throws(() => fixture.replica.apply(index, null), /can't apply entry/);
-  assert.is(fixture.replica.appliedIndex, 1);
+  for (const index of [0, 1, 3]) assert.throws(() => fixture.replicated.apply(index, null), /can't apply entry/);
+  assert.is(fixture.replicated.appliedIndex, 1);
 });
 
-test("replicas that apply the same log reach the same state and return the same results", () =>
+test("nodes that apply the same log reach the same state and return the same results", () =>
   fc.assert(
     fc.property(fc.array(payload, { maxLength: 40 }), (log) => {
       const run = (): unknown => {
         const machine = new KeyValueMachine();
         const failures: unknown[] = [];
-        const replica = new Replica(machine, (index, error) => void failures.push([index, error]));
-        const answers = log.map((bytes, i) => replica.apply(i + 1, bytes?.slice() ?? null));
-        return { answers, failures, sessions: [...replica.sessions()], state: [...machine.snapshot()] };
+        const replicated = new ReplicatedState(machine, (index, error) => void failures.push([index, error]));
+        const answers = log.map((bytes, i) => replicated.apply(i + 1, bytes?.slice() ?? null));
+        return { answers, failures, sessions: [...replicated.sessions()], state: [...machine.snapshot()] };
       };
       assert.equal(run(), run());
     }),
@@ -291,9 +295,9 @@ test("whichever messages a client repeats, loses and gives up, no command is app
   ));
 
 test("the machine answers queries", () => {
-  const replica = new Replica(new KeyValueMachine(), () => {});
+  const replicated = new ReplicatedState(new KeyValueMachine(), () => {});
   const query = encodeQuery({ op: "get", key: "none" });
-  assert.equal(replica.query(query), new KeyValueMachine().query(query));
+  assert.equal(replicated.query(query), new KeyValueMachine().query(query));
 });
 
 test("a batch of a revoked secret is not applied, also in the session of another secret", () => {
