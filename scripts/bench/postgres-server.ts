@@ -32,8 +32,7 @@ function findProgram(name: string, debianPackage: string): string {
 }
 
 /** Returns the path of a program that comes with PostgreSQL, such as `pg_basebackup`. */
-export const postgresProgram = (name: string): string =>
-  path.join(path.dirname(findProgram("postgres", "postgresql")), name);
+const postgresProgram = (name: string): string => path.join(path.dirname(findProgram("postgres", "postgresql")), name);
 
 /** Returns a command that runs as `nobody` if this process is root, because PostgreSQL and PgBouncer refuse root. */
 const withoutRoot = (program: string, args: readonly string[]): [string, string[]] =>

@@ -26,7 +26,7 @@ export interface Pauses {
   readonly pauses_ms: readonly number[];
 }
 
-export interface IdleNode {
+interface IdleNode {
   readonly id: string;
   readonly role: "leader" | "follower";
   /** 100 is one CPU core. */
@@ -62,7 +62,7 @@ export interface GrowthResult {
 }
 
 /** The computer that ran the benchmark. */
-export interface HostInfo {
+interface HostInfo {
   readonly runtime: string;
   readonly platform: string;
   readonly cpu: string;

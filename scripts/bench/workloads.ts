@@ -81,7 +81,7 @@ export const IDLE_CLIENTS: readonly { readonly name: string; readonly clients: n
 );
 
 /** Workloads that take minutes or much memory. They run only with `--only`. */
-export const ON_REQUEST: readonly string[] = ["clients-10000", "growth"];
+const ON_REQUEST: readonly string[] = ["clients-10000", "growth"];
 
 /** All names, in the order in which they run. */
 export const WORKLOADS: readonly string[] = [

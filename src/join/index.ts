@@ -7,4 +7,4 @@ export { join } from "./join.ts";
 export type { OneHostOptions } from "./one-host/options.ts";
 export type { JoinOptions } from "./options.ts";
 export type { ReplicaOptions } from "./replica.ts";
-export type { NodeStorage, StorageOptions } from "./storage.ts";
+export type { StorageOptions } from "./storage.ts";

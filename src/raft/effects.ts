@@ -84,7 +84,7 @@ export type ReadOutcome =
 /**
  * Asks the driver to read entries that a follower needs from the log file, and to return them as a `log-read` input.
  */
-export interface LogRead {
+interface LogRead {
   readonly to: NodeId;
   readonly from: LogIndex;
   readonly through: LogIndex;

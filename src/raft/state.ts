@@ -98,7 +98,7 @@ export interface Leader {
   priorityCheckMs: number;
 }
 
-export type Role = Follower | Candidate | Leader;
+type Role = Follower | Candidate | Leader;
 
 /** A client of this server, identified by its ticket, or a follower that asks for its own clients. */
 export type ReadRequester = { readonly ticket: number } | { readonly from: NodeId; readonly id: number };
@@ -110,7 +110,7 @@ export interface ConfigurationEntry {
 }
 
 /** A write that is not known to be durable. */
-export interface PersistInFlight {
+interface PersistInFlight {
   readonly seq: number;
   readonly startMs: number;
   /** The last index of the log when the write started. */

@@ -36,7 +36,7 @@ export interface Entry {
 }
 
 /** The estimated size of an entry's index, term and kind. Limits on bytes add it to the size of each payload. */
-export const ENTRY_OVERHEAD_BYTES = 32;
+const ENTRY_OVERHEAD_BYTES = 32;
 
 export const entryBytes = (entry: Entry): number => entry.payload.byteLength + ENTRY_OVERHEAD_BYTES;
 

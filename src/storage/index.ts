@@ -40,7 +40,6 @@ export {
   IdentityFile,
   type InitialMember,
   isNodeFolder,
-  type NewCluster,
   type NodeFailure,
   readIdentity,
 } from "./identity.ts";
@@ -51,14 +50,11 @@ export type { ObservedMember } from "./observed-members.ts";
 export type { PayloadFileInfo } from "./payload-format.ts";
 export type { PayloadStore } from "./payload-store.ts";
 export {
-  type Chunks,
-  type Pieces,
   readSnapshot,
-  type VerifiedSnapshot,
   verifySnapshot,
 } from "./snapshot-file.ts";
 export { type SnapshotHeader, type SnapshotInfo, totalBytesOf } from "./snapshot-format.ts";
 export type { IncomingSnapshot, SnapshotReceiver } from "./snapshot-receiver.ts";
-export { divergedError, replacedError, type SnapshotOptions, SnapshotStore } from "./snapshot-store.ts";
+export { divergedError, replacedError, SnapshotStore } from "./snapshot-store.ts";
 export { RESERVE_BYTES, Wal, type WalOptions } from "./wal.ts";
 export type { Batch, EntryId, LogHandler, StoredState, WalEntry } from "./wal-format.ts";

@@ -23,13 +23,13 @@ import { missingSegment, scanSegment } from "./wal-recovery.ts";
 /** The first and the last number of a range; null if it is empty. */
 export type Range = readonly [first: number, last: number] | null;
 
-export interface Damage extends FileDamage {
+interface Damage extends FileDamage {
   /** The name of the file in the folder. */
   readonly file: string;
 }
 
 /** One file of the log. */
-export interface SegmentReport {
+interface SegmentReport {
   readonly file: string;
   readonly bytes: number;
   readonly frames: Range;
@@ -39,7 +39,7 @@ export interface SegmentReport {
 }
 
 /** Consecutive entries of one term. */
-export interface TermReport {
+interface TermReport {
   readonly term: number;
   readonly first: number;
   readonly last: number;

@@ -33,7 +33,7 @@ export interface IncomingSnapshot extends EntryId {
 }
 
 /** The paths of a received snapshot. The file has the names `partial`, `draft` and `final`, in this order. */
-export interface ReceiverPaths {
+interface ReceiverPaths {
   readonly folder: string;
   /** The name while the snapshot is being received. */
   readonly partial: string;

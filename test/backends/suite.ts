@@ -44,7 +44,7 @@ export const ETCD: Backend = {
   ],
 };
 
-export const withoutLinks = (markdown: string): string => markdown.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1");
+const withoutLinks = (markdown: string): string => markdown.replace(/\[([^\]]+)\]\([^)]+\)/g, "$1");
 
 /** Adds the tests of all features. @param add gets whether the test needs real time */
 export function addSharedTests({ lacks }: Backend, add: (isReal: boolean) => Suite["slow"], open: OpenStore): void {

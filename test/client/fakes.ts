@@ -317,7 +317,7 @@ export const failing = (error: ConclaveError): Script<unknown> => once((_questio
 /** Never answers. */
 export const silent: Script<unknown> = () => true;
 
-export class FakeDirectory {
+class FakeDirectory {
   readonly url: string;
   view: LeaderView = NO_LEADER;
   members: DirectoryEntry[] = [];

@@ -4,7 +4,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { createProject, npmInstall, pack } from "../package/packed.ts";
 
-export { environment, removeAll, run } from "../package/packed.ts";
+export { removeAll, run } from "../package/packed.ts";
 
 export interface ProjectContent {
   /** The exact versions of other packages from npm, by name. */

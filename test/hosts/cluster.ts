@@ -104,7 +104,7 @@ export class HostCluster {
 }
 
 /** Sends a signal to the program on a host. The process that the test has started is its parent, and ignores signals. */
-export function signal({ pid, isOver }: Running, name: NodeJS.Signals): void {
+function signal({ pid, isOver }: Running, name: NodeJS.Signals): void {
   if (isOver) return;
   const [child] = readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8").split(" ");
   process.kill(Number(child), name);

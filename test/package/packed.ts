@@ -17,7 +17,7 @@ export const SKIP_REASON =
       : null;
 
 /** The environment without the variables that `npm test` sets, because they would change the npm that the tests run. */
-export const environment = Object.fromEntries(
+const environment = Object.fromEntries(
   Object.entries(process.env).filter(
     ([name]) => !/^(npm_(package|lifecycle|command|config_local_prefix)|INIT_CWD)/.test(name),
   ),

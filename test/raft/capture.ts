@@ -10,7 +10,7 @@ import type { Raft } from "../../src/raft/state.ts";
 import { type Entry, EntryKind, type LogIndex, logIndex, NO_INDEX, type Term } from "../../src/raft/types.ts";
 
 /** Consecutive entries. */
-export interface CapturedEntries {
+interface CapturedEntries {
   readonly firstIndex: LogIndex;
   readonly terms: Float64Array;
   readonly kinds: Uint8Array;

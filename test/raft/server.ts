@@ -415,7 +415,7 @@ export class Server {
 
 const positionOf = ({ index, term }: Position): Position => ({ index, term });
 
-export const configurationsIn = (entries: readonly Entry[]): ConfigurationEntry[] =>
+const configurationsIn = (entries: readonly Entry[]): ConfigurationEntry[] =>
   entries
     .filter(({ kind }) => kind === EntryKind.configuration)
     .map(({ index, payload }) => ({ index, configuration: decodeConfiguration(payload) }));

@@ -48,7 +48,7 @@ export interface ContextOptions {
 }
 
 /** Answers every command and query with itself. */
-export const ECHO: RawMachine = {
+const ECHO: RawMachine = {
   apply: (command) => command,
   query: (query) => query,
   snapshot: () => [],

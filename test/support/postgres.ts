@@ -3,7 +3,7 @@
 import { PostgresServer } from "../../scripts/bench/postgres-server.ts";
 import type { Suite } from "./suite.ts";
 
-export { PostgresServer, postgresProgram } from "../../scripts/bench/postgres-server.ts";
+export { PostgresServer } from "../../scripts/bench/postgres-server.ts";
 
 /** Returns a function that starts one server for all tests of a suite, when the first of them needs it. */
 export function sharedPostgres(

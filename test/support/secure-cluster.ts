@@ -65,7 +65,7 @@ export function ask(actor: string, message: Uint8Array, correlation: number): Ui
 }
 
 /** Makes the handshake of a client that has a secret. */
-export async function openLink(url: string, secret: string, hello: Partial<Hello> = {}): Promise<OpenedLink> {
+async function openLink(url: string, secret: string, hello: Partial<Hello> = {}): Promise<OpenedLink> {
   const end = linkEnd("client", { limits: DEFAULT_LINK_LIMITS, hello: { cluster: "conclave", ...hello } });
   const sockets: Socket[] = [];
   const dialing: Network = {

@@ -25,7 +25,7 @@ export interface QueueClient {
 }
 
 /** A server process, together with its children. */
-export interface Server {
+interface Server {
   readonly kind: "node" | "database";
   readonly pid: number | undefined;
   start(): Promise<void>;

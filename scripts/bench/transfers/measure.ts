@@ -15,7 +15,7 @@ const MANY = 100_000;
 const ACCOUNTS_PER_CALL = 2_000;
 
 /** A bank in a cluster of its own. */
-export interface BankSystem extends Servers {
+interface BankSystem extends Servers {
   readonly accounts: number;
   readonly bank: Bank;
   /** Moves the actor to a new process. Returns the longest time for which a call has waited. */
@@ -43,7 +43,7 @@ export function measureTransfers(options: Options): Promise<Pick<Comparison, "me
 }
 
 /** Opens all accounts. Returns a contender whose call is a transfer between two random accounts. */
-export async function openAccounts({ name, pids, accounts, bank }: BankSystem): Promise<Contender> {
+async function openAccounts({ name, pids, accounts, bank }: BankSystem): Promise<Contender> {
   const names = Array.from({ length: accounts }, (_, i) => `account-${i}`);
   for (let i = 0; i < accounts; i += ACCOUNTS_PER_CALL) await bank.open(names.slice(i, i + ACCOUNTS_PER_CALL));
   const pick = (): string => names[Math.floor(Math.random() * accounts)] as string;
@@ -56,7 +56,7 @@ async function checkTotal({ name, accounts, bank }: BankSystem): Promise<void> {
 }
 
 /** The actor has a process of its own. In the nodes' processes, its speed would depend on which of them leads. */
-export async function startActor(accounts: number): Promise<BankSystem> {
+async function startActor(accounts: number): Promise<BankSystem> {
   const { servers, clientOptions } = await startNodes(nextFolder());
   const { secret, ...hostOptions } = clientOptions;
   const program = path.join(import.meta.dirname, "actor-process.ts");

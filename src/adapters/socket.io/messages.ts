@@ -48,7 +48,7 @@ export interface SessionChange {
 }
 
 /** Sent to the server whose request has the same id. */
-export type Answer =
+type Answer =
   /** The answer of a server, or a part of it. */
   | { readonly type: "answer"; readonly values: readonly unknown[]; readonly isLast: boolean }
   /** The answer of a client to a broadcast. */

@@ -31,7 +31,7 @@ export const FIRST_COMMIT_DELAY_MS = 1_500;
 const Use = { never: 1, announced: 2, known: 3 } as const;
 
 /** A row is "waiting" if its queue has had no room for it, and "rejected" if it can never be added. */
-export type RowState = "new" | "waiting" | "rejected";
+type RowState = "new" | "waiting" | "rejected";
 
 export interface OutboxRow {
   readonly receipt: string;

@@ -29,7 +29,7 @@ const VERSION = 1;
  * A process that notices lost writes sets "rolled-back". Only an operator sets "recover", which the next holder changes
  * to "running".
  */
-export type Status = "running" | "rolled-back" | "recover";
+type Status = "running" | "rolled-back" | "recover";
 
 /**
  * The values that a write expects in the row of `cluster`. If the row has other values, the write fails ("is fenced").

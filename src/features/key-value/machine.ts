@@ -73,7 +73,7 @@ export const FEED_BOUNDS: FeedBounds = { maxCount: 65_536, maxBytes: 8 * 1024 * 
  * @returns the result for the client
  * @throws to reject the command with `INVALID_ARGUMENT`. It must not throw after its first write
  */
-export type Update = (key: string, args: unknown, context: UpdateContext) => unknown;
+type Update = (key: string, args: unknown, context: UpdateContext) => unknown;
 
 /** The view of a key space that an `Update` function gets. */
 export interface UpdateContext {

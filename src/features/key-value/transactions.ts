@@ -14,7 +14,7 @@ import {
 } from "./payloads.ts";
 
 /** Compares the key's value or revision with other values, such as `{ lessThan: 5 }`. All given relations must hold. */
-export interface Relations<T> {
+interface Relations<T> {
   readonly not?: T;
   readonly lessThan?: T;
   readonly greaterThan?: T;
@@ -74,7 +74,7 @@ export type OperationResult<Of> = Of extends { readonly get: string }
         : KeyValueResults["append"];
 
 /** The results of operations, in the same order. */
-export type OperationResults<Of extends readonly TransactionOperation[]> = {
+type OperationResults<Of extends readonly TransactionOperation[]> = {
   readonly [Index in keyof Of]: OperationResult<Of[Index]>;
 };
 

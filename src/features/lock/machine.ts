@@ -97,7 +97,7 @@ const FULL_RETRY_MS = 2_000;
 /** The maximum number of a lock's holders that `inspect` returns. */
 const MAX_HOLDERS_SHOWN = 10;
 /** The maximum number of a lock's holders, and of its waiting owners, that the query `owners` returns. */
-export const MAX_OWNERS_SHOWN = 1_000;
+const MAX_OWNERS_SHOWN = 1_000;
 /**
  * The largest value of a holder. It is so small that a client can always decode an answer with `MAX_HOLDERS_SHOWN`
  * values, however many objects they contain.

@@ -4,7 +4,7 @@ import type { ClientOf } from "../../client/machine-client.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import type { ClaimRequest, RunRequest, schedules, TickClaim } from "./machine.ts";
 
-export interface RunPage {
+interface RunPage {
   /** The jobs in the order of their names, with the time up to which their runs are done. */
   readonly items: readonly { readonly name: string; readonly doneMs: number }[];
   readonly more: boolean;

@@ -57,7 +57,7 @@ export interface ScheduledRun {
 }
 
 /** The members of a client of any backend that scheduled jobs use. */
-export interface ScheduleClient {
+interface ScheduleClient {
   /** @internal */
   readonly runBackend: RunBackend;
   /** @internal */

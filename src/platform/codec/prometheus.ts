@@ -1,6 +1,6 @@
 /** Metrics in the text format of Prometheus, see https://prometheus.io/docs/instrumenting/exposition_formats. */
 
-export type Labels = Readonly<Record<string, string>>;
+type Labels = Readonly<Record<string, string>>;
 
 export interface Metric {
   /** The name of a counter ends with `_total`. Other names end with their unit. */

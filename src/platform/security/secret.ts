@@ -29,7 +29,7 @@ export const MAX_GRANTS = 8;
  * The key pair of a cluster. Holders of derived secrets have only the public half, so they can verify nodes but not
  * pose as one.
  */
-export interface Authority {
+interface Authority {
   /** Identifies the secret of the cluster. It is not confidential. */
   readonly id: string;
   readonly publicKey: KeyObject;

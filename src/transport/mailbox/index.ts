@@ -2,7 +2,6 @@
 
 export type * from "./actor.ts";
 export type { Answer } from "./answer.ts";
-export type { ListenAt } from "./links.ts";
 export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
 export { encodeTell } from "./remote.ts";
 export { type ActorEvent, ActorSystem, harmless, reasonFor, type SystemOptions } from "./system.ts";

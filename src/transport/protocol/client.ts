@@ -13,7 +13,7 @@ export type ClientMessage = v.InferOutput<typeof messageSchema>;
  * The right that each message to a client requires. Only a node or a directory is allowed to name the leader, because
  * the client connects to the URL in that message.
  */
-export const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node" };
+const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node" };
 
 const message = variants(messageSchema, CLIENT_RIGHTS);
 

@@ -22,7 +22,7 @@ export const TOPICS_ACTOR = "topics";
  */
 export const MAX_MEMBER_BYTES = 1024;
 
-export interface TopicMessage<Type extends string> {
+interface TopicMessage<Type extends string> {
   readonly type: Type;
   readonly topic: string;
   readonly id: string;

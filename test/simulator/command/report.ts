@@ -116,7 +116,7 @@ export function formatSummary(totals: Totals, elapsedMs: number): string {
 const wrap = (text: string): string => text.replace(/(?=.{91})(.{1,89},) /g, "$1\n         ");
 
 /** Formats a duration as `01:02:03.004`, as wide as the time in a log. */
-export function formatTime(ms: number): string {
+function formatTime(ms: number): string {
   const pad = (value: number, width = 2): string => String(value).padStart(width, "0");
   const whole = Math.floor(ms);
   const [hours, minutes, seconds] = [whole / 3_600_000, (whole / 60_000) % 60, (whole / 1_000) % 60].map(Math.floor);

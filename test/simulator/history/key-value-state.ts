@@ -5,7 +5,7 @@
 
 import type { Value } from "../../../src/features/key-value/payloads.ts";
 
-export interface KeyState {
+interface KeyState {
   readonly value: Value;
   /** The revision of the key is in this range. */
   readonly minRevision: number;

@@ -43,7 +43,7 @@ export interface Model<State, Operation, Result> {
   mustPrecede?(first: CompletedOperation<Operation, Result>, second: CompletedOperation<Operation, Result>): boolean;
 }
 
-export interface CompletedOperation<Operation, Result> {
+interface CompletedOperation<Operation, Result> {
   readonly operation: Operation;
   readonly result: Result;
 }

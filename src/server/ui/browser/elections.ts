@@ -22,7 +22,7 @@ export interface Election {
 }
 
 /** A part of an election between two messages, and how long slow playback shows it. */
-export interface Pace {
+interface Pace {
   readonly fromMs: number;
   readonly toMs: number;
   readonly shownMs: number;

@@ -14,7 +14,7 @@ const COLUMNS = ["last", "commit", "applied"];
 let firstCell = 0;
 
 /** Returns how many entries a cell stands for. */
-export const entriesPerCell = (rate: number): number =>
+const entriesPerCell = (rate: number): number =>
   rate <= MAX_CELLS_PER_SECOND ? 1 : 10 ** Math.ceil(Math.log10(rate / MAX_CELLS_PER_SECOND));
 
 export function drawLog(history: History, moment: Moment, selected: string | null): void {

@@ -16,7 +16,7 @@ import { list } from "./text.ts";
  * The page's contact with a node. `up`: the node takes part. `down`: its process has ended. `silent`: its host does not
  * answer. `unknown`: the page has no records of the node at this moment.
  */
-export type Contact = "up" | "down" | "silent" | "unknown";
+type Contact = "up" | "down" | "silent" | "unknown";
 
 export interface NodeView {
   readonly id: string;
@@ -63,7 +63,7 @@ export const roleText = (node: NodeView): string => roleOf(node) ?? CONTACT_TEXT
 export const namesOf = (nodes: readonly NodeView[]): string => list(nodes.map(({ id }) => id));
 
 /** Returns the members at a moment. */
-export function membersAt(history: History, atMs: number): readonly Member[] {
+function membersAt(history: History, atMs: number): readonly Member[] {
   const { members } = history;
   return (members[lastBefore(members, atMs)] ?? members[0])?.members ?? [];
 }

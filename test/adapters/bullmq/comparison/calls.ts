@@ -8,7 +8,7 @@ import { DEDUPLICATION_IDS, HOUR_MS, type QueueObjects, type Side, STATES, type 
 export const TICK_MS = 10;
 
 /** The subject of a call. `job` is set for the calls that have `states`. */
-export interface Target extends Pick<QueueObjects, "queue" | "worker"> {
+interface Target extends Pick<QueueObjects, "queue" | "worker"> {
   readonly side: Side;
   readonly job: Job;
   /** The token for an attempt that the call starts or ends. */

@@ -13,7 +13,7 @@ import type { Prng } from "../../../engine/prng.ts";
 type Commands = typeof queues.commands;
 type Queries = typeof queues.queries;
 type Calls = Commands & Queries;
-export type CallName = keyof Calls;
+type CallName = keyof Calls;
 export type ArgsOf<Name extends CallName> = Calls[Name] extends (
   state: never,
   args: infer Args,
