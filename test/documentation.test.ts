@@ -3,6 +3,8 @@
  * test/package/reference.test.ts and test/package/guides.test.ts.
  */
 
+// @node-only
+
 import { existsSync, globSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";

@@ -7,17 +7,18 @@
  * - PATTERN selects the files whose path contains it.
  * - `--full` includes slow tests (`test.slow` in support/suite.ts), and gives random tests all their values.
  * - `--slow-only`, with `--full`, leaves out the tests that a run without `--full` covers.
- * - `--without` leaves out the files that have a tag.
+ * - `--without` leaves out the files that have a tag. `--without full-tier` also leaves out each `test.full`.
  * - `--list` prints the selected files, and runs nothing.
  */
 
 import * as os from "node:os";
 import * as path from "node:path";
 import { parseArgs } from "node:util";
-import { findTestFiles, parseTag, readTestFile, type Tag, type TestFile } from "./support/test-files.ts";
+import { findTestFiles, parseTag, readTestFile, type Tag, type TestFile, type TestKind } from "./support/test-files.ts";
 import { type FileRun, TestProcess } from "./support/test-process.ts";
 
 const PROCESSORS = os.availableParallelism();
+const RUNTIME = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
 
 interface Result {
   readonly passed: number;
@@ -37,9 +38,8 @@ const { positionals, values } = parseArgs({
 
 /** Returns the tags of the files that this runtime leaves out. */
 function findTagsOfOtherRuntimes(): Tag[] {
-  const runtime = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
-  if (runtime === "node") return [];
-  return values.full ? ["node-only"] : ["node-only", `${runtime}-in-full`];
+  if (RUNTIME === "node") return [];
+  return values.full ? ["node-only"] : ["node-only", `${RUNTIME}-in-full`];
 }
 
 const without = [...values.without.map((word) => parseTag(word, "--without")), ...findTagsOfOtherRuntimes()];
@@ -62,10 +62,12 @@ const numberAfter = (output: string, label: string): number => {
   return matches.reduce((sum, match) => sum + Number(match[1]), 0);
 };
 
-/** Which tests of a file run: see support/suite.ts. */
-function selectTests(file: TestFile): "full" | "quick" | "slow" {
-  if (!values.full) return "quick";
-  return values["slow-only"] && !file.hasShortenedTests ? "slow" : "full";
+/** Returns the kinds of tests that run in a file. */
+function selectTests(file: TestFile): TestKind[] {
+  // A test in virtual time uses no sockets, disks or timers of its runtime, so a sample is enough on Deno and Bun.
+  if (!values.full) return RUNTIME === "node" || file.tags.has("every-runtime") ? ["real", "virtual"] : ["real"];
+  const slow: TestKind[] = without.includes("full-tier") ? ["slow"] : ["slow", "full"];
+  return values["slow-only"] && !file.hasShortenedTests ? slow : ["real", "virtual", ...slow];
 }
 
 const results: Result[] = [];
@@ -92,18 +94,19 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
 
 async function runFiles(queue: TestFile[], atOnce: number): Promise<void> {
   const runQueue = async (): Promise<void> => {
-    let shared: TestProcess | null = null;
+    /** By the kinds of tests that they run. */
+    const shared = new Map<string, TestProcess>();
     for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
-      const start = (): TestProcess => new TestProcess({ ...environment, CONCLAVE_TESTS: selectTests(file) });
-      const isShared = !file.tags.has("own-process") && !(values.full && doesMoreInFull(file));
-      if (isShared) shared ??= start();
-      const child = (isShared ? shared : null) ?? start();
+      const kinds = selectTests(file).join();
+      const isShared = !file.tags.has("own-process") && !(values.full && file.hasSlowRealTests);
+      const child = (isShared ? shared.get(kinds) : null) ?? new TestProcess({ ...environment, CONCLAVE_TESTS: kinds });
       const run = await child.run(file.name);
       report(file.name, run, child.files.slice(0, -1));
       if (!isShared) child.close();
-      else if (run.hasExited) shared = null;
+      else if (run.hasExited) shared.delete(kinds);
+      else shared.set(kinds, child);
     }
-    shared?.close();
+    for (const child of shared.values()) child.close();
   };
   await Promise.all(Array.from({ length: atOnce }, runQueue));
 }

@@ -1,5 +1,7 @@
 /** Rules for the source files: which folders may import which, what only some may use, and how files are written. */
 
+// @node-only
+
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** The adapters, with the packages that they are for. */
 
+// @every-runtime
+
 import Keyv from "keyv";
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";

@@ -1,6 +1,6 @@
 /** The shared suite with three embedded nodes, in virtual time. */
 
-// @long
+// @every-runtime @long
 
 import { connect, join } from "../../src/index.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";

@@ -1,5 +1,7 @@
 /** All requests are repeated by the outcome of their errors, and end with their calls. */
 
+// @every-runtime
+
 import * as assert from "uvu/assert";
 import { type Client, type ConnectOptions, defineActor } from "../../src/client.ts";
 import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";

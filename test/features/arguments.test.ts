@@ -1,5 +1,7 @@
 /** Every command and query of the built-in machines declares its arguments, and rejects all others. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { slotOf } from "../../src/features/actors/machine/state.ts";
 import { locks } from "../../src/features/lock/machine.ts";

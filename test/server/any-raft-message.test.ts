@@ -6,6 +6,8 @@
  *     RUNS=50000 node test/server/any-raft-message.test.ts   more runs
  */
 
+// @deno-in-full @bun-in-full
+
 import * as process from "node:process";
 import * as assert from "uvu/assert";
 import { messageOf } from "../../src/platform/errors.ts";

@@ -1,7 +1,5 @@
 /** A node limits what waits in its memory, and no client can take the whole capacity. */
 
-// @deno-in-full @bun-in-full
-
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { realEnvironment } from "../../src/index.ts";

@@ -1,5 +1,7 @@
 /** Clusters with real sockets and files: elections, membership, sessions, restarts and disk errors. */
 
+// @every-runtime
+
 import * as assert from "uvu/assert";
 import { hasCode, realEnvironment } from "../../src/index.ts";
 import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/platform/runtime/environment.ts";

@@ -1,7 +1,5 @@
 /** A follower that is too slow uses a limited amount of its leader's memory, and keeps its link. */
 
-// @deno-in-full @bun-in-full
-
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { realEnvironment } from "../../src/index.ts";

@@ -1,6 +1,6 @@
 /** A log that was closed opens unchanged, or is rejected with file and offset of the damage. */
 
-// @deno-in-full
+// @bun-in-full @deno-in-full
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";

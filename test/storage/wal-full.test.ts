@@ -1,6 +1,6 @@
 /** On a full disk, appends wait for space, and then succeed in their order. */
 
-// @deno-in-full
+// @bun-in-full @deno-in-full
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";

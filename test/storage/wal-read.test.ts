@@ -1,6 +1,6 @@
 /** Reading entries returns the valid ones, without gaps, and as many as were asked for. */
 
-// @deno-in-full
+// @bun-in-full @deno-in-full
 
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";

@@ -3,6 +3,7 @@
 import { type Context, suite as uvuSuite } from "uvu";
 import { threads } from "../../src/platform/runtime/thread/start.ts";
 import { skipStalls } from "./steady-clock.ts";
+import type { TestKind } from "./test-files.ts";
 import { inVirtualTime, type VirtualHost } from "./virtual-time.ts";
 
 // Nodes run without a thread, because a thread would have neither virtual time nor the steady clock. Tests of the
@@ -14,11 +15,15 @@ const TEST_TIMEOUT_MS = 120_000;
 const SLOW_TIMEOUT_MS = 600_000;
 const VIRTUAL_TIMEOUT_MS = 300_000;
 
-/** True with `npm test`, which skips slow tests. A test file that is run directly runs all of its tests. */
-export const IS_QUICK_RUN = process.env["CONCLAVE_TESTS"] === "quick";
+/** The kinds of tests that test/run.ts has selected. A test file that is run directly runs all of its tests. */
+const KINDS = process.env["CONCLAVE_TESTS"]?.split(",");
+const isSelected = (kind: TestKind): boolean => KINDS?.includes(kind) ?? true;
 
-/** True if only slow tests run, because `npm test` has run the others. */
-const IS_SLOW_RUN = process.env["CONCLAVE_TESTS"] === "slow";
+/** True with `npm test`, which skips slow tests. */
+export const IS_QUICK_RUN = !isSelected("slow");
+
+/** True if the tests of the full tier run. */
+export const IS_FULL_RUN = isSelected("full");
 
 /** Returns how often a property is tested with random values: with `npm test`, a tenth of `all`. */
 export const runs = (all: number): number => (IS_QUICK_RUN ? Math.ceil(all / 10) : all);
@@ -41,6 +46,8 @@ interface SuiteMethods {
   real: AddTest;
   /** Adds a test in real time that `npm test` skips, because faster tests cover the same. */
   slow: AddTest;
+  /** Adds a slow test that `.ci/run` skips without `--full`, because a shorter test covers the same. */
+  full: AddTest;
   /** Adds a test that cannot run here, and prints the reason. */
   skip(name: string, reason: string): void;
   /** Adds a test in real time, or skips it if there is a reason. */
@@ -93,18 +100,19 @@ export function suite(title: string): Suite {
     };
     add(name, run, options);
   };
-  const real: AddTest = IS_SLOW_RUN ? leaveOut : addSteady;
-  const slow: AddTest = IS_QUICK_RUN ? leaveOut : addSlow;
+  const real: AddTest = isSelected("real") ? addSteady : leaveOut;
+  const slow: AddTest = isSelected("slow") ? addSlow : leaveOut;
   const skip = (name: string, reason: string): void => {
     console.log(`skipped: ${title}: ${name} (${reason})`);
     tests.skip(name);
   };
   return Object.assign<AddTest, SuiteMethods>((...test) => real(...test), {
-    virtual: Object.assign((IS_SLOW_RUN ? leaveOut : addVirtual).bind(null), {
-      slow: IS_QUICK_RUN ? leaveOut : addVirtual,
+    virtual: Object.assign((isSelected("virtual") ? addVirtual : leaveOut).bind(null), {
+      slow: isSelected("slow") ? addVirtual : leaveOut,
     }),
     real,
     slow,
+    full: IS_FULL_RUN ? addSlow : leaveOut,
     skip,
     skipIf: (reason) => {
       const unless = (addTest: AddTest): AddTest => (reason === null ? addTest : (name) => skip(name, reason));

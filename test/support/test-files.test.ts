@@ -22,4 +22,10 @@ test("a file has slow tests even if only its helper adds them", () => {
   assert.not(readTestFile("raft/vote.test.ts").hasSlowTests);
 });
 
+test("slow tests in virtual time do not count as slow tests in real time", () => {
+  const { hasSlowTests, hasSlowRealTests } = readTestFile("server/payloads.test.ts");
+  assert.equal([hasSlowTests, hasSlowRealTests], [true, false]);
+  assert.ok(readTestFile("end-to-end/failover.test.ts").hasSlowRealTests);
+});
+
 test.run();

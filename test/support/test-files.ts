@@ -14,12 +14,11 @@ const TAGS = [
   "full-tier",
   /** The file never runs on Deno or Bun, because it does not depend on the runtime, or because it starts Node. */
   "node-only",
-  /**
-   * The file runs on Deno only with `--full`. Deno and Node both use V8, so logic in virtual time does the same on
-   * both.
-   */
+  /** The file's tests in virtual time are part of the sample that runs on Deno and Bun even without `--full`. */
+  "every-runtime",
+  /** The file runs on Deno only with `--full`, although it has tests in real time. */
   "deno-in-full",
-  /** The file runs on Bun only with `--full`. */
+  /** The file runs on Bun only with `--full`, although it has tests in real time. */
   "bun-in-full",
   /** The file changes or measures its whole process, so no other file runs in that process. */
   "own-process",
@@ -31,6 +30,9 @@ const TAGS = [
 
 export type Tag = (typeof TAGS)[number];
 
+/** Quick tests are `real` or `virtual`. The other kinds are named after their tier: see suite.ts. */
+export type TestKind = "real" | "virtual" | "slow" | "full";
+
 export interface TestFile {
   /** The path within test/. */
   readonly name: string;
@@ -39,6 +41,8 @@ export interface TestFile {
   readonly hasSlowTests: boolean;
   /** True if the file has tests that do less in a quick run, for example with fewer random values. */
   readonly hasShortenedTests: boolean;
+  /** True if the file might have slow tests in real time. They can leave traces, so they get a process of their own. */
+  readonly hasSlowRealTests: boolean;
 }
 
 const FOLDER = path.join(import.meta.dirname, "..");
@@ -74,8 +78,9 @@ export function readTestFile(name: string): TestFile {
   return {
     name,
     tags: parseTags(sources[0] ?? "", name),
-    hasSlowTests: sources.some((source) => /\.slow\b/.test(source)),
+    hasSlowTests: sources.some((source) => /\.slow\b|\btest\.full\b/.test(source)),
     hasShortenedTests: sources.some((source) => /\bruns\(|IS_QUICK_RUN/.test(source)),
+    hasSlowRealTests: sources.some((source) => /(?<!virtual)\.slow\b|\btest\.full\b|IS_QUICK_RUN/.test(source)),
   };
 }
 

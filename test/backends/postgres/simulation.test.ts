@@ -3,7 +3,6 @@
  * `CONCLAVE_TEST_SEED=100 SEEDS=500` runs the seeds from 100 to 599.
  */
 
-// @deno-in-full @bun-in-full
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";

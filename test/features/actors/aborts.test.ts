@@ -1,7 +1,5 @@
 /** Methods that are aborted: by their callers, at their deadlines, and by operators. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { type ActorContext, defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

@@ -1,7 +1,5 @@
 /** Virtual actors in a cluster in memory. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";

@@ -1,7 +1,5 @@
 /** Methods that compute are not a failure: nothing runs again because of them. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { defineActor } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";

@@ -1,7 +1,5 @@
 /** Actors that wait for each other. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { type ActorContext, type Client, defineActor, Rejection } from "../../../src/index.ts";

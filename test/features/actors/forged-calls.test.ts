@@ -1,7 +1,5 @@
 /** Users who choose the ids and numbers in their messages to a host. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { CallOrder } from "../../../src/features/actors/host/call-order.ts";

@@ -1,7 +1,5 @@
 /** Actors that move to another process while their methods run. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { slotOf } from "../../../src/features/actors/machine/state.ts";
 import { type Client, defineActor } from "../../../src/index.ts";

@@ -1,7 +1,5 @@
 /** Processes that run actors, and their leases. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import { Actors } from "../../../src/features/actors/client.ts";

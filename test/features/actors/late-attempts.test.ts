@@ -1,7 +1,5 @@
 /** A call takes effect once, also if one of its attempts arrives after the caller has its answer. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import type { Route } from "../../../src/client/topics.ts";

@@ -1,7 +1,5 @@
 /** Processes that close while their answers are lost, as they are when the leader changes. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";

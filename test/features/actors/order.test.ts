@@ -1,7 +1,5 @@
 /** The order of the calls of one caller, and calls that take minutes. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";

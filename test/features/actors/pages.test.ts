@@ -1,5 +1,7 @@
 /** The pages that hold the rows of an actor, in its host and in the state machine, compared with a plain Map. */
 
+// @deno-in-full @bun-in-full
+
 import fc from "fast-check";
 import * as assert from "uvu/assert";
 import { CallRows } from "../../../src/features/actors/host/call-rows.ts";

@@ -1,7 +1,5 @@
 /** A save has the changes of an actor, not its whole state. */
 
-// @deno-in-full
-
 import fc from "fast-check";
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";

@@ -1,7 +1,5 @@
 /** The one-way calls of actors in a node whose quota is used up. */
 
-// @deno-in-full @bun-in-full
-
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";

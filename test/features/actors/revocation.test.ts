@@ -1,7 +1,5 @@
 /** The calls of actors that wait or run when their secret is revoked. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";

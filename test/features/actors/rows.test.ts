@@ -1,7 +1,5 @@
 /** The rows of actors, as programs use them. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { packRows } from "../../../src/features/actors/machine/pages.ts";

@@ -1,7 +1,5 @@
 /** One-way calls between actors. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { MAX_TAKEN_CALLS } from "../../../src/features/actors/machine/due-actors.ts";

@@ -1,7 +1,5 @@
 /** The calls of different users to one actor, which its host saves together. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";

@@ -1,7 +1,5 @@
 /** The state of an actor behaves the same whether or not the actor has slept. */
 
-// @deno-in-full
-
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { defineActor, Rejection } from "../../../src/index.ts";

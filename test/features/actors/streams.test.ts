@@ -1,7 +1,5 @@
 /** Methods that stream their results. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { WINDOW_ITEMS } from "../../../src/features/actors/stream-messages.ts";
 import { defineActor, Rejection } from "../../../src/index.ts";

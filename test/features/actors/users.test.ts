@@ -1,7 +1,5 @@
 /** Actors that users with tokens call. `platform/security/declarations.test.ts` has the rights of all their messages. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { Actors } from "../../../src/features/actors/client.ts";

@@ -1,7 +1,5 @@
 /** Deployments of a new version of actors, and their rollbacks. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";

@@ -1,7 +1,5 @@
 /** Transactions of a client: arguments, limits, results and errors. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { type Client, ConclaveError, type Transaction } from "../../../src/client.ts";
 import { type Fakes, withFakes } from "../../client/fakes.ts";

@@ -1,7 +1,5 @@
 /** Keys that expire, in a cluster of Conclave. The tests of all backends have the rules of each command. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../../src/adapters/keyv.ts";
 import { decodeChanges, decodePage, decodeResult } from "../../../src/features/key-value/answers.ts";

@@ -1,5 +1,7 @@
 /** Groups of jobs: their turns, their limits, and ordered jobs. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import type { AssignedJob, JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
 import { joinNames } from "../../../src/features/shared/checks.ts";

@@ -1,5 +1,7 @@
 /** The indexes of queues follow from their rows, so neither a snapshot nor a rejected command changes any answer. */
 
+// @deno-in-full @bun-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";

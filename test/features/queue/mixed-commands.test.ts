@@ -2,6 +2,8 @@
  * Any mix of the queue's commands keeps its rules. The simulator's feature `queue-commands` does the same with faults.
  */
 
+// @deno-in-full @bun-in-full
+
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";

@@ -1,7 +1,5 @@
 /** Rate limiters with too many keys, and with keys of any type, in a cluster with the smallest quota. */
 
-// @deno-in-full
-
 import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import * as assert from "uvu/assert";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";

@@ -1,7 +1,5 @@
 /** Machines that programs with derived secrets call. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { defineChanges } from "../../../src/machine/index.ts";
 import { eventually } from "../../support/network.ts";

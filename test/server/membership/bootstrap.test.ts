@@ -1,7 +1,5 @@
 /** A bootstrapped node starts a cluster without all configured nodes, and there is never more than one such cluster. */
 
-// @deno-in-full
-
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";

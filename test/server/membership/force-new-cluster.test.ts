@@ -3,8 +3,6 @@
  * also after a crash at any moment, and the nodes of the old cluster cannot connect to it.
  */
 
-// @deno-in-full
-
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { decodePage } from "../../../src/features/key-value/answers.ts";

@@ -1,7 +1,5 @@
 /** The reports of a node without a leader, and clusters that grow by their `peers`. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { bootstrap, type JoinOptions, type NodeEvent, realEnvironment } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";

@@ -1,7 +1,5 @@
 /** A cluster starts from a backup if none of its nodes has data, and uses no number of an earlier generation again. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import {
   bootstrap,

@@ -1,7 +1,5 @@
 /** Whole nodes get answers and messages about membership that no correct member sends. The golden scripts have the rest. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import {

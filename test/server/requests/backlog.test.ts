@@ -1,5 +1,7 @@
 /** The number, size and waiting time of requests are limited, in total and for each connection. */
 
+// @deno-in-full @bun-in-full
+
 import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
 import { Backlog, type BacklogItem, type BacklogOptions, type Origin } from "../../../src/server/requests/backlog.ts";

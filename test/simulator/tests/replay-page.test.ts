@@ -1,3 +1,5 @@
+// @deno-in-full @bun-in-full
+
 import { request } from "node:http";
 import * as process from "node:process";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** `advanceTime` of a test cluster runs all that falls due, and takes nothing from holders that live. */
 
+// @every-runtime
+
 import { Cron } from "croner";
 import cron from "node-cron";
 import * as assert from "uvu/assert";

@@ -1,5 +1,7 @@
 /** `testCluster` starts clusters in memory that survive failures, as real ones do. */
 
+// @every-runtime
+
 import * as assert from "uvu/assert";
 import { createSecret, defineActor } from "../../../src/index.ts";
 import { hasCode } from "../../../src/platform/errors.ts";

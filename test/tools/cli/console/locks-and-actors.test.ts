@@ -1,7 +1,5 @@
 /** The commands of the prompt that show locks and actors. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";

@@ -1,7 +1,5 @@
 /** The commands of the prompt for queues and jobs. */
 
-// @deno-in-full
-
 import * as assert from "uvu/assert";
 import type { ChildJob, Queue } from "../../../../src/client.ts";
 import { codeOf } from "../../../support/network.ts";
