@@ -120,7 +120,7 @@ else {
   );
 }
 
-test(
+test.slow(
   "the guide to the simulator shows what it prints",
   async () => {
     const [shown = ""] = blocksOf("src/guides/how-to/run-the-simulator.md", "console");

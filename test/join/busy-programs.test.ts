@@ -45,7 +45,8 @@ function leaderOf({ leader }: Programs): Program {
 }
 
 for (const [name, { nodes = 3, blocks, roundTripMs = 0, flushMs, leaderFailure }] of Object.entries(CONDITIONS)) {
-  test(`no process loses what it holds, and there is no needless election, with ${name}`, async () => {
+  const add = blocks === BACK_TO_BACK || leaderFailure === "power failure" ? test : test.slow;
+  add(`no process loses what it holds, and there is no needless election, with ${name}`, async () => {
     const programs = await Programs.start(nodes, SEED);
     const leader = leaderOf(programs);
     await programs.wait(programs.connect("client"));

@@ -148,7 +148,7 @@ test("a crash of the thread stops the node, frees its port and data directory, a
   assert.is((await node.client.get("a", LONG))?.value, "1");
 });
 
-test("on one host, a new process gets its answers while the program of the holder is blocked", async () => {
+test.slow("on one host, a new process gets its answers while the program of the holder is blocked", async () => {
   threads.isDefault = true;
   afterTest(() => {
     threads.isDefault = false;
@@ -188,7 +188,7 @@ test("a node that can't have a thread runs on that of its program, unless `threa
   }
 });
 
-test("a thread has the secrets and the heap limit of its process, loads none of its modules, and ends with it", async () => {
+test.slow("a thread has the secrets and the heap limit of its process, loads none of its modules, and ends with it", async () => {
   const { thread: _, ...options } = await createOptions();
   const log = (text: string): string =>
     `--import=data:text/javascript,(await(import('node:fs'))).writeSync(1,'${text},')`;
@@ -214,7 +214,7 @@ test("a thread has the secrets and the heap limit of its process, loads none of 
   else assert.match(output, /^true,426,/);
 });
 
-test.skipIf(IS_WINDOWS ? "Windows has no /dev/stdin" : null)("the file of the secret may be a pipe", async () => {
+test.skipIf(IS_WINDOWS ? "Windows has no /dev/stdin" : null).slow("the file of the secret may be a pipe", async () => {
   const program = `import { join } from "${SOURCES}index.ts";
     const node = await join(${JSON.stringify(await createOptions())});
     await node.client.put("a", "1", { timeoutMs: 60_000 });

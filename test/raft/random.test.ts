@@ -37,14 +37,14 @@ import {
 const test = suite("raft: random");
 
 const STEPS = 1000;
-const { SEED, RUNS = IS_QUICK_RUN ? "15" : "300" } = process.env;
+const { SEED, RUNS = IS_QUICK_RUN ? "10" : "300" } = process.env;
 const seeds = SEED === undefined ? Array.from({ length: Number(RUNS) }, (_, i) => i + 1) : [Number(SEED)];
 
 /** With at least this many runs, each kind of fault must have occurred. */
 const MIN_COVERAGE_RUNS = 200;
 
 /** The number of runs in which every step is repeated. */
-const REPEATED_RUNS = 10;
+const REPEATED_RUNS = IS_QUICK_RUN ? 2 : 10;
 
 /** Small limits, so that all of them are reached. */
 const SETTINGS: RaftSettings = { maxAppendBytes: 700, maxAppendsInFlight: 2, maxLogCacheBytes: 900 };

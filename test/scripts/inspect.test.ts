@@ -61,7 +61,7 @@ test("inspect prints the content of a data directory, and changes nothing in it"
   assert.equal(contents(), before);
 });
 
-test("inspect prints the content of a backup, or the offset of its damage", async () => {
+test.slow("inspect prints the content of a backup, or the offset of its damage", async () => {
   const folder = await dataOf();
   const file = path.join(folder, "a.backup");
   const store = await SnapshotStore.open(realEnvironment.disk, folder, { salt: clusterSaltOf({ cluster: "demo" }) });
@@ -187,7 +187,7 @@ test.slow("inspect says that a backup and a snapshot lack a payload that was dam
   }),
 );
 
-test("inspect prints one line for an invalid argument, and exits with 1", async () => {
+test.slow("inspect prints one line for an invalid argument, and exits with 1", async () => {
   for (const [args, message] of [
     [[], /^INVALID_ARGUMENT Missing required argument 'path'/],
     [["a", "b"], /^INVALID_ARGUMENT Too many arguments/],

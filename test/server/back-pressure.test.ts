@@ -150,7 +150,7 @@ test("a connection with as many or as large reads as it may have does not block 
     { maxLinkReads: 4, maxLinkReadBytes: 100 * KiB },
   ));
 
-test("the calls of one client succeed while another one floods the leader", () =>
+test.virtual.slow("the calls of one client succeed while another one floods the leader", () =>
   withNodes(
     1,
     async (cluster) => {

@@ -182,7 +182,8 @@ async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
 }
 
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
-  test(`each committed job is added once and before every later call, and no other job: seed ${seed}`, (host) =>
+  const addTest = seed === FIRST_SEED ? test : test.virtual.slow;
+  addTest(`each committed job is added once and before every later call, and no other job: seed ${seed}`, (host) =>
     simulate(host, new Prng(seed)));
 }
 

@@ -39,7 +39,8 @@ function createCluster(host: VirtualHost) {
 const add = ({ client }: ClusterNode): Promise<number> => client.counter("calls").add(1, LONG_TIMEOUT);
 
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
-  test(`nothing acknowledged is lost unnoticed, and no lock has two holders: seed ${seed}`, (host) =>
+  const addTest = seed === FIRST_SEED ? test : test.virtual.slow;
+  addTest(`nothing acknowledged is lost unnoticed, and no lock has two holders: seed ${seed}`, (host) =>
     simulate(host, new Prng(seed)));
 }
 

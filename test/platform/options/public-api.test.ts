@@ -235,7 +235,7 @@ for (const [mistake, options, message] of [
 }
 
 if (!("Deno" in globalThis || "Bun" in globalThis)) {
-  test(
+  test.slow(
     "this file calls every public function that takes options",
     async () => {
       const { findParameters } = await import("./parameters.ts");

@@ -117,7 +117,7 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
 };
 
 for (const [name, run] of Object.entries(tests)) {
-  if (runtime === "node") test(name, run);
+  if (runtime === "node") test.slow(name, run);
   else test.skip(name, "this runtime can't be asked to collect garbage");
 }
 test.run();

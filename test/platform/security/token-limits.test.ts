@@ -180,7 +180,7 @@ test.virtual(
   }),
 );
 
-test.virtual(
+test.virtual.slow(
   "the clients of one user that together exceed its rate all get their turn",
   withUsers(async ({ connect }) => {
     const clients = await Promise.all(Array.from({ length: 20 }, () => connect({ secret: EVE })));

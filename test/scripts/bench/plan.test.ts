@@ -77,7 +77,7 @@ for (const [script, args, message] of [
   ["bench.ts", ["--save", "/"], /^INVALID_ARGUMENT --save: \/ is a folder.*\n$/],
   ["bench.ts", ["--bogus"], /^INVALID_ARGUMENT .*--bogus.*--help.*\n$/],
 ] as const) {
-  test(`a script reports a mistake on one line, and exits with 1: ${script} ${args.join(" ")}`, () => {
+  test.slow(`a script reports a mistake on one line, and exits with 1: ${script} ${args.join(" ")}`, () => {
     const [command, rest] = scriptCommand(script);
     const env = { ...process.env, NO_COLOR: "1" };
     const { status, stdout, stderr } = spawnSync(command, [...rest, ...args], { encoding: "utf8", env });

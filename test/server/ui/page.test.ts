@@ -4,7 +4,7 @@
 
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
-import { buildPage } from "../../../src/server/ui/build-page.ts";
+import { getPage } from "../../../src/server/ui/page.ts";
 import { getUiHeaders } from "../../../src/transport/mailbox/pages.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
 import { suite } from "../../support/suite.ts";
@@ -15,22 +15,22 @@ const PAGE_URL = "http://n2/ui";
 const MAX_BYTES = 50_000;
 
 test("the page is one small document that loads nothing else", async () => {
-  const page = await buildPage();
+  const page = await getPage();
   assert.ok(gzipSync(page).length < MAX_BYTES, `${gzipSync(page).length} bytes`);
   assert.not.match(page, /<link rel="stylesheet"|<script[^>]* src=/);
   assert.is(page.match(/<\/script/g)?.length, 1);
 });
 
 test("the page contains the production build of lit-html", async () => {
-  assert.not((await buildPage()).includes("Lit is in dev mode"));
+  assert.not((await getPage()).includes("Lit is in dev mode"));
 });
 
 const inBrowser = (name: string, body: () => Promise<void>): void =>
-  NO_BROWSER === null ? test(name, body) : test.skip(name, NO_BROWSER);
+  NO_BROWSER === null ? test.slow(name, body) : test.skip(name, NO_BROWSER);
 
 inBrowser("the page shows the cluster without the node that is down, and its past", () =>
   withBrowser(async (browser) => {
-    const html = await buildPage();
+    const html = await getPage();
     const page = await browser.newPage();
     const errors: string[] = [];
     page.on("pageerror", ({ message }) => errors.push(message));
@@ -86,7 +86,7 @@ const HIDDEN_TAB = `{
 
 inBrowser("only the Cluster tab shows the past, says so, and does not replay what a hidden tab has missed", () =>
   withBrowser(async (browser) => {
-    const html = await buildPage();
+    const html = await getPage();
     const page = await browser.newPage();
     await page.addInitScript(HIDDEN_TAB);
     let hiddenAtMs: number | undefined;
@@ -179,7 +179,7 @@ function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
 
 inBrowser("names and values from a cluster or a recording never become elements, styles or requests", () =>
   withBrowser(async (browser) => {
-    const html = await buildPage();
+    const html = await getPage();
     const page = await browser.newPage();
     const unexpected: string[] = [];
     page.on("pageerror", ({ message }) => unexpected.push(message));
@@ -232,7 +232,7 @@ const INJECTED = `<script>ran.push("script")</script><svg onload="ran.push('hand
 
 inBrowser("the policy in the header, and that in a saved page, each block injected scripts and styles", () =>
   withBrowser(async (browser) => {
-    const html = await buildPage();
+    const html = await getPage();
     const withoutPolicy = html.replace(/<meta http-equiv[^>]*>/, "");
     const effectsOf = async (document: string, headers: Record<string, string>): Promise<string[]> => {
       const page = await browser.newPage();

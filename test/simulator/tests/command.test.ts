@@ -97,7 +97,7 @@ test.slow("an unhandled promise rejection is a violation", async () => {
   assert.is((await simulateWithRejections({ seed: 1, events: 1_000 })).violation, null, "the next run is not affected");
 });
 
-test("an invalid argument prints one line, and exits with 1", () => {
+test.slow("an invalid argument prints one line, and exits with 1", () => {
   for (const args of [
     ["--seed", "x"],
     ["--sed", "1"],
@@ -161,11 +161,11 @@ for (const [line, option] of [
   });
 }
 
-for (const [add, args] of [
-  [test.skipIf(NO_SIGNALS), ["--minutes", "1"]],
-  [test.skipIf(NO_SIGNALS).slow, ["--seed", "1", "--events", "100000000"]],
-] as const) {
-  add(`Ctrl-C prints the summary, and exits with 130: ${args.join(" ")}`, async () => {
+for (const args of [
+  ["--minutes", "1"],
+  ["--seed", "1", "--events", "100000000"],
+]) {
+  test.skipIf(NO_SIGNALS).slow(`Ctrl-C prints the summary, and exits with 130: ${args.join(" ")}`, async () => {
     // Until the process has installed its signal handler, the signal ends it with another code.
     for (const waitMs of [1_500, 5_000, 30_000]) {
       const running = new Running(command, [...script, ...args, "--json"]);

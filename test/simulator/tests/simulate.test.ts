@@ -33,7 +33,7 @@ const getName = ({ seed, profile, nodes, events }: SimulationOptions): string =>
   `seed ${seed}, ${profile}, ${nodes ?? "3 or 5"} nodes, ${events} events`;
 
 for (const run of RUNS) {
-  const add = run.events === 2_000 ? test : test.slow;
+  const add = run.profile === "faulty" ? test : test.slow;
   add(`a run has the same trace when it is repeated with its own features and faults: ${getName(run)}`, async () => {
     const { hash, features, faultKinds, faults } = await trace(run);
     assert.is((await trace({ ...run, features, faultKinds, faults })).hash, hash);

@@ -275,7 +275,7 @@ for (const [args, message] of [
     "Option '--every <time>' argument '6' is invalid. Use a time such as 30m, 6h or 1d. See --help.",
   ],
 ] as const) {
-  test(`a mistake is reported: ${args.join(" ")}`, async () => {
+  test.slow(`a mistake is reported: ${args.join(" ")}`, async () => {
     const [runtime, script] = scriptCommand("conclave.ts");
     const running = new Running(runtime, [...script, "backup", ...args]);
     assert.is((await running.exited).code, 1);

@@ -61,7 +61,7 @@ for (const name of COMMAND_NAMES) {
   });
 }
 
-test("`bootstrap` prepares a data directory once", () =>
+test.slow("`bootstrap` prepares a data directory once", () =>
   inFolder((folder) => {
     const config = path.join(folder, "cluster.config.json");
     writeFileSync(config, JSON.stringify({ cluster: "shop", nodes: [{ id: "n1", url: "ws://127.0.0.1:7101" }] }));
@@ -108,7 +108,7 @@ test("a mistake is reported on one line, with exit code 1", () => {
   });
 });
 
-test("a short option is not taken for the value of the option before it", () =>
+test.slow("a short option is not taken for the value of the option before it", () =>
   inFolder((folder) => {
     const { errors } = runScript("conclave.ts", ["init", "docker", "--out", "-h"], folder);
     assert.is(errors, "INVALID_ARGUMENT Option '--out <dir>' argument missing. See --help.\n");
@@ -155,7 +155,7 @@ test.slow("a command loads no other command", () => {
   assert.not.match(stderr, /cli\/start\.ts/);
 });
 
-test("inspect shows the data of a node", () =>
+test.slow("inspect shows the data of a node", () =>
   inFolder(async (folder) => {
     const own = path.join(folder, "n1");
     mkdirSync(own);

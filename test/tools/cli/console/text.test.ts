@@ -15,11 +15,11 @@ import { suite } from "../../../support/suite.ts";
 const scratch = path.join(import.meta.dirname, "..", "..", "..", "..", ".conclave");
 mkdirSync(scratch, { recursive: true });
 const folder = mkdtempSync(path.join(scratch, "colours-"));
-const script = path.join(folder, "print.ts");
-const consoleUrl = new URL("../../../../src/tools/cli/console/index.ts", import.meta.url).href;
+const script = path.join(folder, "print.mjs");
+const textUrl = new URL("../../../../src/tools/cli/console/text.ts", import.meta.url).href;
 writeFileSync(
   script,
-  `import { colourOf, colours } from "${consoleUrl}";\nconsole.log(colours.red("bad") + colourOf("n1")("n1"));\n`,
+  `import { colourOf, colours } from "${textUrl}";\nconsole.log(colours.red("bad") + colourOf("n1")("n1"));\n`,
 );
 
 /** The output of a script that prints in colour, without a terminal. */
