@@ -163,7 +163,7 @@ test.slow("writes continue while the directory stops and restarts", () =>
   }),
 );
 
-test.slow("without the directory, clients find the next leader through the nodes", () =>
+test.full("without the directory, clients find the next leader through the nodes", () =>
   withCluster(3, async (cluster) => {
     const client = await cluster.client();
     await client.put("k", "1");
@@ -175,7 +175,7 @@ test.slow("without the directory, clients find the next leader through the nodes
   }),
 );
 
-test.slow("a leader that is paused for longer than the election timeout follows the new leader when it continues", () =>
+test.full("a leader that is paused for longer than the election timeout follows the new leader when it continues", () =>
   withCluster(3, async (cluster) => {
     const client = await cluster.client();
     await client.put("k", "1");
@@ -219,7 +219,7 @@ test.slow("a leader that receives SIGTERM transfers its leadership before it sto
   ),
 );
 
-test.slow("a restarted node catches up without causing an election", () =>
+test.full("a restarted node catches up without causing an election", () =>
   withCluster(
     3,
     async (cluster) => {
@@ -239,7 +239,7 @@ test.slow("a restarted node catches up without causing an election", () =>
   ),
 );
 
-test.slow("a node that has lost its data joins again under the same name, and receives all data", () =>
+test.full("a node that has lost its data joins again under the same name, and receives all data", () =>
   withCluster(3, async (cluster) => {
     const client = await cluster.client();
     await client.put("k", "1");
@@ -261,7 +261,7 @@ test.slow("a node that has lost its data joins again under the same name, and re
 
 const wipe = (cluster: Cluster, id: string): void => rmSync(path.join(cluster.dataDir, id), { recursive: true });
 
-test.slow(
+test.full(
   "a command that is retried across ten failovers is applied once",
   () =>
     withCluster(3, async (cluster) => {

@@ -36,7 +36,7 @@ test.slow(
   { timeoutMs: 60_000 },
 );
 
-test.slow(
+test.full(
   "no call fails while all nodes are replaced, one after the other",
   () =>
     withCluster(3, (cluster) =>
@@ -105,7 +105,7 @@ test.slow("after the leader is removed, its process stops, and another node lead
   }),
 );
 
-test.slow("a node that restarts with a new address remains a member, and the others learn the address", () =>
+test.full("a node that restarts with a new address remains a member, and the others learn the address", () =>
   withCluster(
     3,
     async (cluster) => {
@@ -131,7 +131,7 @@ const KEYS = Number(process.env["CONCLAVE_TEST_KEYS"] ?? 40_000);
 /** The log is smaller than the store, so that a new node needs a snapshot. */
 const SMALL_LOG = { limits: { maxLogBytes: KEYS * 100 } };
 
-test.slow(
+test.full(
   "a new node receives a large store as a snapshot while clients write",
   () =>
     withCluster(

@@ -120,7 +120,7 @@ for (const [shape, hasDatabase] of [
     await script.end();
   });
 
-  test.slow(
+  (hasDatabase ? test.full : test.slow)(
     `${shape}: commands work while the program is stopped, hand the node to it, and create no cluster`,
     async () => {
       const { start, startCommand, runCommand, hasCreated, folder } = await createProject(hasDatabase);

@@ -7,7 +7,7 @@
 
 import * as assert from "uvu/assert";
 import { Prng } from "../simulator/engine/prng.ts";
-import { suite } from "../support/suite.ts";
+import { IS_FULL_RUN, suite } from "../support/suite.ts";
 import { sleep, type VirtualHost } from "../support/virtual-time.ts";
 import { simulate } from "./short-lived/random.ts";
 import { OneHost, type Shape, withPostgres } from "./short-lived/shapes.ts";
@@ -16,7 +16,7 @@ const test = suite("join: short-lived processes");
 process.removeAllListeners("warning");
 
 const FIRST_SEED = Number(process.env["CONCLAVE_TEST_SEED"] ?? 1);
-const SEEDS = Number(process.env["SEEDS"] ?? 3);
+const SEEDS = Number(process.env["SEEDS"] ?? (IS_FULL_RUN ? 3 : 1));
 const LIMIT = { timeoutMs: 1_000_000 };
 
 const SHAPES: Record<string, (host: VirtualHost, prng: Prng) => Shape> = {

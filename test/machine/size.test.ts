@@ -102,6 +102,8 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   dictionaries: (i) => thing(i, Object.fromEntries(Array.from({ length: 40 }, (_, k) => [`key ${i} ${k}`, k]))),
   "objects with keys of their own": (i) => thing(i, { [`user ${i}`]: 1, [`group ${i}`]: 2 }),
 };
+/** The floods that run before the full tier. */
+const SAMPLE = ["tiny keys", "large values", "jobs", "flows of jobs", "saved actors", "small objects"];
 
 const hasV8 = !("Bun" in globalThis);
 if (hasV8) setFlagsFromString("--expose-gc");
@@ -144,7 +146,8 @@ async function fill(
 if (!hasV8) test.skip("values take about as much memory as estimated", "the estimates are those of V8");
 
 for (const [name, commandOf] of hasV8 ? Object.entries(FLOODS) : []) {
-  test.slow(`${name} take about as much memory as estimated, also after a snapshot`, async () => {
+  const addTest = SAMPLE.includes(name) ? test.slow : test.full;
+  addTest(`${name} take about as much memory as estimated, also after a snapshot`, async () => {
     const [first, second] = [newState(), newState()];
     await fill(newState(), commandOf, WARM_UP_BYTES);
     const start = await getMemory();

@@ -6,7 +6,7 @@
 // @node-only
 // @own-process: it replaces `Date`.
 
-import { suite } from "../../support/suite.ts";
+import { IS_FULL_RUN, suite } from "../../support/suite.ts";
 import type { Backends } from "./comparison/backends.ts";
 import type { Call } from "./comparison/sequence.ts";
 import type { Topic } from "./comparison/side.ts";
@@ -14,7 +14,7 @@ import type { Topic } from "./comparison/side.ts";
 const test = suite("BullMQ on Conclave and on Redis");
 
 const FIRST_SEED = Number(process.env["SEED"] ?? 1);
-const SEEDS = Number(process.env["SEEDS"] ?? 6);
+const SEEDS = Number(process.env["SEEDS"] ?? (IS_FULL_RUN ? 6 : 2));
 
 const SUBJECTS: Readonly<Record<string, readonly Topic[]>> = {
   "changing and reading jobs": ["edits"],

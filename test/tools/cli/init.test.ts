@@ -123,7 +123,7 @@ function podAfterFirstStart(): Pod {
   return find(parseYaml(text), "StatefulSet").spec.template.spec;
 }
 
-test.slow(
+test.full(
   "the pods of the StatefulSet start at once, are updated and added while the cluster runs, and restore a backup of the CronJob",
   async () => {
     const objects = parseYaml(textOf("kubernetes.yaml"));
