@@ -11,6 +11,7 @@
  * - `--list` prints the selected files, and runs nothing.
  */
 
+import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { parseArgs } from "node:util";
@@ -51,9 +52,14 @@ const files = findTestFiles()
   .filter((file) => !values["slow-only"] || doesMoreInFull(file))
   .sort((a, b) => Number(b.tags.has("long")) - Number(a.tags.has("long")) || a.name.localeCompare(b.name));
 
+/** The test files share this folder, so that the package is not built for each of them. */
+const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-tests-"));
+process.once("exit", () => rmSync(folder, { recursive: true, force: true }));
+
 const environment = {
   ...process.env,
   FORCE_COLOR: "0",
+  CONCLAVE_TEST_FOLDER: folder,
   // Loading the sources takes Node 0.6 s of CPU time without this cache, and 0.2 s with it. Scripts share it.
   NODE_COMPILE_CACHE: path.join(import.meta.dirname, "..", "node_modules", ".cache", "conclave"),
 };

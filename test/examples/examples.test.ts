@@ -228,12 +228,9 @@ if (skipReason !== null) {
   test.after(removeAll);
 }
 
-let built: Promise<string> | null = null;
-
 /** Builds the package once, and returns the folder of the examples in it. */
 async function builtExamples(): Promise<string> {
-  built ??= build();
-  return path.join(await built, "..", "scripts", "examples");
+  return path.join(await build(), "..", "scripts", "examples");
 }
 
 async function chat(browser: Browser): Promise<void> {

@@ -188,12 +188,14 @@ test("a node that can't have a thread runs on that of its program, unless `threa
   }
 });
 
-test.slow("a thread has the secrets and the heap limit of its process, loads none of its modules, and ends with it", async () => {
-  const { thread: _, ...options } = await createOptions();
-  const log = (text: string): string =>
-    `--import=data:text/javascript,(await(import('node:fs'))).writeSync(1,'${text},')`;
-  const output = runBlocking(
-    `import { Worker } from "node:worker_threads";
+test.slow(
+  "a thread has the secrets and the heap limit of its process, loads none of its modules, and ends with it",
+  async () => {
+    const { thread: _, ...options } = await createOptions();
+    const log = (text: string): string =>
+      `--import=data:text/javascript,(await(import('node:fs'))).writeSync(1,'${text},')`;
+    const output = runBlocking(
+      `import { Worker } from "node:worker_threads";
     import { join } from "${SOURCES}index.ts";
     const { postMessage } = Worker.prototype;
     let hasThread = false;
@@ -204,15 +206,16 @@ test.slow("a thread has the secrets and the heap limit of its process, loads non
     const { status } = await fetch("${options.url.replace("ws:", "http:")}/metrics");
     console.log([hasThread, status, node.status().quotaBytes].join());
     process.exit();`,
-    [log("flag")],
-    {
-      CONCLAVE_SECRET: createSecret(),
-      NODE_OPTIONS: runtime === "node" ? `${log("variable")} --max-old-space-size=64` : "",
-    },
-  );
-  if (runtime === "node") assert.is(output, "variable,flag,true,426,10485760\n");
-  else assert.match(output, /^true,426,/);
-});
+      [log("flag")],
+      {
+        CONCLAVE_SECRET: createSecret(),
+        NODE_OPTIONS: runtime === "node" ? `${log("variable")} --max-old-space-size=64` : "",
+      },
+    );
+    if (runtime === "node") assert.is(output, "variable,flag,true,426,10485760\n");
+    else assert.match(output, /^true,426,/);
+  },
+);
 
 test.skipIf(IS_WINDOWS ? "Windows has no /dev/stdin" : null).slow("the file of the secret may be a pipe", async () => {
   const program = `import { join } from "${SOURCES}index.ts";

@@ -7,7 +7,7 @@
 
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { globSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
@@ -16,8 +16,8 @@ import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { PROJECT, Running } from "../end-to-end/cluster.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
-import { ENDING_PROGRAM, fromSources } from "./from-sources.ts";
-import { SKIP_REASON } from "./packed.ts";
+import { ENDING_PROGRAM } from "./from-sources.ts";
+import { build, removeAll, SKIP_REASON } from "./packed.ts";
 
 const test = suite("package: guides");
 
@@ -285,10 +285,7 @@ test("every JavaScript program in a guide is tested", () => {
 });
 
 if (SKIP_REASON === null) {
-  // In the project, so that the programs find its packages.
-  mkdirSync(path.join(PROJECT, ".conclave"), { recursive: true });
-  const folder = mkdtempSync(path.join(PROJECT, ".conclave", "guides-"));
-  test.after(() => rmSync(folder, { recursive: true, force: true }));
+  test.after(removeAll);
 
   for (const [guide, programs] of Object.entries(PROGRAMS)) {
     const blocks = programsOf(guide);
@@ -303,8 +300,9 @@ if (SKIP_REASON === null) {
         async () => {
           const code = blocks.find((block) => block.startsWith(begin));
           assert.ok(code, "the guide has this program");
+          // Beside the built package, which loads much faster than the sources, and finds the project's packages.
+          const cwd = mkdtempSync(path.join(await build(), "..", "program-"));
           const [port] = await freePorts(1);
-          const cwd = mkdtempSync(path.join(folder, "program-"));
           if (code.includes("cert.pem")) createCertificate(cwd);
           const etcd = code.includes(":2379") ? await startEtcd(code, cwd) : null;
           const program = `${before}\n${code}\n${after}\nconsole.log("ready");`
@@ -314,7 +312,7 @@ if (SKIP_REASON === null) {
             .replaceAll("wss://example.org", `ws://127.0.0.1:${port}`)
             .replaceAll('fetch("/', `fetch("http://127.0.0.1:${port}/`);
           const file = path.join(cwd, "program.mjs");
-          writeFileSync(file, fromSources(`process.chdir(import.meta.dirname);\n${program}`));
+          writeFileSync(file, `process.chdir(import.meta.dirname);\n${program}`);
           await using database = program.includes("DATABASE_URL") ? await PostgresServer.start() : null;
           // The search for the data of a project ends at the home folder.
           const env = { HOME: cwd, USERPROFILE: cwd, ...(database === null ? {} : { DATABASE_URL: database.url }) };
@@ -330,6 +328,7 @@ if (SKIP_REASON === null) {
             await etcd?.close();
           }
         },
+        { timeoutMs: 600_000 }, // The first test builds the package.
       );
     }
   }

@@ -1,7 +1,18 @@
 /** Builds, packs and installs the package in temporary folders. */
 
 import { spawn } from "node:child_process";
-import { cpSync, globSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { rename } from "node:fs/promises";
 import * as os from "node:os";
 import * as path from "node:path";
 import { IS_QUICK_RUN } from "../support/suite.ts";
@@ -73,8 +84,8 @@ export const npmInstall = (project: string, packages: readonly string[]): Promis
 const SOURCES = ["scripts", "src", "package.json", "package-lock.json", "jsr.json", "tsconfig.json", ".gitignore"];
 
 /** Copies all that the package is made from. @returns the folder of the copy */
-export function copySources(folderName: string): string {
-  const copy = path.join(rootFolder(), folderName);
+export function copySources(folderName: string, parent = rootFolder()): string {
+  const copy = path.join(parent, folderName);
   mkdirSync(copy);
   for (const name of [...SOURCES, "LICENSE", ...globSync(["*.md", ".github/*.md", "test/**/*.md"], { cwd: PROJECT })]) {
     cpSync(path.join(PROJECT, name), path.join(copy, name), { recursive: true });
@@ -82,18 +93,32 @@ export function copySources(folderName: string): string {
   return copy;
 }
 
-/** Copies the project, so that the build does not disturb other tests. @returns the folder of the copy */
-function copyProject(): string {
-  const copy = copySources("copy");
-  symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"));
-  return copy;
+/** Runs `npm pack` in a copy of the project, so that the build does not disturb other tests. @returns that copy */
+async function packCopy(): Promise<string> {
+  // All test files of a run use the first copy that is finished: see test/run.ts.
+  const parent = process.env["CONCLAVE_TEST_FOLDER"] ?? rootFolder();
+  const finished = path.join(parent, "packed");
+  if (!existsSync(finished)) {
+    const copy = copySources("copy", mkdtempSync(path.join(parent, "packing-")));
+    symlinkSync(path.join(PROJECT, "node_modules"), path.join(copy, "node_modules"));
+    await run("npm", ["pack"], copy);
+    await rename(copy, finished).catch((error: unknown) => existsSync(finished) || Promise.reject(error));
+  }
+  return finished;
 }
 
-/** Builds the package. @returns the path of dist/ */
+let packed: Promise<string> | null = null;
+
+/** Builds the package once. @returns the path of dist/ */
 export async function build(): Promise<string> {
-  const copy = copyProject();
-  await run("npm", ["run", "build"], copy);
-  return path.join(copy, "dist");
+  packed ??= packCopy();
+  return path.join(await packed, "dist");
+}
+
+/** Builds and packs the package once. @returns the path of the tarball */
+export async function pack(): Promise<string> {
+  const copy = path.dirname(await build());
+  return path.join(copy, readdirSync(copy).find((file) => file.endsWith(".tgz")) ?? "");
 }
 
 export interface Installed {
@@ -101,17 +126,6 @@ export interface Installed {
   readonly project: string;
   /** The folder of the installed package. */
   readonly package: string;
-}
-
-let packed: Promise<string> | null = null;
-
-/** Runs `npm pack`, which builds the package, once in this process. @returns the path of the tarball */
-export function pack(): Promise<string> {
-  packed ??= run("npm", ["pack", "--pack-destination", rootFolder()], copyProject()).then(() => {
-    const [name = ""] = readdirSync(rootFolder()).filter((file) => file.endsWith(".tgz"));
-    return path.join(rootFolder(), name);
-  });
-  return packed;
 }
 
 /** Installs the packed package into an empty project. */

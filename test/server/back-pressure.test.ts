@@ -175,7 +175,8 @@ test.virtual.slow("the calls of one client succeed while another one floods the 
       assert.ok(rejections > 0, "no command was rejected");
     },
     { limits: { maxLinkProposals: 32, maxSessionWindow: 4_096 } },
-  ));
+  ),
+);
 
 test("if no disk is fast enough, the commands that wait are limited, and the others are rejected at once", () =>
   withLeader(

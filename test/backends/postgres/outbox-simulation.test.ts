@@ -184,7 +184,8 @@ async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
   const addTest = seed === FIRST_SEED ? test : test.virtual.slow;
   addTest(`each committed job is added once and before every later call, and no other job: seed ${seed}`, (host) =>
-    simulate(host, new Prng(seed)));
+    simulate(host, new Prng(seed)),
+  );
 }
 
 test("an idle cluster reads the outbox once a second, and a mover that is woken reads it at once", async (host) => {

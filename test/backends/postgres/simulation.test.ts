@@ -41,7 +41,8 @@ const add = ({ client }: ClusterNode): Promise<number> => client.counter("calls"
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
   const addTest = seed === FIRST_SEED ? test : test.virtual.slow;
   addTest(`nothing acknowledged is lost unnoticed, and no lock has two holders: seed ${seed}`, (host) =>
-    simulate(host, new Prng(seed)));
+    simulate(host, new Prng(seed)),
+  );
 }
 
 test("a replica takes over at once after a close, 1 s after a crash, and 3 s after the holder is cut off", async (host) => {

@@ -74,7 +74,8 @@ test.slow("`bootstrap` prepares a data directory once", () =>
     const second = bootstrap("--id", "n1");
     assert.is(second.code, 1);
     assert.match(second.errors, /^INVALID_ARGUMENT .* has data of a cluster already/);
-  }));
+  }),
+);
 
 test.slow("each script is a command with the same options", () => {
   for (const [file, name] of [
@@ -113,7 +114,8 @@ test.slow("a short option is not taken for the value of the option before it", (
     const { errors } = runScript("conclave.ts", ["init", "docker", "--out", "-h"], folder);
     assert.is(errors, "INVALID_ARGUMENT Option '--out <dir>' argument missing. See --help.\n");
     assert.equal(readdirSync(folder), []);
-  }));
+  }),
+);
 
 for (const [args, message] of [
   [["help", "nod"], "Unknown command 'nod'. Did you mean node?"],
@@ -167,7 +169,8 @@ test.slow("inspect shows the data of a node", () =>
     assert.equal([code, errors], [0, ""]);
     assert.match(output, /^n1 of cluster "demo", .*^No damage found\.$/ms);
     assert.equal(runScript("inspect.ts", [folder]).output, output);
-  }));
+  }),
+);
 
 test.slow("client runs a command in the cluster of a configuration or of a URL", () =>
   withNodes(3, async (cluster) => {
