@@ -115,7 +115,7 @@ test("an entry has up to 1,024 commands of the store, and up to 128 of another m
   assert.is(await entriesOf(500, work), 4);
 });
 
-test("a thousand handles cost as many entries as one, and many clients share entries", async () => {
+test.virtual.slow("a thousand handles cost as many entries as one, and many clients share entries", async () => {
   await using cluster = await createCluster();
   const { client } = cluster;
   await join(client, "ann", 3_000);

@@ -130,7 +130,7 @@ test.virtual(
   }),
 );
 
-test.virtual(
+test.virtual.slow(
   "a backlog reaches a new member, a forced cluster, and a cluster that restores its backup",
   withHosts(async (hosts) => {
     const events = await start(hosts, ["n1"]);
@@ -217,7 +217,7 @@ test.virtual.slow(
   }),
 );
 
-test.virtual(
+test.virtual.slow(
   "at the disk quota, push fails with a remedy, other queues and keys go on, and workers drain the queue",
   withHosts(async (hosts) => {
     const events = await start(hosts, ["n1"], { diskQuotaBytes: 4 * MiB });

@@ -151,7 +151,7 @@ for (const flooder of ["/", "notes/", "queues/mail", "actors/page"]) {
   );
 }
 
-test.virtual(
+test.virtual.slow(
   "with a state above its quota, jobs finish, and locks, leases, timers and actors that do not grow go on",
   withHosts(async (hosts) => {
     let client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
