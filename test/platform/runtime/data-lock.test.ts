@@ -14,7 +14,7 @@ import { hasCode } from "../../../src/platform/errors.ts";
 import { lockFolder } from "../../../src/platform/runtime/disk/data-lock.ts";
 import { claimOwnership, type Owner } from "../../../src/platform/runtime/disk/data-lock-owner.ts";
 import { asPlatform, IS_WINDOWS, NO_SHELL, NO_SIGNALS } from "../../support/platform.ts";
-import { suite } from "../../support/suite.ts";
+import { runs, suite } from "../../support/suite.ts";
 import { codeOf } from "./code-of.ts";
 
 const test = suite("runtime: data lock");
@@ -310,7 +310,7 @@ test("only one of several simultaneous calls takes over a stale lock", async () 
   const gone = await startHolder(abandoned);
   await end(gone.child, "SIGKILL");
   const stale = await fs.readFile(path.join(abandoned, "lock"), "utf8");
-  for (let round = 0; round < 100; round++) {
+  for (let round = 0; round < runs(100); round++) {
     const folder = await fresh();
     await fs.writeFile(path.join(folder, "lock"), stale);
     const codes = await Promise.all(Array.from({ length: 6 }, () => codeOf(lockFolder(folder))));
