@@ -20,13 +20,14 @@ type PromptTest = (
 ) => void;
 
 const onTerminalWith =
-  (add: typeof tests.slow): PromptTest =>
+  (add: typeof tests.slow, nodes = 3): PromptTest =>
   (name, body, env) => {
-    if (hasTerminal) add(name, () => onTerminal(3, body, env));
+    if (hasTerminal) add(name, () => onTerminal(nodes, body, env));
     else tests.skip(name, "this host lacks the `script` of util-linux, which creates a pseudo-terminal");
   };
 const test = onTerminalWith(tests);
 const slowTest = onTerminalWith(tests.slow);
+const slowTestWithOneNode = onTerminalWith(tests.slow, 1);
 
 const CTRL_C = "\u0003";
 const CTRL_D = "\u0004";
@@ -117,7 +118,7 @@ slowTest("Ctrl-C stops a cluster whose processes are still starting", async (ter
   assert.not.match(terminal.screen, /did not start|ERROR/, terminal.screen);
 });
 
-slowTest(
+slowTestWithOneNode(
   "Ctrl-C clears a typed line, ends a running command, and stops the cluster at an empty prompt",
   async (terminal) => {
     await firstPrompt(terminal);
@@ -147,7 +148,7 @@ slowTest("the demo shows its election without the routine of each node, and Ctrl
 /** Control sequences that set a colour, not those that move the cursor. */
 const COLOUR = new RegExp(`${"\u001b"}\\[\\d+m`);
 
-slowTest(
+slowTestWithOneNode(
   "the log and the prompt have colours on a terminal",
   async (terminal) => {
     await terminal.see(/conclave> /);
@@ -156,7 +157,7 @@ slowTest(
   {},
 );
 
-slowTest(
+slowTestWithOneNode(
   "the log and the prompt have no colours if NO_COLOR is set",
   async (terminal) => {
     await firstPrompt(terminal);

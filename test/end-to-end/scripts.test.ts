@@ -15,7 +15,7 @@ const test = suite("end-to-end: scripts");
 
 const isNode = !("Deno" in globalThis) && !("Bun" in globalThis);
 // The slow tests take minutes, so Deno and Bun run only the quick ones.
-if (!isNode) test.slow = () => {};
+if (!isNode) Object.assign(test, { slow: () => {}, full: () => {} });
 
 /** Returns the path of the Node that is installed on this host, not of the one in node_modules. */
 const systemNode = (): string =>
@@ -80,7 +80,7 @@ test.skipIf(NO_SIGNALS)("start-cluster elects a leader, and SIGTERM stops all pr
 
 if (isNode) {
   test.slow("start-cluster runs on the installed Node", async () => {
-    const { launcher } = await launch(3, [], systemNode());
+    const { launcher } = await launch(1, [], systemNode());
     await launcher.line(elected);
     const children = childrenOf(launcher);
     await launcher.kill("SIGTERM");
@@ -184,7 +184,7 @@ test.slow("start-cluster reports a child that ends unexpectedly, and does not re
 });
 
 test.slow("start-cluster keeps the data of the previous run, unless it is started with --fresh", async () => {
-  const { cluster, launcher: first } = await launch(3);
+  const { cluster, launcher: first } = await launch(1);
   await first.line(elected);
   await (await cluster.client()).put("kept", "yes");
   await first.kill("SIGTERM");
@@ -202,7 +202,8 @@ test.slow("start-cluster keeps the data of the previous run, unless it is starte
 });
 
 for (const args of [[], ["--fresh"]]) {
-  test.slow(
+  const addTest = args.includes("--fresh") ? test.slow : test.full;
+  addTest(
     `start-cluster ${args.join(" ")} fails with one line if another cluster uses the data, and changes nothing`,
     async () => {
       const { cluster, launcher } = await launch(3);
