@@ -107,14 +107,6 @@ export class WorkQueue<T> implements Queue<T> {
     return takeNext<T>(this.#client, { queue: this.name, visibilityTimeoutMs, maxAttempts }, this.#pusher, signal);
   }
 
-  jobs(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<Job<T>> {
-    checkOptions("queue.jobs", options, SIGNAL_OPTIONS);
-    const take = (ended: AbortSignal): Promise<Job<T>> => this.take({ signal: ended });
-    return closableIterator(options.signal, async function* (ended) {
-      for (;;) yield await take(ended);
-    });
-  }
-
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment, reloads } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
@@ -193,8 +185,8 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#machine.unschedule({ queue: this.name, id }, options);
   }
 
-  async schedules(options: ReadOptions = {}): Promise<readonly Schedule[]> {
-    checkOptions("queue.schedules", options, READ_OPTIONS);
+  async getSchedules(options: ReadOptions = {}): Promise<readonly Schedule[]> {
+    checkOptions("queue.getSchedules", options, READ_OPTIONS);
     return this.#machine.schedules({ queue: this.name }, options);
   }
 
@@ -239,11 +231,6 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#inOrder(options, () => this.#machine.changeDelay(request, options));
   }
 
-  async promote(id: string | number, options: CallOptions = {}): Promise<boolean> {
-    checkOptions("queue.promote", options, CALL_OPTIONS);
-    return this.changeDelay(id, { ...options, delayMs: 0 });
-  }
-
   async changePriority(id: string | number, priority: number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.changePriority", options, CALL_OPTIONS);
     const request = { queue: this.name, id: toId(id), priority };
@@ -255,8 +242,8 @@ export class WorkQueue<T> implements Queue<T> {
     return translateRejections(this.#machine.deduplication({ queue: this.name, id: toId(id) }, options));
   }
 
-  async removeDeduplicationKey(id: string, options: CallOptions = {}): Promise<boolean> {
-    checkOptions("queue.removeDeduplicationKey", options, CALL_OPTIONS);
+  async removeDeduplicationId(id: string, options: CallOptions = {}): Promise<boolean> {
+    checkOptions("queue.removeDeduplicationId", options, CALL_OPTIONS);
     const request = { queue: this.name, id: toId(id) };
     return this.#inOrder(options, () => this.#machine.releaseDeduplication(request, options));
   }

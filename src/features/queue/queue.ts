@@ -81,8 +81,6 @@ export interface Queue<T> {
    * @throws ConclaveError `ABORTED`, `CLOSED`
    */
   take(options?: { readonly signal?: AbortSignal }): Promise<Job<T>>;
-  /** Calls `take` again and again, and yields each job, until you leave the loop. */
-  jobs(options?: { readonly signal?: AbortSignal }): AsyncIterableIterator<Job<T>>;
   /**
    * Starts a worker, which calls a function for each job until the worker is closed. The job is completed when the
    * function returns, and the attempt has failed when it throws.
@@ -150,7 +148,8 @@ export interface Queue<T> {
   schedule(id: string, data: T, options: ScheduleOptions): Promise<void>;
   /** Deletes a schedule. Jobs that it has added remain. Returns false if no schedule has this id. */
   unschedule(id: string, options?: CallOptions): Promise<boolean>;
-  schedules(options?: ReadOptions): Promise<readonly Schedule[]>;
+  /** Lists the schedules of the queue. */
+  getSchedules(options?: ReadOptions): Promise<readonly Schedule[]>;
   /**
    * Adds a failed job again at the end of its group, with all its attempts. Returns false if the queue keeps no failed
    * job with this id. Also returns false if a newer job has replaced it, or one with its deduplication id is unfinished.
@@ -188,8 +187,6 @@ export interface Queue<T> {
   updateData(id: string | number, data: T, options?: CallOptions): Promise<boolean>;
   /** Lets a waiting or delayed job wait until `at`, or for `delayMs`. Returns false if no such job has this id. */
   changeDelay(id: string | number, when: DelayOptions | DateObject): Promise<boolean>;
-  /** Ends the delay of a job, like `changeDelay(id, { delayMs: 0 })`. */
-  promote(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
    * Sets the `priority` of a job in any state. A waiting job goes behind the other jobs of its group with that
    * priority. The children that the job already has keep their priorities. Returns false if no job has this id.
@@ -206,7 +203,7 @@ export interface Queue<T> {
    * Frees a deduplication id, so that the next job with that id is added. The jobs that had the id stay, and can run at
    * the same time as the next job. Returns false if no job holds the id.
    */
-  removeDeduplicationKey(id: string, options?: CallOptions): Promise<boolean>;
+  removeDeduplicationId(id: string, options?: CallOptions): Promise<boolean>;
   /**
    * Deletes a job, and its descendants that are neither active nor finished. Removing an unfinished child makes its
    * parent fail, unless the child is optional.

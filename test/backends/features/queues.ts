@@ -43,7 +43,8 @@ export const queues: Feature = {
       const done: number[] = [];
       const end = new AbortController();
       const workers = clients.map(async (client) => {
-        for await (const job of client.queue<{ n: number }>("work").jobs({ signal: end.signal })) {
+        for (;;) {
+          const job = await client.queue<{ n: number }>("work").take({ signal: end.signal });
           done.push(job.data.n);
           await job.ack();
           if (done.length === 30) end.abort();
@@ -89,7 +90,7 @@ export const queues: Feature = {
       assert.equal([job.data, job.attempt], ["worse", 1]);
       await job.nack({ delayMs: HOUR_MS });
       assert.is((await queue.getJobCounts()).delayed, 1);
-      assert.ok(await queue.promote("2"));
+      assert.ok(await queue.changeDelay("2", { delayMs: 0 }));
       await (await queue.take()).ack();
     });
 
@@ -499,7 +500,7 @@ export const queueSchedules: Feature = {
       const job = await queue.take();
       await job.ack();
       assert.equal(
-        [job.id, (await queue.schedules())[0]?.hasEnded],
+        [job.id, (await queue.getSchedules())[0]?.hasEnded],
         [`schedule:twice:${startAt.getTime() + 70}`, true],
       );
     });
@@ -535,7 +536,7 @@ export const queueSchedules: Feature = {
       assert.equal(timesMs, [...new Set(timesMs)].sort(), "each time has one job");
       assert.ok(timesMs.every((ms) => ms % 1_000 === 0));
       const queue = clients[0].queue("work");
-      const [schedule, ...others] = await queue.schedules();
+      const [schedule, ...others] = await queue.getSchedules();
       assert.equal([schedule?.id, schedule?.timeZone, others], ["tick", "Asia/Tokyo", []]);
       assert.ok(await queue.unschedule("tick"));
       assert.is(await codeOf(queue.schedule("tick", "data", { cron: "often" })), "INVALID_ARGUMENT");

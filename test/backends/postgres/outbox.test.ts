@@ -214,7 +214,7 @@ slow("each call right after a commit finds the job, although no notification arr
     getGroups: [async (queue) => (await queue.getGroups())[0]?.id, "g"],
     remove: [(queue) => queue.remove("a"), true],
     cancel: [(queue) => queue.cancel("a"), true],
-    promote: [(queue) => queue.promote("a"), true],
+    promote: [(queue) => queue.changeDelay("a", { delayMs: 0 }), true],
     updateData: [(queue) => queue.updateData("a", 2), true],
     drain: [(queue) => queue.drain(), 1],
     id: [(queue) => queue.push(2, { id: "a" }).then(async () => (await queue.getJob("a"))?.data), 1],

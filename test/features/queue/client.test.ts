@@ -146,11 +146,6 @@ test("a client can stop waiting for a job", () =>
     await whenWaiting(queue, 1);
     end.abort();
     assert.is(await waiting, "ABORTED");
-    const jobs = b.queue("work").jobs();
-    const next = jobs.next();
-    await whenWaiting(queue, 1);
-    await jobs.return?.();
-    assert.is((await next).done, true);
     while ((await queue.status()).idleWorkers > 0) await sleep(10);
     await queue.push("data");
     assert.is((await queue.getJobCounts()).waiting, 1);

@@ -133,7 +133,7 @@ test("a retried job is a duplicate like any other: it is refused beside a simila
 test.virtual("a deduplication id names its job, and lets the next job be added when it is removed", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const queue = cluster.client.queue("q");
-  const release = async () => [await queue.getDeduplicationJobId("d"), await queue.removeDeduplicationKey("d")];
+  const release = async () => [await queue.getDeduplicationJobId("d"), await queue.removeDeduplicationId("d")];
   assert.equal(await release(), [null, false]);
   await queue.push(0, { id: "a", deduplication: { id: "d", ttlMs: 60_000 } });
   await (await queue.take()).ack();

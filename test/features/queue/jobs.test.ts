@@ -48,7 +48,7 @@ test("options are accepted as BullMQ programs give them, and a duplicate is repo
     const late = await queue.push(3, { delayMs: 1e13 + 0.5, priority: 2 ** 21, attempts: Number.POSITIVE_INFINITY });
     await (await queue.take()).nack();
     assert.equal([(await queue.getJob(7))?.state, (await queue.getJob(late))?.state], ["failed", "delayed"]);
-    assert.ok(await queue.promote(late));
+    assert.ok(await queue.changeDelay(late, { delayMs: 0 }));
     assert.is((await queue.take()).data, 3);
     assert.not(await queue.changeDelay(late, { delayMs: 5 }), "it is active");
     assert.is(await codeOf(queue.push(4, { removeOnFail: { age: 5 } as never })), "INVALID_ARGUMENT");
@@ -174,7 +174,7 @@ test("a schedule with an interval adds jobs with its options, and a repeated cal
   }
   const [firstMs = 0] = timesMs;
   assert.equal(timesMs, [firstMs, firstMs + 1_500, firstMs + 3_000]);
-  assert.equal(await queue.schedules(), [
+  assert.equal(await queue.getSchedules(), [
     { id: "tick", everyMs: 1_500, count: 3, hasEnded: false, nextAt: firstMs + 4_500 },
   ]);
   assert.is((await queue.getJobCounts()).completed, 1);

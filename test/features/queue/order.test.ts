@@ -145,9 +145,10 @@ test.virtual(
     const queue = cluster.client.queue<string>("q");
     for (const data of ["p", "q"]) await queue.push(data, { priority: 5, children: [{ data: `${data}1` }] });
     const started: string[] = [];
-    for await (const job of queue.jobs()) {
+    while (started.length < 4) {
+      const job = await queue.take();
+      started.push(job.data);
       await job.ack();
-      if (started.push(job.data) === 4) break;
     }
     assert.equal(started, ["p1", "p", "q1", "q"]);
   },

@@ -45,7 +45,7 @@ test("a delayed, an active and a failed job keep their states, and have the new 
     for (const [priority, id] of [..."dfa"].entries()) await queue.changePriority(id, priority);
     const { failed, delayed, waiting } = await queue.getJobCounts();
     assert.equal([failed, delayed, waiting], [1, 1, 1]);
-    await Promise.all([active.moveToDelayed({ delayMs: 0 }), queue.retry("f"), queue.promote("d")]);
+    await Promise.all([active.moveToDelayed({ delayMs: 0 }), queue.retry("f"), queue.changeDelay("d", { delayMs: 0 })]);
     assert.is(await runAll(queue), "dfaw");
   }));
 

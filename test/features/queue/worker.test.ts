@@ -129,7 +129,7 @@ test("a worker that starts long after the time of a schedule runs its job only i
     await sleep(dueMs - Date.now() + 61_000);
     assert.is((await queue.take()).data, "late");
     assert.equal(
-      (await queue.schedules()).map(({ nextAt }) => nextAt),
+      (await queue.getSchedules()).map(({ nextAt }) => nextAt),
       [dueMs + 3_600_000, dueMs + 3_600_000],
     );
     assert.is((await queue.getJobCounts()).waiting, 0);

@@ -80,7 +80,7 @@ const promoteJob = jobCommand({
   complete: completeJob(["delayed"]),
   done: "promoted",
   rule: "Only delayed jobs are promoted.",
-  change: (queue, id, { client, signal }) => client.queue(queue).promote(id, { signal }),
+  change: (queue, id, { client, signal }) => client.queue(queue).changeDelay(id, { delayMs: 0, signal }),
 });
 
 const cancelJob = jobCommand({
@@ -129,7 +129,7 @@ const removeSchedule: ConsoleCommand = {
   words: [2, 2],
   complete: async (words, context) => {
     if (words.length !== 2) return completeQueue(words, context);
-    return (await context.client.queue(words[0] ?? "").schedules({ signal: context.signal })).map(({ id }) => id);
+    return (await context.client.queue(words[0] ?? "").getSchedules({ signal: context.signal })).map(({ id }) => id);
   },
   run: async ({ words: [queue = "", id = ""] }, { client, signal, print }) => {
     if (!(await client.queue(queue).unschedule(id, { signal })))

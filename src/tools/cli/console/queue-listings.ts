@@ -238,7 +238,7 @@ const schedules = listingCommand({
   words: [1, 1],
   complete: completeQueue,
   read: async ({ words: [name = ""] }, context) => {
-    const found = await context.client.queue(name).schedules({ signal: context.signal });
+    const found = await context.client.queue(name).getSchedules({ signal: context.signal });
     const sorted = found.toSorted((a, b) => (a.id < b.id ? -1 : 1));
     const rows = sorted.map(({ id, cron, timeZone, everyMs, nextAt, hasEnded, count, limit }) => {
       const remove: Button = {

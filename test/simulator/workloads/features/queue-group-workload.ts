@@ -443,7 +443,7 @@ class GroupWorkload implements FeatureWorkload {
     if (model.events === events && holder !== model.holderOf(id)) {
       this.#context.report("identity-exclusive", `job ${holder} holds "${id}" instead of ${model.holderOf(id)}`);
     }
-    if (holder !== null || prng.chance(0.2)) await queue.removeDeduplicationKey(id);
+    if (holder !== null || prng.chance(0.2)) await queue.removeDeduplicationId(id);
   }
 
   async #read(worker: Worker): Promise<void> {

@@ -60,7 +60,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
     scheduled.add(name);
     const { nextMs, ...inSpring } = IN_SPRING;
     await queue.schedule("tick", null, inSpring);
-    const [listed] = await queue.schedules();
+    const [listed] = await queue.getSchedules();
     if (listed?.nextAt !== nextMs) report("schedule-exact", `"${inSpring.cron}" is due at ${listed?.nextAt}`);
     try {
       const times = worker.prng.chance(0.5) ? EVERY_TWO_SECONDS : { everyMs: INTERVAL_MS };
@@ -114,7 +114,9 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
       await queue.resume();
     };
     const takeAll = async (): Promise<void> => {
-      for await (const job of queue.jobs({ signal: abortAfter(worker, MAX_WAIT_MS) })) {
+      const signal = abortAfter(worker, MAX_WAIT_MS);
+      for (;;) {
+        const job = await queue.take({ signal });
         if (isPaused) report("queue-exact", "a paused queue gives out a job");
         if (job.data !== expected.shift() && getPassedMs() < MAX_ORDERED_MS) {
           report("queue-exact", `a queue gives out job ${job.data} of ${JSON.stringify(pushed)} too early`);
