@@ -175,7 +175,7 @@ test("the span of a job has the outcome of its attempt, and an error unless the 
     cancel: ({ id, signal }) => queue.cancel(id).then(() => whenAborted(signal)),
   };
   const find = () => exporter.getFinishedSpans().filter(({ name }) => name === "process outcomes");
-  const worker = queue.work((job) => ends[job.id]?.(job), { maxRunMs: 500, backoffMs: 60_000, onError() {} });
+  const worker = queue.work((job) => ends[job.id]?.(job), { maxRunMs: 500, backoff: 60_000, onError() {} });
   await queue.pushBulk(Object.keys(ends).map((id) => ({ id, data: null })));
   await eventually("the spans of the worker", () => find().length === 6);
   await worker.close();

@@ -40,8 +40,8 @@ export interface JobOptions {
    */
   readonly attempts?: number;
   /**
-   * The delay between attempts. A number means a fixed delay in milliseconds. Default: a delay that starts at the
-   * worker's `backoffMs`, and doubles.
+   * The delay between attempts. A number means a fixed delay in milliseconds. Default: `backoff` of the worker,
+   * which by default starts at one second, and doubles.
    */
   readonly backoff?: Backoff | number;
   /**
@@ -399,10 +399,16 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
   });
 }
 
-function toBackoff(owner: string, backoff: JobOptions["backoff"]): Backoff | undefined {
-  if (typeof backoff === "number") return { type: "fixed", delayMs: toDuration(backoff) };
-  if (backoff === undefined) return undefined;
-  checkOptions(`backoff of ${owner}`, backoff, { type: "string", delayMs: "number", jitter: "number?" });
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function toBackoff(owner: string, given: JobOptions["backoff"]): Backoff | undefined {
+  if (given === undefined) return undefined;
+  const backoff: Backoff = typeof given === "number" ? { type: "fixed", delayMs: given } : given;
+  const types = { type: ["fixed", "exponential"], delayMs: "number", jitter: "number?" } as const;
+  checkOptions(`backoff of ${owner}`, backoff, types);
+  const { type, delayMs, jitter = 0 } = backoff;
+  if (type === undefined || Number.isNaN(delayMs) || !(jitter >= 0 && jitter <= 1)) {
+    throw invalidArgument(`\`backoff\` of ${owner} needs a \`type\`, a \`delayMs\`, and a \`jitter\` from 0 to 1, if any.`);
+  }
   return withoutUndefined({ ...backoff, delayMs: toDuration(backoff.delayMs) });
 }
 

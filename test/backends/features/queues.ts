@@ -163,7 +163,7 @@ export const queues: Feature = {
           startsMs.push(performance.now());
           throw new Error(`attempt ${attempt}`);
         },
-        { backoffMs: 40, onError },
+        { backoff: { type: "exponential", delayMs: 40 }, onError },
       );
       await queue.push("data");
       await failed;
@@ -245,7 +245,7 @@ export const queues: Feature = {
           await job.extend(); // Waits for the cluster. Otherwise the end of the attempt might repeat the progress.
           if (job.attempt === 1) throw new Error("busy");
         },
-        { backoffMs: 1 },
+        { backoff: 1 },
       );
       await pushAll(a.queue<string>("work"), "data");
       await last;

@@ -80,6 +80,21 @@ test("a final `nack` causes one warning, also with `take`, by disposal, and if t
   ]);
 });
 
+test("`backoff` of a worker is the default for jobs without that option, and is checked like it", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue("backoff");
+  await using _worker = queue.work(({ attempt }) => attempt === 1 && fail(), { backoff: 5_000 });
+  const secondsOf = async (options: JobOptions): Promise<number> => {
+    const startMs = performance.now();
+    await queue.result(await queue.push(null, options));
+    return Math.round((performance.now() - startMs) / 1_000);
+  };
+  assert.equal([await secondsOf({}), await secondsOf({ backoff: 2_000 })], [5, 2]);
+  for (const backoff of [Number.NaN, { type: "linear", delayMs: 1 }, { type: "fixed", delayMs: 1, jitter: 2 }]) {
+    assert.throws(() => queue.work(fail, { backoff } as never), /backoff/);
+  }
+});
+
 test("a job gets its usual back-off if `backoff` returns undefined, and with a warning if `backoff` fails", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const warnings = collectWarnings("backoff");
@@ -88,8 +103,8 @@ test("a job gets its usual back-off if `backoff` returns undefined, and with a w
   const startsMs = answers.map((): number[] => []);
   const run = ({ data }: Job<number>): unknown => startsMs[data]?.push(performance.now()) === 1 && fail();
   const backoff = (_: unknown, { data }: Job<number>) => answers[data]?.() as number;
-  await using _worker = queue.work(run, { backoff, backoffMs: 2_000 });
-  for (const id of await queue.pushBulk(answers.map((_, data) => ({ data })))) await queue.result(id);
+  await using _worker = queue.work(run, { backoff });
+  for (const id of await queue.pushBulk(answers.map((_, data) => ({ data, backoff: 2_000 })))) await queue.result(id);
   assert.equal(
     startsMs.map(([first = 0, second = 0]) => Math.round((second - first) / 1_000)),
     [7, 2, 2, 2, 2],
@@ -167,7 +182,7 @@ test("`nack` in a worker has the worker's back-off, and `updateData` after a tim
   const run = (job: Job<unknown>) =>
     job.id === "nack" ? job.nack() : sleep(5_000).then(() => resolve(codeOf(job.updateData(1))));
   collectWarnings("q");
-  await using _worker = queue.work(run, { backoffMs: 60_000, onError() {} });
+  await using _worker = queue.work(run, { backoff: 60_000, onError() {} });
   assert.is(await promise, "TIMEOUT");
   const job = await queue.getJob("nack");
   assert.equal([job?.state, job?.attemptsMade], ["delayed", 1]);

@@ -48,7 +48,7 @@ test("a function that ignores its timeout is abandoned with a warning, and its l
       void [job.progress(1), job.updateData("late"), job.ack(), job.nack(), job.moveToDelayed({ delayMs: 1 })];
       throw new Error("late");
     };
-    const worker = queue.work(run, { maxRunMs: 3_600_000, backoffMs: 60_000, onError: (error) => errors.push(error) });
+    const worker = queue.work(run, { maxRunMs: 3_600_000, backoff: 60_000, onError: (error) => errors.push(error) });
     await queue.push("first", { id: "hung", maxRunMs: 100 });
     await queue.result(await queue.push("next"));
     await worker.close();

@@ -109,7 +109,7 @@ test("a schedule adds its job on each day, and a failed job is repeated after it
     runs.push(new Date(cluster.now()).toISOString().slice(5, 16));
     if (attempt < 3) throw new Error("not yet");
   };
-  queue.work(run, { backoffMs: 10 * MINUTE });
+  queue.work(run, { backoff: { type: "exponential", delayMs: 10 * MINUTE } });
   await queue.schedule("daily", null, { cron: "0 9 * * *", timeZone: "UTC" });
   await cluster.advanceTime(2 * DAY);
   assert.equal(runs, ["01-01T09:00", "01-01T09:10", "01-01T09:30", "01-02T09:00", "01-02T09:10", "01-02T09:30"]);

@@ -11,6 +11,7 @@ import { UnrecoverableError } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";
 
 const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
+const DOUBLING: Backoff = { type: "exponential", delayMs: 1_000 };
 
 /** A value that has made an attempt fail. */
 export interface Thrown {
@@ -47,12 +48,15 @@ export class Failures<T> {
   readonly #environment: ClientEnvironment;
   readonly #queue: string;
   readonly #options: WorkOptions<T>;
+  readonly #defaultBackoff: Backoff;
 
   /** @param options those of the worker. A job of `take` has no worker */
-  constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoffMs: 0 }) {
+  constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoff: 0 }) {
     this.#environment = environment;
     this.#queue = queue;
     this.#options = options;
+    const { backoff } = options;
+    this.#defaultBackoff = toBackoff("queue.work", typeof backoff === "function" ? undefined : backoff) ?? DOUBLING;
   }
 
   get hasOnError(): boolean {
@@ -66,16 +70,18 @@ export class Failures<T> {
   }
 
   #usualDelayMs(attempt: number, backoff: Backoff | undefined): number {
-    const { type, delayMs, jitter = 0 } = backoff ?? { type: "exponential", delayMs: this.#options.backoffMs ?? 1_000 };
+    const { type, delayMs, jitter = 0 } = backoff ?? this.#defaultBackoff;
     const doubledMs = Math.min(delayMs * 2 ** Math.min(attempt - 1, 64), MAX_DOUBLED_MS);
     const fullMs = type === "fixed" ? delayMs : Math.max(delayMs, doubledMs);
     return jitter === 0 ? fullMs : fullMs * (1 - jitter * this.#environment.random.next());
   }
 
   #askBackoff(error: unknown, job: Job<T>): number | undefined {
+    const { backoff } = this.#options;
+    if (typeof backoff !== "function") return undefined;
     let problem: string;
     try {
-      const delayMs: unknown = this.#options.backoff?.(error, job);
+      const delayMs: unknown = backoff(error, job);
       if (delayMs === undefined || (typeof delayMs === "number" && !Number.isNaN(delayMs))) return delayMs;
       Promise.resolve(delayMs).catch(() => {}); // The function might be async.
       problem = `It must return a number or undefined, not ${messageOf(delayMs)}.`;

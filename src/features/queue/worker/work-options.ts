@@ -1,23 +1,24 @@
 /** The options of `queue.work`. */
 
 import type { OptionTypes } from "../../../platform/options.ts";
+import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";
+
+type BackoffOf<T> = (error: unknown, job: Job<T>) => number | undefined;
 
 /** Options of `work`. */
 export interface WorkOptions<T> {
   /** The maximum number of jobs that this worker runs at the same time. Default 1. */
   readonly concurrency?: number;
   /**
-   * The delay before the second attempt of a job that has no `backoff` option. The delay doubles with each further
-   * attempt. Default 1,000 ms.
+   * The default for jobs without the option `backoff`, in the same form. Default: a delay that starts at 1,000 ms, and
+   * doubles with each attempt.
+   *
+   * A function instead decides for all jobs. It returns the delay in milliseconds, or undefined for the job's usual
+   * back-off. It is called after an error, a timeout or `nack`, if the job has attempts left. A negative delay counts
+   * as 0. If it throws or returns anything else, the process gets a warning, and the job gets its usual back-off.
    */
-  readonly backoffMs?: number;
-  /**
-   * Returns the delay in milliseconds before the next attempt, or undefined for the job's usual back-off. It is called
-   * after an error, a timeout or `nack`, if the job has attempts left. A negative delay counts as 0. If it throws or
-   * returns anything else, the process gets a warning, and the job gets its usual back-off.
-   */
-  backoff?(error: unknown, job: Job<T>): number | undefined;
+  readonly backoff?: Backoff | number | BackoffOf<T>;
   /** The default for jobs without the option `maxRunMs`. It counts from the start of the function. Default: no limit. */
   readonly maxRunMs?: number;
   /**
@@ -39,8 +40,7 @@ export interface WorkOptions<T> {
 
 export const WORK_OPTIONS: OptionTypes<WorkOptions<never>> = {
   concurrency: "number?",
-  backoffMs: "number?",
-  backoff: "function?",
+  backoff: "number or object or function?" as "number or object?",
   maxRunMs: "number?",
   onCompleted: "function?",
   onError: "function?",

@@ -82,8 +82,7 @@ export class FunctionWorker<T> implements QueueWorker {
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
     }
-    const { concurrency = 1, backoffMs, maxRunMs } = options;
-    if (Number.isNaN(backoffMs)) throw invalidArgument("backoffMs must not be NaN.");
+    const { concurrency = 1, maxRunMs } = options;
     if (maxRunMs !== undefined && !(maxRunMs > 0)) {
       throw invalidArgument(`maxRunMs must be more than 0, not ${maxRunMs}. For no limit, leave it out.`);
     }

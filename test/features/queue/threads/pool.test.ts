@@ -38,7 +38,7 @@ const hasStarted = (queue: Queue<unknown>, id: string): Promise<unknown> =>
 
 test("a job has the same data, progress, result and errors in a thread, and one thread runs all of them", () =>
   withQueue(async ({ queue, errors, onError }) => {
-    await using _worker = queue.work(MODULE, { backoffMs: 0, onError });
+    await using _worker = queue.work(MODULE, { backoff: 0, onError });
     const thread = (await run(queue, "thread"))?.result;
     const data = { at: new Date(5), sizes: new Map([["a", 1n]]), bytes: Uint8Array.of(1) };
     const echo = await run(queue, "echo", data);

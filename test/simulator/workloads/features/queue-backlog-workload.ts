@@ -206,7 +206,7 @@ class BacklogWorkload implements FeatureWorkload {
       if (prng.chance(0.6)) return this.#create(job.id, "result");
       throw Object.assign(new Error("failed"), { stack: this.#create(job.id, "stack") });
     };
-    await using _running = getQueue(worker).work(run, { concurrency: 2, backoffMs: WAIT_MS, onError: () => {} });
+    await using _running = getQueue(worker).work(run, { concurrency: 2, backoff: WAIT_MS, onError: () => {} });
     await worker.sleep(prng.skewed(0, WAIT_MS / 5));
   }
 

@@ -90,7 +90,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const startWorker = (worker: Worker, runJob: (job: Job<string>) => unknown): QueueWorker =>
     getQueue(worker).work(runJob, {
       concurrency: 1 + worker.prng.below(3),
-      backoffMs: BACKOFF_MS,
+      backoff: { type: "exponential", delayMs: BACKOFF_MS },
       onError: (error, job) => {
         if (job === null) context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${String(error)}`);
         else if (worker.prng.chance(0.2)) throw new Error("onError has failed on purpose");
