@@ -9,7 +9,7 @@ import { decodeJson, encodeJsonData, readData } from "../../features/queue/data.
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { Entry, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
 import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
-import {
+import { DEFAULT_ATTEMPTS, 
   type Backoff,
   type KeepJobs,
   MAX_STACKS_LENGTH,
@@ -129,9 +129,6 @@ export function toLinkedEntry(job: JobJson, id: string | undefined, awaitsChildr
     },
   };
 }
-
-/** `maxAttempts` of a worker of Conclave, which applies to a job that `queue.push` has added without `attempts`. */
-const DEFAULT_ATTEMPTS = 5;
 
 function toOptions({ id, metadata, options, priority }: JobRecordView): JobsOptions & Pick<Metadata, "repeatJobKey"> {
   if (metadata !== undefined) {

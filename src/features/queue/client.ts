@@ -59,7 +59,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { type JobLimits, MAX_BYTES, MAX_ITEMS, type QueueLimits } from "./records.ts";
+import { type JobLimits, MAX_BYTES, MAX_ITEMS, type QueueLimits, type TakeOptions } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";
@@ -74,13 +74,13 @@ const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFo
 export class WorkQueue<T> implements Queue<T> {
   readonly name: string;
   readonly #client: QueueClientOptions;
-  readonly #options: Required<Omit<QueueOptions, "maxItems" | "maxBytes">>;
+  readonly #options: TakeOptions & Required<Pick<QueueOptions, "defaultJobOptions">>;
   readonly #pusher: Pusher;
   readonly #reader: JobReader<T>;
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);
-    const { visibilityTimeoutMs = 30_000, maxAttempts = 5, maxItems = MAX_ITEMS, maxBytes = MAX_BYTES } = options;
+    const { visibilityTimeoutMs = 30_000, maxAttempts, maxItems = MAX_ITEMS, maxBytes = MAX_BYTES } = options;
     const { defaultJobOptions = {} } = options;
     this.#client = client;
     this.name = name;

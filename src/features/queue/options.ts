@@ -35,8 +35,8 @@ export interface JobOptions {
   readonly priority?: number;
   /**
    * The number of attempts after which the job has failed. If the final attempt is not acknowledged in time, for
-   * example because its worker was killed, the job gets one extra attempt. Default: the option `maxAttempts` that the
-   * worker has passed to `client.queue`, with no extra attempt.
+   * example because its worker was killed, the job gets one extra attempt. A worker with the option `maxAttempts`
+   * allows no more than that. Default: `maxAttempts` of the worker, or else 5, with no extra attempt.
    */
   readonly attempts?: number;
   /**
@@ -90,8 +90,8 @@ export interface QueueOptions {
    */
   readonly visibilityTimeoutMs?: number;
   /**
-   * The number of attempts for jobs that this client takes, and that were added without the option `attempts`.
-   * Default 5.
+   * The most attempts that this client allows a job that it takes, whatever the job's option `attempts` asks for. Jobs
+   * without `attempts` get this many. With 1, a job never runs again after a crash. Default: no maximum.
    */
   readonly maxAttempts?: number;
   /**

@@ -122,14 +122,22 @@ export const byteLengthOf = (data: Stored<JobData>): number =>
 export interface TakeOptions {
   /** Another client gets the job if it is neither acknowledged nor extended within this time. */
   readonly visibilityTimeoutMs: number;
-  /** The number of attempts for a job without the option `attempts`. */
-  readonly maxAttempts: number;
+  /** See `getAllowedAttempts`. */
+  readonly maxAttempts?: number | undefined;
+}
+
+/** The number of attempts if neither the job nor its taker sets one. */
+export const DEFAULT_ATTEMPTS = 5;
+
+/** Returns the lower of the job's option `attempts` and the taker's option `maxAttempts`, of which both can be unset. */
+export function getAllowedAttempts(attempts: number | undefined, maxAttempts: number | undefined): number {
+  return Math.min(attempts ?? maxAttempts ?? DEFAULT_ATTEMPTS, maxAttempts ?? Number.POSITIVE_INFINITY);
 }
 
 /** The terms on which a taker has a job. */
 export interface AttemptOptions extends Pick<TakeOptions, "visibilityTimeoutMs"> {
   /** Null if the taker counts the attempts itself. The job then fails for good only when a taker says so. */
-  readonly maxAttempts: number | null;
+  readonly maxAttempts?: TakeOptions["maxAttempts"] | null;
   /** The taker's own name for the attempt. Another process that knows the name can look up the attempt, and end it. */
   readonly label?: string | undefined;
 }
@@ -422,7 +430,7 @@ export interface AssignedJob extends StallRisk {
   readonly hasChildren?: true;
   readonly hasParent?: true;
   /** The job's option `attempts`, if it has that option. */
-  readonly maxAttempts?: number;
+  readonly attempts?: number;
   readonly maxRunMs?: number;
   readonly backoff: Backoff | undefined;
   readonly traceparent?: string;

@@ -2,7 +2,7 @@
 
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
-import type { Job, Queue } from "../../../src/index.ts";
+import type { Job, JobOptions, QueueOptions, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -78,6 +78,32 @@ test("a final `nack` causes one warning, also with `take`, by disposal, and if t
     'Queue "nacked": Job "disposed" has failed in attempt 1: the job was disposed without a call of `ack`',
     'Queue "nacked": Job "worked" has failed in attempt 1: declined',
   ]);
+});
+
+test("a job gets the lower of its `attempts` and the worker's `maxAttempts`, also if its worker is silent", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const countAttempts = async (name: string, job: JobOptions, options: QueueOptions, isSilent = false) => {
+    const queue = cluster.client.queue(name, { ...options, visibilityTimeoutMs: 1_000 });
+    const end = new AbortController();
+    const result = queue.result(await queue.push(null, job)).finally(() => end.abort());
+    const take = async (): Promise<void> => {
+      const taken = await queue.take({ signal: end.signal });
+      if (!isSilent) await taken.nack();
+      return take();
+    };
+    await Promise.allSettled([result, take()]);
+    return (await queue.getJobs({ state: "failed" }))[0]?.attemptsMade;
+  };
+  const counts = await Promise.all([
+    countAttempts("neither", {}, {}),
+    countAttempts("job", { attempts: 7 }, {}),
+    countAttempts("worker", {}, { maxAttempts: 8 }),
+    countAttempts("lower job", { attempts: 2 }, { maxAttempts: 8 }),
+    countAttempts("lower worker", { attempts: 7 }, { maxAttempts: 3 }),
+    countAttempts("silent", { attempts: 1 }, {}, true),
+    countAttempts("silent, at most once", { attempts: 1 }, { maxAttempts: 1 }, true),
+  ]);
+  assert.equal(counts, [5, 7, 8, 2, 3, 2, 1]);
 });
 
 test("`backoff` of a worker is the default for jobs without that option, and is checked like it", async () => {

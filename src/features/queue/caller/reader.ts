@@ -54,7 +54,7 @@ export interface JobInfo<T> {
   readonly stacktrace: readonly string[];
   /** The number of attempts that have ended. */
   readonly attemptsMade: number;
-  /** The job's option `attempts`. Without it, `maxAttempts` of the worker that has the job, or null if none has it. */
+  /** `job.maxAttempts` of the worker that has the job. Otherwise the job's option `attempts`, or null without it. */
   readonly maxAttempts: number | null;
   readonly createdAt: number;
   /** The time at which the delay ends. Null if the job is not delayed. */

@@ -250,7 +250,7 @@ export const QUEUE_ARGS = {
     count: v.optional(integer(1, MAX_TAKE_COUNT)),
     wait: BOOLEAN,
     visibilityTimeoutMs: TTL,
-    maxAttempts: POSITIVE,
+    maxAttempts: v.optional(POSITIVE),
   }),
   extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
   leave: args(TAKER),

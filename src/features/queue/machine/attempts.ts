@@ -6,7 +6,7 @@
 
 import { encodeText } from "../../../platform/codec/bytes.ts";
 import { joinNames } from "../../shared/checks.ts";
-import {
+import { getAllowedAttempts, 
   type Ack,
   type AssignedJob,
   type AttemptOptions,
@@ -176,9 +176,8 @@ export function findReported(
 function isLastAttempt(job: OpenJob, attempt: number, { maxAttempts }: AttemptOptions, isStalled: boolean): boolean {
   if (maxAttempts === null) return false;
   const own = job.options.attempts;
-  if (own === undefined) return attempt >= maxAttempts;
   // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
-  return attempt >= own + (isStalled ? 1 : 0);
+  return attempt >= getAllowedAttempts(own !== undefined && isStalled ? own + 1 : own, maxAttempts);
 }
 
 const stallRiskOf = (job: OpenJob, attempt: number, options: AttemptOptions): StallRisk => ({
@@ -246,7 +245,7 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
     ...(job.parent !== undefined && { hasParent: true }),
-    ...(options.attempts !== undefined && { maxAttempts: options.attempts }),
+    ...(options.attempts !== undefined && { attempts: options.attempts }),
     ...(options.maxRunMs !== undefined && { maxRunMs: options.maxRunMs }),
     ...(traceparent !== undefined && { traceparent }),
     ...(schedule !== null && { schedule }),

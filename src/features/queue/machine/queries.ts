@@ -2,7 +2,7 @@
 
 import type { QueryContext } from "../../../machine/typed/definition.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
-import {
+import { getAllowedAttempts, 
   byteLengthOf,
   type ChildLink,
   type ChildOutcome,
@@ -233,14 +233,15 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
   const { result, resultError, finishedAt } = job as Partial<FinishedJob>;
   const open = isFinished(job) ? undefined : job;
   const createdAt = createdAtOf(job);
+  const taken = open?.taken;
   return {
     ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
     state: stateOfAny(job),
     waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
     cause: job.cause,
-    isCancelling: open?.taken?.isCancelled === true,
-    maxAttempts: options.attempts ?? open?.taken?.maxAttempts,
-    attemptsMade: open?.taken === undefined ? attempts : attempts - 1,
+    isCancelling: taken?.isCancelled === true,
+    maxAttempts: taken === undefined || taken.maxAttempts === null ? options.attempts : getAllowedAttempts(options.attempts, taken.maxAttempts),
+    attemptsMade: taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : dueAtOf(open),
     ...{ createdAt, processedAt, finishedAt, parent },
     children: children && { key: children.key, count: children.jobs.length, pending: children.pending },

@@ -5,6 +5,7 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { describeThrown, formatStack } from "../../../platform/stack.ts";
 import { warnOfQueue } from "../context.ts";
 import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
+import { toBackoff } from "../options.ts";
 import { type Backoff, BRIEF_REASON_LENGTH } from "../records.ts";
 import type { Job } from "./job.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";

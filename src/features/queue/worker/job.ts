@@ -48,7 +48,7 @@ export interface Job<T> {
   readonly data: T;
   /** 1 for the first attempt. */
   readonly attempt: number;
-  /** The job's option `attempts`, or else `maxAttempts` of this client's queue. */
+  /** The lower of the job's option `attempts` and the option `maxAttempts` of this client's queue; 5 without both. */
   readonly maxAttempts: number;
   /** The time at which the job was added, in milliseconds since 1970, by the clock of the cluster's leader. */
   readonly createdAt: number;

@@ -22,7 +22,7 @@ import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import type { Descendant } from "../machine/producers.ts";
 import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
-import {
+import { getAllowedAttempts, 
   type Ack,
   type AssignedJob,
   type JobState,
@@ -108,10 +108,10 @@ export class TakenJob<T> implements Job<T> {
     this.damage = isDamagedPayload(data) ? data : null;
     this.createdAt = assigned.createdAt;
     this.attempt = assigned.attempt;
-    this.maxAttempts = assigned.maxAttempts ?? request.maxAttempts;
+    this.maxAttempts = getAllowedAttempts(assigned.attempts, request.maxAttempts);
     this.fencingToken = token;
     this.schedule = assigned.schedule;
-    this.canRepeat = request.maxAttempts > 1;
+    this.canRepeat = request.maxAttempts !== 1;
     this.#client = client;
     this.#pusher = pusher;
     this.#assigned = rest;
