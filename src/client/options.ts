@@ -73,7 +73,7 @@ export interface ConnectOptions {
    * 100,000.
    */
   readonly maxCalls?: number;
-  /** Clock, randomness and network. Default: those of the runtime. */
+  /** @internal Replaces the clock, random numbers and network, for tests and the simulator. */
   readonly environment?: ClientEnvironment;
 }
 

@@ -1,6 +1,6 @@
 /** The errors and types of the methods that clients of all backends have. */
 
-export type { CallOptions, CommandOptions, Lease, ListOptions, ReadOptions, WatchOptions } from "../client/options.ts";
+export type { CallOptions, Lease, ListOptions, ReadOptions, WatchOptions } from "../client/options.ts";
 export { Rejection } from "../machine/typed/definition.ts";
 export { ConclaveError, ERROR_CODES, type ErrorCode, hasCode } from "../platform/errors.ts";
 export type { Consistency } from "../transport/protocol/node.ts";

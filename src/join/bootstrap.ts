@@ -3,6 +3,7 @@
 import { machineOf } from "../features/machines.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
+import type { Environment } from "../platform/runtime/environment.ts";
 import { resolver as realResolver } from "../platform/runtime/network/resolver.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
@@ -17,8 +18,9 @@ import { isReplica, REPLICA_OPTIONS, type ReplicaOptions } from "./replica.ts";
 import { resolveBackup } from "./start.ts";
 
 /** The options of `bootstrap` for replicas, which must already be running. */
-export interface BootstrapReplicasOptions
-  extends Pick<ReplicaOptions, "discover" | "secret" | "tls" | "insecure" | "environment"> {
+export interface BootstrapReplicasOptions extends Pick<ReplicaOptions, "discover" | "secret" | "tls" | "insecure"> {
+  /** @internal */
+  readonly environment?: Environment;
   /**
    * The id of the replica from whose data a new cluster starts. Use it only when a majority of the voters is lost
    * permanently, because writes that this replica lacks are lost.

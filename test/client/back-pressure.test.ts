@@ -3,9 +3,9 @@
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/client.ts";
 import { encodePage } from "../../src/features/key-value/answers.ts";
-import { realEnvironment } from "../../src/index.ts";
 import { busy, retryAfterMs } from "../../src/platform/errors.ts";
 import { MAX_CLIENT_READS, MAX_CLIENT_WINDOW_BYTES } from "../../src/platform/limits.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf, turns } from "../support/network.ts";

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { type Client, connect, type ErrorCode } from "../../src/client.ts";
-import { realEnvironment } from "../../src/index.ts";
 import { isErrorCode } from "../../src/platform/errors.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import type { Answer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";

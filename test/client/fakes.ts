@@ -2,9 +2,10 @@
 
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
-import { type Client, ConclaveError, type ConnectOptions, connect, realEnvironment } from "../../src/index.ts";
+import { type Client, ConclaveError, type ConnectOptions, connect } from "../../src/index.ts";
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { ActorSystem, type Answer, type Peer } from "../../src/transport/mailbox/index.ts";
 import { clientProtocol } from "../../src/transport/protocol/client.ts";
 import {

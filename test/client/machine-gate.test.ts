@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { MachineGate } from "../../src/client/machine-gate.ts";
-import { realEnvironment } from "../../src/index.ts";
 import { ConclaveError } from "../../src/platform/errors.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import type { MachineInterface } from "../../src/transport/protocol/machine-calls.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { definePlainMachine } from "../support/plain-machine.ts";

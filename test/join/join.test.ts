@@ -15,9 +15,9 @@ import {
   type JoinOptions,
   join,
   Rejection,
-  realEnvironment,
 } from "../../src/index.ts";
 import { defineChanges } from "../../src/machine/index.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { joinWithMachines, type WithMachines } from "../support/machines.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { definePlainMachine } from "../support/plain-machine.ts";

@@ -16,12 +16,12 @@ import {
   defineActor,
   join,
   type OneHostOptions,
-  realEnvironment,
   saveBackup,
 } from "../../src/index.ts";
 import { offerSecret, requestSecret } from "../../src/join/one-host/secret-exchange.ts";
 import { Takeover } from "../../src/join/takeover/takeover.ts";
 import { findOwner, lockFolder } from "../../src/platform/runtime/disk/data-lock.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { freePorts } from "../../src/tools/cli/processes/ports.ts";

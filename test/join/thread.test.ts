@@ -10,15 +10,8 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { Worker } from "node:worker_threads";
 import * as assert from "uvu/assert";
-import {
-  ConclaveError,
-  connect,
-  createSecret,
-  type JoinOptions,
-  join,
-  type NodeEvent,
-  realEnvironment,
-} from "../../src/index.ts";
+import { ConclaveError, connect, createSecret, type JoinOptions, join, type NodeEvent } from "../../src/index.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { threads } from "../../src/platform/runtime/thread/start.ts";
 import { codeOf, Events, runtime } from "../support/network.ts";
 import { IS_WINDOWS } from "../support/platform.ts";

@@ -1,7 +1,10 @@
 /** Writes the public API as one page: the exports of each entry, and all types that they mention. */
 
+import { execFileSync } from "node:child_process";
+import * as path from "node:path";
 import { type Node, SyntaxKind } from "typescript/unstable/ast";
 import { type Checker, type Symbol as Named, type Project, SymbolFlags } from "typescript/unstable/sync";
+import { PROJECT } from "./packed.ts";
 import { exportsOf, isPublic, resolveAlias } from "./reference.ts";
 
 const INTRODUCTION = `# The API on one page
@@ -11,6 +14,12 @@ it to find a name. [The guides](../README.md) show how to use the names, and [Er
 
 Each name is listed once, under the first entry that has it. A type without \`export\` has no import of its own: the other
 declarations mention it. \`API=write npx node test/package/api.test.ts\` writes this page from the sources.`;
+
+/** The declarations that have a page of their own. */
+const ELSEWHERE: Readonly<Record<string, string>> = {
+  ERROR_CODES: "const ERROR_CODES: Record<ErrorCode, string>; // See errors.md.",
+  NodeEvent: "type NodeEvent = { type: string }; // See log-events.md.",
+};
 
 const HAS_MEMBERS = SymbolFlags.Class | SymbolFlags.Interface;
 
@@ -22,16 +31,25 @@ export function createApiPage(project: Project, entries: Readonly<Record<string,
   const sections = exportsByEntry.map(([name, symbols]) => {
     const own = new Set(symbols.filter((symbol) => !listed.has(symbol)));
     const mention = (symbol: Named): void => void (listed.has(symbol) || exported.has(symbol) || own.add(symbol));
-    const printer = new Printer(project.checker, mention);
+    const printer = new Printer(project.checker, exported, mention);
     // The set grows during the loop.
     const declarations = Array.from(own.values(), (symbol) => ({ symbol, text: printer.print(symbol) }));
     for (const symbol of own) listed.add(symbol);
     const texts = declarations
       .sort((a, b) => rankOf(a.symbol) - rankOf(b.symbol) || a.symbol.name.localeCompare(b.symbol.name, "en"))
-      .map(({ symbol, text }) => (exported.has(symbol) ? text.replaceAll(/^(?=\w)/gm, "export ") : text));
-    return `## ${name}\n\n\`\`\`typescript\n${texts.join("\n")}\n\`\`\``;
+      .map(({ symbol, text }) => text.replaceAll(/^(?=\w)/gm, exported.has(symbol) ? "export " : ""));
+    return `## ${name}\n\n\`\`\`typescript\n${format(texts.join("\n"))}\`\`\``;
   });
   return `${[INTRODUCTION, ...sections].join("\n\n")}\n`;
+}
+
+function format(declarations: string): string {
+  const biome = [
+    path.join(PROJECT, "node_modules/@biomejs/biome/bin/biome"),
+    "format",
+    "--stdin-file-path=src/api.d.ts",
+  ];
+  return execFileSync(process.execPath, biome, { cwd: PROJECT, input: declarations, encoding: "utf8" });
 }
 
 /** Functions and constants come first, then classes, then types. */
@@ -49,44 +67,55 @@ function childrenOf(node: Node): Node[] {
 /** Prints declarations as they are in the sources, without comments, bodies and modifiers. */
 class Printer {
   readonly #checker: Checker;
+  readonly #exported: ReadonlySet<Named | undefined>;
   readonly #mention: (symbol: Named) => void;
 
   /** @param mention is called for each type of the package that a printed declaration uses */
-  constructor(checker: Checker, mention: (symbol: Named) => void) {
+  constructor(checker: Checker, exported: ReadonlySet<Named | undefined>, mention: (symbol: Named) => void) {
     this.#checker = checker;
+    this.#exported = exported;
     this.#mention = mention;
   }
 
   print(symbol: Named): string {
+    const elsewhere = ELSEWHERE[symbol.name];
+    if (elsewhere !== undefined) return elsewhere;
     if (symbol.flags & HAS_MEMBERS) return this.#printWithMembers(symbol);
-    if (symbol.flags & SymbolFlags.Variable) return `const ${this.#printVariable(symbol)};`;
+    if (symbol.flags & SymbolFlags.Variable) return this.#printArrowFunction(symbol);
     return this.#printDeclarations(symbol).join("\n");
   }
 
-  /** Includes inherited members, so that the reader finds all options of a call in one place. */
+  /** Includes inherited members, unless their interface is exported, and therefore has a name that users know. */
   #printWithMembers(symbol: Named): string {
     const [node] = nodesOf(symbol);
     const isClass = (symbol.flags & SymbolFlags.Class) !== 0;
     const children = node === undefined ? [] : childrenOf(node);
     const printAll = (...kinds: SyntaxKind[]): string[] =>
       children
-        .filter((child) => kinds.includes(child.kind) && !child.getFullText().includes("@internal"))
+        .filter((child) => kinds.includes(child.kind) && !/@internal|private /.test(child.getFullText()))
         .map((child) => this.#printNode(child));
+    const type = this.#checker.getDeclaredTypeOfSymbol(symbol);
+    const bases = (type.getBaseTypes() ?? []).filter((base) => this.#exported.has(base.getSymbol()));
+    const inherited = new Set(bases.flatMap((base) => this.#checker.getPropertiesOfType(base)).flatMap(nodesOf));
     const members = this.#checker
-      .getPropertiesOfType(this.#checker.getDeclaredTypeOfSymbol(symbol))
+      .getPropertiesOfType(type)
       .filter((member) => isOurs(member) && isPublic(this.#checker, member))
+      .filter((member) => !nodesOf(member).some((one) => inherited.has(one)))
       .flatMap((member) => this.#printDeclarations(member));
     const special = printAll(SyntaxKind.Constructor, SyntaxKind.IndexSignature, SyntaxKind.CallSignature);
     const lines = [...special.map(asStatement), ...members].map((line) => `  ${line}\n`);
     const parameters = printAll(SyntaxKind.TypeParameter).join(", ");
     const head = `${isClass ? "class" : "interface"} ${symbol.name}${parameters === "" ? "" : `<${parameters}>`}`;
-    return `${head} {\n${lines.join("")}}`;
+    const baseNames = bases.map((base) => this.#checker.typeToString(base)).join(", ");
+    return `${head}${baseNames === "" ? "" : ` extends ${baseNames}`} {\n${lines.join("")}}`;
   }
 
-  #printVariable(symbol: Named): string {
-    const type = this.#checker.getTypeOfSymbol(symbol);
-    const text = type === undefined ? "unknown" : this.#checker.typeToString(type);
-    return `${symbol.name}: ${text.startsWith("{") ? "object" : text}`;
+  #printArrowFunction(symbol: Named): string {
+    const arrow = nodesOf(symbol)
+      .flatMap(childrenOf)
+      .find(({ kind }) => kind === SyntaxKind.ArrowFunction);
+    if (arrow === undefined) throw new Error(`${symbol.name} is a constant. Describe it in ELSEWHERE.`);
+    return `function ${symbol.name}${this.#printNode(arrow).replace(/ =>$/, ";")}`;
   }
 
   /** Prints the overloads of a function, or its only declaration. */
@@ -100,25 +129,32 @@ class Printer {
     return this.#textOf(node)
       .replaceAll(/\/\*[\s\S]*?\*\/|(?<=\s)\/\/.*/g, "")
       .replaceAll(/\s+/g, " ")
-      .replaceAll(/\b(export|async|readonly(?= \w+\??:)|override) /g, "")
+      .replaceAll(/\b(export|async|readonly(?= \w+\??[:;]| \w+$)|override) |(, )?\.\.\.rest: \[\]/g, "")
       .replaceAll(/(?<=\?: [^;]*) \| undefined(?=;| }|$)/g, "")
-      .replaceAll(/(?<=[(<[]) |,? (?=[)\]])|, (?=>)|;(?= })|(?<== )\| /g, "")
       .trim();
   }
 
-  /** Returns the text of a node without its body, and with a question mark for the default value of a parameter. */
+  /** Returns the text of a node without its body and its initializer. */
   #textOf(node: Node): string {
-    if (node.kind === SyntaxKind.Block) return "";
     if (node.kind === SyntaxKind.TypeReference) this.#mentionType(node);
     const source = node.getSourceFile();
+    const body = "body" in node ? node.body : undefined;
     const initializer = "initializer" in node ? node.initializer : undefined;
     let [text, from] = ["", node.getStart(source)];
     for (const child of childrenOf(node)) {
-      if (child === initializer) return node.kind === SyntaxKind.Parameter ? text.replace(/^\w+/, "$&?") : text;
+      if (child === body) return text + source.text.slice(from, child.getStart(source));
+      if (child === initializer) return this.#withoutInitializer(node, text);
       text += source.text.slice(from, child.getStart(source)) + this.#textOf(child);
       from = child.end;
     }
     return text + source.text.slice(from, node.end);
+  }
+
+  /** Adds the type that the initializer had implied. A parameter with a default value becomes optional. */
+  #withoutInitializer(node: Node, text: string): string {
+    const type = text.includes(":") ? undefined : this.#checker.getTypeAtLocation(node);
+    const typed = type === undefined ? text : `${text}: ${this.#checker.typeToString(type)}`;
+    return node.kind === SyntaxKind.Parameter ? typed.replace(":", "?:") : typed;
   }
 
   #mentionType(reference: Node): void {

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { realEnvironment } from "../../src/index.ts";
 import { ConclaveError, hasCode, retryAfterMs } from "../../src/platform/errors.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { encodeList, encodePayload } from "../../src/transport/protocol/entry.ts";
 import { codeOf } from "../support/network.ts";

@@ -3,8 +3,9 @@
 // @every-runtime
 
 import * as assert from "uvu/assert";
-import { hasCode, realEnvironment } from "../../src/index.ts";
+import { hasCode } from "../../src/index.ts";
 import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/platform/runtime/environment.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeList, encodePayload } from "../../src/transport/protocol/entry.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";

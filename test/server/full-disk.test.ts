@@ -2,8 +2,9 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { type Client, realEnvironment } from "../../src/index.ts";
+import type { Client } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, type NodeChanges, withNodes } from "./in-process.ts";

@@ -1,9 +1,10 @@
 /** Nodes that are started with `join` in virtual time, each on a host with a name and a disk of its own. */
 
-import { type Client, type ClusterNode, connect, type JoinOptions, realEnvironment } from "../../src/index.ts";
+import { type Client, type ClusterNode, connect, type JoinOptions } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { Network, Page } from "../../src/platform/runtime/environment.ts";
 import type { MemoryNetwork } from "../../src/platform/runtime/network/memory-network.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { joinWithMachines, type WithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
 import type { VirtualHost } from "../support/virtual-time.ts";

@@ -4,18 +4,12 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import {
-  type Client,
-  ConclaveError,
-  type ConnectOptions,
-  connect,
-  type Environment,
-  type NodeEvent,
-  realEnvironment,
-} from "../../src/index.ts";
+import { type Client, ConclaveError, type ConnectOptions, connect, type NodeEvent } from "../../src/index.ts";
 import type { RawMachine } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
+import type { Environment } from "../../src/platform/runtime/environment.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import type { DirectoryEvent } from "../../src/server/directory/index.ts";
 import { type RunningDirectory, startDirectory } from "../../src/server/directory/index.ts";

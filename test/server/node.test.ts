@@ -2,10 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { realEnvironment } from "../../src/index.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createConfiguration, createRaft, logIndex, term } from "../../src/raft/index.ts";
 import type { NodeDelivery, WakeUp } from "../../src/server/delivery-handler.ts";
 import { Recorder } from "../../src/server/monitoring/recorder.ts";

@@ -1,9 +1,10 @@
 /** Clusters with the same name and members never merge, and the wrong one stops. */
 
 import * as assert from "uvu/assert";
-import { bootstrap, hasCode, type NodeEvent, realEnvironment } from "../../src/index.ts";
+import { bootstrap, hasCode, type NodeEvent } from "../../src/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { startDirectory } from "../../src/server/directory/index.ts";
 import { readIdentity } from "../../src/storage/index.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";

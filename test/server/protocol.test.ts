@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { realEnvironment } from "../../src/index.ts";
 import type { Disk } from "../../src/platform/runtime/environment.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import { HEADER_BYTES } from "../../src/transport/link/frame.ts";
 import { encodeList, encodePayload } from "../../src/transport/protocol/entry.ts";

@@ -1,8 +1,8 @@
 /** A cluster on slow disks replaces its leader within a few flushes, in virtual time. */
 
 import * as assert from "uvu/assert";
-import { realEnvironment } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { withNodes } from "./in-process.ts";

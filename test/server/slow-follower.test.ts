@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { realEnvironment } from "../../src/index.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import type { Raft } from "../../src/raft/index.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

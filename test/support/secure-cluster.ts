@@ -11,12 +11,12 @@ import {
   connect,
   createSecret,
   type JoinOptions,
-  realEnvironment,
 } from "../../src/index.ts";
 import { ByteWriter } from "../../src/platform/codec/bytes.ts";
 import type { ErrorCode } from "../../src/platform/errors.ts";
 import type { Network, Socket } from "../../src/platform/runtime/environment.ts";
 import { network } from "../../src/platform/runtime/network/network.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../src/platform/security/create-security.ts";
 import type { Grant, SecretGrant } from "../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";

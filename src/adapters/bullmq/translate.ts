@@ -9,8 +9,9 @@ import { decodeJson, encodeJsonData, readData } from "../../features/queue/data.
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { Entry, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
 import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
-import { DEFAULT_ATTEMPTS, 
+import {
   type Backoff,
+  DEFAULT_ATTEMPTS,
   type KeepJobs,
   MAX_STACKS_LENGTH,
   type OfJob,

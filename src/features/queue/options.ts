@@ -403,11 +403,12 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
 export function toBackoff(owner: string, given: JobOptions["backoff"]): Backoff | undefined {
   if (given === undefined) return undefined;
   const backoff: Backoff = typeof given === "number" ? { type: "fixed", delayMs: given } : given;
-  const types = { type: ["fixed", "exponential"], delayMs: "number", jitter: "number?" } as const;
-  checkOptions(`backoff of ${owner}`, backoff, types);
+  checkOptions(`backoff of ${owner}`, backoff, { type: "string", delayMs: "number", jitter: "number?" });
   const { type, delayMs, jitter = 0 } = backoff;
-  if (type === undefined || Number.isNaN(delayMs) || !(jitter >= 0 && jitter <= 1)) {
-    throw invalidArgument(`\`backoff\` of ${owner} needs a \`type\`, a \`delayMs\`, and a \`jitter\` from 0 to 1, if any.`);
+  if (!["fixed", "exponential"].includes(type) || Number.isNaN(delayMs) || !(jitter >= 0 && jitter <= 1)) {
+    throw invalidArgument(
+      `The backoff of ${owner} needs the type "fixed" or "exponential", a delay that is a number, and a jitter from 0 to 1.`,
+    );
   }
   return withoutUndefined({ ...backoff, delayMs: toDuration(backoff.delayMs) });
 }

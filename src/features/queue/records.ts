@@ -329,7 +329,7 @@ export interface FinishedJob extends JobRecord, JobResult {
   readonly sinceMs: number;
 }
 
-export type OpenState = Exclude<JobState, JobResult["state"]>;
+export type OpenState = Exclude<JobState, "completed" | "failed">;
 
 export function stateOf({ taken, dueMs, children }: OpenJob): OpenState {
   if (taken !== undefined) return "active";

@@ -14,13 +14,6 @@ import { PROCESS_NAME } from "./process/process-name.ts";
 /**
  * The real clock, random numbers, network and disk: the default of the option `environment`. The secrets are
  * those in the environment variables CONCLAVE_SECRET or CONCLAVE_SECRET_FILE.
- *
- * @example
- * ```ts
- * import { realEnvironment, saveBackup } from "conclave";
- *
- * await saveBackup(client, `${folder}/demo.backup`, { disk: realEnvironment.disk });
- * ```
  */
 export const realEnvironment: Environment = {
   clock: standardClock,

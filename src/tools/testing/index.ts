@@ -1,6 +1,5 @@
 /**
- * Tools to test programs that use Conclave: a cluster in memory whose time a test can advance, and a disk that
- * simulates crashes.
+ * Tools to test programs that use Conclave: a cluster in memory whose time a test can advance.
  *
  * @example
  * ```ts
@@ -13,10 +12,4 @@
  * ```
  */
 
-export {
-  type CrashOptions,
-  type DiskOperation,
-  type Gate,
-  MemoryDisk,
-} from "../../platform/runtime/disk/memory-disk.ts";
 export { type TestCluster, type TestClusterOptions, testCluster } from "./test-cluster.ts";

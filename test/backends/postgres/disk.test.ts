@@ -7,7 +7,7 @@ import { type DriverClient, openDriver } from "../../../src/backends/postgres/dr
 import { Epoch } from "../../../src/backends/postgres/epoch.ts";
 import { MAX_READ_BYTES, MAX_READ_RANGES } from "../../../src/backends/postgres/reader.ts";
 import { Tables } from "../../../src/backends/postgres/tables.ts";
-import { realEnvironment } from "../../../src/index.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";

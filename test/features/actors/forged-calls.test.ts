@@ -9,9 +9,10 @@ import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.
 import { decodeSlots, slotOf, splitName } from "../../../src/features/actors/machine/state.ts";
 import { type ActorCall, type CallMessage, FROM_THIS_PROCESS } from "../../../src/features/actors/messages.ts";
 import type { StreamRequest } from "../../../src/features/actors/stream-messages.ts";
-import { type Client, defineActor, realEnvironment } from "../../../src/index.ts";
+import { type Client, defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

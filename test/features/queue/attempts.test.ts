@@ -2,7 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
-import { type Client, type Job, type Queue, realEnvironment } from "../../../src/index.ts";
+import type { Client, Job, Queue } from "../../../src/index.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
 import { delayAnswers } from "../../simulator/workloads/features/slow-worker.ts";
 import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";

@@ -139,7 +139,7 @@ test("a job that is ready costs one entry to take, and is returned if its client
   }));
 
 test("a client can stop waiting for a job", () =>
-  withClients(async ([a, b]) => {
+  withClients(async ([a]) => {
     const queue = a.queue("work");
     const end = new AbortController();
     const waiting = codeOf(queue.take({ signal: end.signal }));

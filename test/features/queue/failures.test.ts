@@ -2,7 +2,7 @@
 
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
-import type { Job, JobOptions, QueueOptions, Queue } from "../../../src/index.ts";
+import type { Job, JobOptions, Queue, QueueOptions } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";

@@ -53,7 +53,10 @@ test("a parent runs after its children and its delay, with their results in orde
     assert.is(await treeOf(top, "p"), "p waiting-children (a waiting, b waiting, c waiting-children (d waiting))");
     assert.equal((await parts.getJob("d"))?.parent, { queue: "parts", id: "c" });
     assert.equal(await parts.getFlow("d", { fromRoot: true }), await top.getFlow("p"));
-    assert.equal([(await top.getJob("p"))?.waitingFor, await top.changeDelay("p", { delayMs: 0 })], ["children", false]);
+    assert.equal(
+      [(await top.getJob("p"))?.waitingFor, await top.changeDelay("p", { delayMs: 0 })],
+      ["children", false],
+    );
     for (const id of ["b", "d", "c", "a"]) await complete(parts, id);
     await sleep(119_000);
     assert.is(await treeOf(top, "p"), "p delayed (a completed, b completed, c completed)");

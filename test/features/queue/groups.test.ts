@@ -224,7 +224,10 @@ test.virtual("groups and their jobs are listed in pages, and drain removes only 
   assert.is((await queue.getJobs({ state: "waiting", group: 1, limit: Number.POSITIVE_INFINITY })).length, 1_000);
   assert.is(await queue.drain({ group: 1 }), 1_000);
   const [removed, late] = await Promise.all([queue.drain(), queue.push(5)]);
-  assert.equal([removed, (await queue.getJob(late))?.state, (await queue.getSchedules()).length], [2_000, "waiting", 1]);
+  assert.equal(
+    [removed, (await queue.getJob(late))?.state, (await queue.getSchedules()).length],
+    [2_000, "waiting", 1],
+  );
   await active.ack();
   assert.equal([await queue.drain({ states: ["completed"] }), await queue.getJob(active.id)], [1, null]);
   assert.equal(await queue.getLimits(), { group: { concurrency: 1 } });

@@ -1,6 +1,6 @@
 /** Processes that share a node in virtual time: on one host, or with PostgreSQL. Each has clocks of its own. */
 
-import { type ClusterNode, realEnvironment } from "../../../src/index.ts";
+import type { ClusterNode } from "../../../src/index.ts";
 import { startOnThisThread } from "../../../src/join/embedded-node.ts";
 import { NODE_ID, sharedConfigOf } from "../../../src/join/takeover/node.ts";
 import { Participant } from "../../../src/join/takeover/participant.ts";
@@ -12,6 +12,7 @@ import type { Clock, Environment, Timer } from "../../../src/platform/runtime/en
 import { Loopback } from "../../../src/platform/runtime/network/loopback.ts";
 import { resolver } from "../../../src/platform/runtime/network/resolver.ts";
 import { hostClock } from "../../../src/platform/runtime/process/host-clock.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import type { ProcessWatch } from "../../../src/server/options.ts";
 import { MemoryDatabase } from "../../backends/postgres/simulation/database.ts";

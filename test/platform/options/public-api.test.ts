@@ -155,7 +155,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   const throwing: Calls = {
     "postgres(options)": (o) => postgres("postgres://db/shop", o),
     "defineActor(options)": conclave.defineActor,
-    "MemoryDisk.crash(options)": (o) => new testing.MemoryDisk().crash(o),
     "Client.watch(options)": (o) => client.watch("a", o),
     "Client.watchElection(options)": (o) => client.watchElection("a", o),
     "Client.watchInstances(options)": (o) => client.watchInstances("a", o),

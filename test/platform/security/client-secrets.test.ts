@@ -3,11 +3,11 @@
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
-import { realEnvironment } from "../../../src/index.ts";
 import { defineChanges } from "../../../src/machine/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";
 import { startDirectory } from "../../../src/server/directory/index.ts";

@@ -1,8 +1,8 @@
 /** Tests of the directory over real links. */
 
 import * as assert from "uvu/assert";
-import { realEnvironment } from "../../../src/index.ts";
 import { hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { type DirectoryInput, type DirectoryParts, directoryActor } from "../../../src/server/directory/directory.ts";
 import type { DirectoryEvent } from "../../../src/server/directory/index.ts";
 import {

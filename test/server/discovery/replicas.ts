@@ -1,15 +1,10 @@
 /** Replicas in virtual time. Replica number 3 has the address 10.0.0.3, which the name `app` lists while it runs. */
 
-import {
-  bootstrap,
-  type ClusterNode,
-  type NodeEvent,
-  type ReplicaOptions,
-  realEnvironment,
-} from "../../../src/index.ts";
+import { bootstrap, type ClusterNode, type NodeEvent, type ReplicaOptions } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Environment, Network, Page } from "../../../src/platform/runtime/environment.ts";
 import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { joinWithMachines, type WithMachines } from "../../support/machines.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 

@@ -1,9 +1,10 @@
 /** The commands of the scripts. README.md describes them. */
 
 import { machineOf } from "../../../src/features/machines.ts";
-import { bootstrap, type Client, realEnvironment } from "../../../src/index.ts";
+import { bootstrap, type Client } from "../../../src/index.ts";
 import { resolveDataDir } from "../../../src/join/data-dir.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
 import { CLIENT_COMMANDS, describeEvent, runCommand } from "../../../src/tools/cli/console/index.ts";
 import { Fields, milliseconds, none, one, oneOrMore, required, two, wholeNumber } from "../../raft/golden/words.ts";

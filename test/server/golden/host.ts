@@ -1,11 +1,12 @@
 /** A host of a script: its disk and settings, and the process that runs a node on it. */
 
-import { type ClusterNode, type Environment, realEnvironment } from "../../../src/index.ts";
+import type { ClusterNode } from "../../../src/index.ts";
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { ConclaveError } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { ListenOptions } from "../../../src/platform/runtime/environment.ts";
+import type { Environment, ListenOptions } from "../../../src/platform/runtime/environment.ts";
 import type { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { ProcessEvent } from "../../../src/tools/cli/console/index.ts";
 import type { Fields } from "../../raft/golden/words.ts";

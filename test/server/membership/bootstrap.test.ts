@@ -3,8 +3,9 @@
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { hasCode, realEnvironment } from "../../../src/index.ts";
+import { hasCode } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
 import { Conflicts } from "../../../src/server/membership/conflicts.ts";
 import { verifyLink } from "../../../src/server/membership/verify-link.ts";

@@ -1,8 +1,9 @@
 /** The reports of a node without a leader, and clusters that grow by their `peers`. */
 
 import * as assert from "uvu/assert";
-import { bootstrap, type JoinOptions, type NodeEvent, realEnvironment } from "../../../src/index.ts";
+import { bootstrap, type JoinOptions, type NodeEvent } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { Events } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";

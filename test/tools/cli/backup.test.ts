@@ -8,14 +8,8 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { testRestore } from "../../../src/backup.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import {
-  bootstrap,
-  type ClusterNode,
-  type JoinOptions,
-  join,
-  realEnvironment,
-  saveBackup,
-} from "../../../src/index.ts";
+import { bootstrap, type ClusterNode, type JoinOptions, join, saveBackup } from "../../../src/index.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { verifyBackup } from "../../../src/storage/index.ts";
 import { addBackup, checkContinues, listBackups } from "../../../src/tools/cli/backup-folder.ts";
 import { freePorts } from "../../../src/tools/cli/processes/ports.ts";

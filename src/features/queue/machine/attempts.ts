@@ -6,7 +6,7 @@
 
 import { encodeText } from "../../../platform/codec/bytes.ts";
 import { joinNames } from "../../shared/checks.ts";
-import { getAllowedAttempts, 
+import {
   type Ack,
   type AssignedJob,
   type AttemptOptions,
@@ -14,6 +14,7 @@ import { getAllowedAttempts,
   createdAtOf,
   type Dated,
   type Failure,
+  getAllowedAttempts,
   isKeptAsData,
   type JobResult,
   type JobState,

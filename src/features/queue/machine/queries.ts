@@ -2,13 +2,14 @@
 
 import type { QueryContext } from "../../../machine/typed/definition.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
-import { getAllowedAttempts, 
+import {
   byteLengthOf,
   type ChildLink,
   type ChildOutcome,
   createdAtOf,
   dueAtOf,
   type FinishedJob,
+  getAllowedAttempts,
   groupOf,
   isFinished,
   type JobData,
@@ -240,7 +241,10 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
     cause: job.cause,
     isCancelling: taken?.isCancelled === true,
-    maxAttempts: taken === undefined || taken.maxAttempts === null ? options.attempts : getAllowedAttempts(options.attempts, taken.maxAttempts),
+    maxAttempts:
+      taken === undefined || taken.maxAttempts === null
+        ? options.attempts
+        : getAllowedAttempts(options.attempts, taken.maxAttempts),
     attemptsMade: taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : dueAtOf(open),
     ...{ createdAt, processedAt, finishedAt, parent },

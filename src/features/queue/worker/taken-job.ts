@@ -22,9 +22,10 @@ import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import type { Descendant } from "../machine/producers.ts";
 import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
-import { getAllowedAttempts, 
+import {
   type Ack,
   type AssignedJob,
+  getAllowedAttempts,
   type JobState,
   MAX_PROGRESS_BYTES,
   type OfTaker,

@@ -4,7 +4,8 @@ import type { OptionTypes } from "../../../platform/options.ts";
 import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";
 
-type BackoffOf<T> = (error: unknown, job: Job<T>) => number | undefined;
+/** Declared as a method, like the other callbacks, so that a worker of any data counts as a worker of unknown data. */
+type BackoffOf<T> = { backoff(error: unknown, job: Job<T>): number | undefined }["backoff"];
 
 /** Options of `work`. */
 export interface WorkOptions<T> {

@@ -143,22 +143,7 @@ function rename(names: Map<string, Inode>, change: NameChange): void {
   }
 }
 
-/**
- * A disk in memory that simulates crashes, slow operations, errors and a full disk.
- *
- * @example
- * ```ts
- * import { MemoryDisk } from "conclave/testing";
- *
- * const disk = new MemoryDisk(["/data"]);
- * const file = await disk.open("/data/log", "create");
- * await file.write(0, [Uint8Array.of(1, 2)]);
- * console.log(await disk.crash().list("/data")); // []
- * await file.sync();
- * await disk.syncFolder("/data");
- * console.log(await disk.crash().list("/data")); // [ 'log' ]
- * ```
- */
+/** A disk in memory that simulates crashes, slow operations, errors and a full disk. */
 export class MemoryDisk implements Disk {
   /** Called after each operation that changes something. The function can call `crash`. */
   onOperation: (operation: DiskOperation, path: string) => void = () => {};
