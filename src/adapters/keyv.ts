@@ -36,21 +36,14 @@ const MAX_TRANSACTION_TEXT = 100_000;
 
 type ErrorListener = (error: ConclaveError) => void;
 
+export type { KeyvStore };
+
 /**
- * A store for Keyv: `new Keyv({ store: keyvStore(client) })`. Values are strings, because Keyv serializes them. The
+ * A store for Keyv, as `keyvStore` returns it. Values are strings, because Keyv serializes them. The
  * cluster deletes a value when it expires. When the cluster's memory quota has no room, it also evicts the values that
  * were written longest ago. etcd evicts nothing.
- *
- * @example
- * ```ts
- * import { KeyvStore } from "conclave/adapters/keyv";
- *
- * const store = new KeyvStore(client, { space: "pages" });
- * await store.set("start", "<h1>hello</h1>", 60_000);
- * console.log(await store.get("start")); // <h1>hello</h1>
- * ```
  */
-export class KeyvStore {
+class KeyvStore {
   readonly opts: Readonly<Record<string, unknown>>;
   readonly #store: KeySpace;
   /** The prefix of this store's keys in the key space that all caches share. */
@@ -60,6 +53,7 @@ export class KeyvStore {
   #instanceCount = 0;
   #hasSeveralNamespaces = false;
 
+  /** @internal Use `keyvStore`. */
   constructor(client: Client | EtcdClient, options: KeyvStoreOptions = {}) {
     checkOptions("keyvStore", options, { space: "string?" });
     const { space = "keyv" } = options;

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { runInOneProcess } from "../../../src/adapters/croner.ts";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
-import { KeyvStore, keyvStore } from "../../../src/adapters/keyv.ts";
+import { keyvStore } from "../../../src/adapters/keyv.ts";
 import { InOneProcess, oneProcessModule } from "../../../src/adapters/nestjs-schedule.ts";
 import { cronCoordinator } from "../../../src/adapters/node-cron.ts";
 import { Redlock } from "../../../src/adapters/redlock.ts";
@@ -171,7 +171,6 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "oneProcessModule(options)": oneProcessModule,
     "cronCoordinator(options)": (o) => cronCoordinator(client, o),
     "RateLimitStore(options)": (o) => new RateLimitStore(client, o),
-    "KeyvStore(options)": (o) => new KeyvStore(client, o),
     "keyvStore(options)": (o) => keyvStore(client, o),
     "createAdapter(options)": (o) => createAdapter(client, o),
     "Redlock(settings)": (o) => new Redlock(client, o),
