@@ -38,9 +38,12 @@ export function createApiPage(project: Project, entries: Readonly<Record<string,
     const texts = declarations
       .sort((a, b) => rankOf(a.symbol) - rankOf(b.symbol) || a.symbol.name.localeCompare(b.symbol.name, "en"))
       .map(({ symbol, text }) => text.replaceAll(/^(?=\w)/gm, exported.has(symbol) ? "export " : ""));
-    return `## ${name}\n\n\`\`\`typescript\n${format(texts.join("\n"))}\`\`\``;
+    return [`// Entry ${name}`, ...texts].join("\n");
   });
-  return `${[INTRODUCTION, ...sections].join("\n\n")}\n`;
+  const blocks = format(sections.join("\n")).split("// Entry ").slice(1);
+  return [`${INTRODUCTION}\n`, ...blocks.map((text) => `## ${text.replace("\n", "\n\n```typescript\n")}\`\`\`\n`)].join(
+    "\n",
+  );
 }
 
 function format(declarations: string): string {
@@ -131,6 +134,7 @@ class Printer {
       .replaceAll(/\s+/g, " ")
       .replaceAll(/\b(export|async|readonly(?= \w+\??[:;]| \w+$)|override) |(, )?\.\.\.rest: \[\]/g, "")
       .replaceAll(/(?<=\?: [^;]*) \| undefined(?=;| }|$)/g, "")
+      .replace(/^\*/, "")
       .trim();
   }
 
