@@ -211,7 +211,7 @@ const OTHER_CALLBACKS = [
 
 if (runtime === "node") {
   test("methods and commands do not get the context of a request that has imported the package", async () => {
-    const copy = new URL("../../src/platform/runtime/async-context.ts?copy", import.meta.url);
+    const copy = new URL("../../src/platform/runtime/async/async-context.ts?copy", import.meta.url);
     const { withoutContext } = await asStranger(() => import(copy.href));
     assert.is(
       withoutContext(() => tenant.getStore()),

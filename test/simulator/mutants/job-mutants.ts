@@ -103,7 +103,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine/attempts.ts", find: "(isStalled ? 1 : 0)", replace: "0" }],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: "? own + 1", replace: "? own" }],
   },
   {
     name: "debounce-changes-active-job",
