@@ -3,12 +3,13 @@
  * give `fetch` certificates.
  */
 
-import { Agent as HttpAgent, request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
+import type { IncomingMessage, RequestOptions } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
 import { CertificateFiles } from "../../security/certificate-files.ts";
 import type { TlsFiles } from "../../security/encryption.ts";
 import { TLS_DEFAULTS } from "../../security/own-fields.ts";
 import { standardClock } from "../clock.ts";
+import { http } from "./node-http.ts";
 
 export const encodeBase64 = (bytes: Uint8Array): string =>
   Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
@@ -53,7 +54,7 @@ const NOT_CONNECTED =
   /^(ECONNREFUSED|ConnectionRefused|FailedToOpenSocket|ENOTFOUND|EAI_AGAIN|EHOSTUNREACH|ENETUNREACH|ERR_SSL_.*_ALERT_.*)$/;
 
 const createAgents = () => ({
-  "http:": new HttpAgent({ keepAlive: true, maxSockets: MAX_CONNECTIONS }),
+  "http:": new http.Agent({ keepAlive: true, maxSockets: MAX_CONNECTIONS }),
   "https:": new HttpsAgent({ keepAlive: true, maxSockets: MAX_CONNECTIONS }),
 });
 
@@ -85,7 +86,7 @@ export class HttpClient {
       ...(authorities.length === 0 ? {} : { ca: [...authorities] }),
     };
     return new Promise((resolve, reject) => {
-      const request = isSecure ? httpsRequest(url, { ...options, ...tls }) : httpRequest(url, options);
+      const request = isSecure ? httpsRequest(url, { ...options, ...tls }) : http.request(url, options);
       let isConnected = false;
       const abort = (): void => destroy("The request was aborted.");
       const fail = (error: Error): void => {

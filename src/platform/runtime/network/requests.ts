@@ -1,7 +1,8 @@
 /** Reads and limits the HTTP requests of peers that have not authenticated. */
 
-import { createServer, type IncomingMessage, type RequestListener, type Server, STATUS_CODES } from "node:http";
+import type { IncomingMessage, RequestListener, Server } from "node:http";
 import type { Duplex } from "node:stream";
+import { http } from "./node-http.ts";
 
 /** Each header costs far more memory than its bytes. A runtime also drops further headers, which could hide `Origin`. */
 const MAX_HEADERS = 100;
@@ -66,7 +67,7 @@ export function breakConnection(request: IncomingMessage): void {
 
 /** Returns a server for the connections that are passed to its event "connection". It answers no request by itself. */
 export function createHttpServer(onRequest: RequestListener): Server {
-  const server = createServer({ requireHostHeader: false, insecureHTTPParser: false }, onRequest);
+  const server = http.createServer({ requireHostHeader: false, insecureHTTPParser: false }, onRequest);
   server.maxHeadersCount = MAX_HEADERS + 1;
   return server.on("checkExpectation", breakConnection).on("connection", (connection) => {
     ownConnections.add(connection);
@@ -96,7 +97,7 @@ export const upgraded = new WeakSet<Duplex>();
 
 /** Answers a request for an upgrade with an error, and closes its connection. */
 export function rejectUpgrade(stream: Duplex, status: number, reason: string): void {
-  const head = [`HTTP/1.1 ${status} ${STATUS_CODES[status]}`, "Connection: close", "Content-Type: text/plain"];
+  const head = [`HTTP/1.1 ${status} ${http.STATUS_CODES[status]}`, "Connection: close", "Content-Type: text/plain"];
   const lines = [...head, `Content-Length: ${Buffer.byteLength(reason)}`, "", reason];
   stream.end(lines.join("\r\n"), () => stream.destroy());
 }

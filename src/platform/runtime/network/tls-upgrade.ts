@@ -3,11 +3,12 @@
  * path, much as in RFC 2817. It then checks the node's certificate, and opens its WebSocket within TLS.
  */
 
-import { type ClientRequest, request as httpRequest } from "node:http";
+import type { ClientRequest } from "node:http";
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
 import { type ConnectionOptions, connect, type SecureContext, TLSSocket } from "node:tls";
 import { standardClock } from "../clock.ts";
+import { http } from "./node-http.ts";
 
 /** The value of the header `Upgrade`. */
 export const TLS_PROTOCOL = "tls/1.3";
@@ -21,7 +22,7 @@ export function requestTls(
   done: (error: Error | null, socket?: TLSSocket) => void,
 ): ClientRequest {
   const headers = { connection: "Upgrade", upgrade: TLS_PROTOCOL };
-  const request = httpRequest(url.replace(/^ws:/, "http:"), { method: "GET", headers, agent: false });
+  const request = http.request(url.replace(/^ws:/, "http:"), { method: "GET", headers, agent: false });
   return request
     .on("error", done)
     .once("response", ({ statusCode }) => done(new Error(`Unexpected server response: ${statusCode}`)))
