@@ -15,21 +15,31 @@ const COMMANDS = new Map([
 
 const [, script = "", ...args] = process.argv;
 const nodeModules = `${__dirname}/../node_modules`;
+const isNode = !("Deno" in globalThis || "Bun" in globalThis);
 const isWindows = process.platform === "win32";
 
 async function run() {
   const { basename } = await import("node:path");
-  const { enableCompileCache, flushCompileCache } = await import("node:module");
-  // Compiling takes most of a script's start.
-  enableCompileCache?.(`${nodeModules}/.cache/conclave`);
+  const { flushCompileCache, registerHooks } = await import("node:module");
+  const { useCompileCache } = await import("../src/tools/cli/processes/compile-cache.ts");
+  useCompileCache(`${nodeModules}/.cache/conclave`);
   const name = basename(script, ".ts");
   const command = COMMANDS.get(name);
   if (name === "simulate") await import("../test/simulator/command/main.ts");
   else if (name === "bench") await import("./bench/command.ts");
-  else if (command === undefined) await import("../src/tools/cli/main.ts");
   else {
-    const { run } = await import("../src/tools/cli/command-line.ts");
-    await run(command, args, `node scripts/${name}.ts`);
+    // Every file in src is an ES module. Node would search package.json for that at each import, which takes a quarter
+    // of the time that a node needs to load.
+    if (isNode) {
+      registerHooks({
+        resolve: (specifier, context, next) =>
+          specifier.startsWith(".") && specifier.endsWith(".ts")
+            ? { url: new URL(specifier, context.parentURL).href, format: "module-typescript", shortCircuit: true }
+            : next(specifier, context),
+      });
+    }
+    const { run, runCommandLine } = await import("../src/tools/cli/command-line.ts");
+    await (command === undefined ? runCommandLine(args) : run(command, args, `node scripts/${name}.ts`));
   }
   flushCompileCache?.();
 }
@@ -64,4 +74,4 @@ async function runOnNewerNode() {
   });
 }
 
-void ("Deno" in globalThis || "Bun" in globalThis || process.features.typescript ? run() : runOnNewerNode());
+void (!isNode || process.features.typescript ? run() : runOnNewerNode());

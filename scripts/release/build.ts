@@ -78,7 +78,7 @@ async function writeModules(): Promise<void> {
     plugins,
   } satisfies BuildOptions;
   // The output omits doc comments, because the type declarations have them.
-  const output = () => ({
+  const output = ({ hasCommands = false } = {}) => ({
     chunkFileNames: "chunks/[name].js",
     paths: { "#ws": "./ws.js" },
     minifyInternalExports: false,
@@ -87,11 +87,10 @@ async function writeModules(): Promise<void> {
       CONTAINED.filter((name) => moduleIds.some((id) => id.includes(path.join("node_modules", name))))
         .map(licenceOf)
         .join("\n"),
-    codeSplitting: { groups: [{ name: chunkNames(), includeDependenciesRecursively: false }] },
+    codeSplitting: { groups: [{ name: chunkNames(hasCommands), includeDependenciesRecursively: false }] },
   });
   await build({
     ...options,
-    plugins: [...plugins, plainHttp],
     input: {
       ...ENTRIES,
       ...LIGHT_ENTRIES,
@@ -102,7 +101,7 @@ async function writeModules(): Promise<void> {
       "chunks/conclave-postgres-thread": "./src/backends/postgres/conclave-postgres-thread.ts",
       "chunks/conclave-job": "./src/features/queue/worker/threads/conclave-job.ts",
     },
-    output: { ...output(), dir: "dist" },
+    output: { ...output({ hasCommands: true }), dir: "dist" },
   });
   // Jest, and Node before 20.19, cannot `require` ES modules. Jest cannot `import()` either.
   await build({

@@ -3,6 +3,7 @@
 // @long
 
 import { execFileSync } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
@@ -67,9 +68,22 @@ async function untilEnded(pid: number): Promise<void> {
   while (isAlive(pid)) await new Promise((resolve) => setTimeout(resolve, 20));
 }
 
-test.skipIf(NO_SIGNALS)("start-cluster elects a leader, and SIGTERM stops all processes", async () => {
+/** The log as a user sees it. */
+const PRETTY_LOG = ["--log-format", "pretty", "--log-level", "info"];
+
+/** Returns the output without the log. */
+const resultsOf = ({ output }: Running): string => output.replace(/^\d\d:.*\n/gm, "");
+
+test.skipIf(NO_SIGNALS)("start-cluster elects a leader, runs piped commands, and SIGTERM stops it all", async () => {
   const { launcher } = await launch(4);
-  await launcher.line(elected);
+  launcher.child.stdin?.end("put a 1\nkill leader\nleader\nget a");
+  await launcher.line(({ key }) => key === "a");
+  const [put, killed, leader, got] = launcher.lines.filter(({ time }) => time === undefined);
+  assert.is(put?.["revision"], 1);
+  assert.is(killed?.process, launcher.lines.find(elected)?.process);
+  assert.match(String(leader?.["id"]), /^n\d$/);
+  assert.is.not(leader?.["id"], killed?.process);
+  assert.equal(got, { key: "a", value: "1", revision: 1 });
   const children = childrenOf(launcher);
   assert.is(children.length, 5);
   await launcher.kill("SIGTERM");
@@ -78,7 +92,52 @@ test.skipIf(NO_SIGNALS)("start-cluster elects a leader, and SIGTERM stops all pr
   assert.ok(launcher.lines.some(({ type, process: name }) => type === "stopped" && name === "cluster"));
 });
 
+test.slow("start-cluster runs piped commands until `quit`, and exits with 1 if one of them has failed", async () => {
+  const { launcher } = await launch(4, PRETTY_LOG);
+  const lines = ["put a 1", "kill leader", "kill leader", "bogus", "restart", "get a", "quit", "put a 2"];
+  launcher.child.stdin?.write(`${lines.join("\r\n")}\r\n`);
+  assert.equal(await launcher.exited, { code: 1, signal: null });
+  assert.match(resultsOf(launcher), /\nok, revision 1\nkilled n.*\nkilled n.*\nrestarted n\d, n\d\n1\n$/);
+  assert.match(launcher.errors, /^INVALID_ARGUMENT Unknown command "bogus".*\n$/);
+});
+
+test.slow("start-cluster keeps running after the end of its input, and says how to connect a client", async () => {
+  const { cluster, launcher } = await launch(1, PRETTY_LOG);
+  launcher.child.stdin?.write("put a 1\n");
+  await launcher.text(/ok, revision 1/);
+  launcher.child.stdin?.end("incr n\n".repeat(1_200));
+  await launcher.text(/^1200\n.*node scripts\/client\.ts --config .*cluster\.config\.json/ms);
+  assert.is((await (await cluster.client()).get("a"))?.value, "1");
+  await launcher.kill("SIGTERM");
+  assert.equal([await launcher.exited, launcher.errors], [{ code: 0, signal: null }, ""]);
+});
+
+test.slow("Ctrl-C stops start-cluster during a piped `watch`, and no further command runs", async () => {
+  const { launcher } = await launch(1, PRETTY_LOG);
+  launcher.child.stdin?.end("put a 1\nwatch --from 1\nbogus\n");
+  await launcher.text(/ok, revision 1\n.*^put a/ms);
+  await launcher.kill("SIGINT");
+  assert.equal([await launcher.exited, launcher.errors], [{ code: 0, signal: null }, ""]);
+});
+
+test.slow("a closed output ends a piped `watch`, and the remaining commands run", async () => {
+  await withCluster(1, async (cluster) => {
+    const client = cluster.run("client.ts", []);
+    client.child.stdout?.destroy();
+    client.child.stdin?.end("put a 1\nwatch --from 1\nleader --watch\nput a 2\n");
+    assert.equal(await once(client.child, "exit"), [0, null]);
+    assert.is((await (await cluster.client()).get("a"))?.value, "2");
+  });
+});
+
 if (isNode) {
+  test.slow("start-cluster runs piped commands on the installed Node", async () => {
+    const { launcher } = await launch(1, PRETTY_LOG, systemNode());
+    launcher.child.stdin?.end("put a 1\nget a\nquit\n");
+    assert.equal(await launcher.exited, { code: 0, signal: null });
+    assert.match(resultsOf(launcher), /\nok, revision 1\n1\n$/);
+  });
+
   test.slow("start-cluster runs on the installed Node", async () => {
     const { launcher } = await launch(1, [], systemNode());
     await launcher.line(elected);

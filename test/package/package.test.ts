@@ -36,7 +36,14 @@ const IMPORT = /(?:[\s}*]from|^import|\bimport\()\s*"([^"\s]+)"/gm;
 const STATIC_IMPORT = /^import .*"(\..+)";$/gm;
 
 /** The most code that each of these files loads at once. All that `join` loads has over a million characters. */
-const MAX_LOADED_LENGTHS = { "client.js": 40_000, "index.js": 200_000, "chunks/client.js": 840_000 };
+const MAX_LOADED_LENGTHS = {
+  "client.js": 40_000,
+  "index.js": 200_000,
+  "chunks/client.js": 840_000,
+  "chunks/start.js": 250_000,
+  "chunks/directory.js": 400_000,
+  "chunks/session.js": 1_400_000,
+};
 
 const test = suite("package: contents");
 if (SKIP_REASON !== null) {

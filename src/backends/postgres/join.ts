@@ -26,11 +26,12 @@ import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { loadSecurityFiles } from "../../platform/security/create-security.ts";
 import { isWildcard, withHost } from "../../server/discovery/search.ts";
 import type { NodeEvent } from "../../server/index.ts";
+import { DEFAULT_SCHEMA } from "./default-schema.ts";
 import { openDriver } from "./driver.ts";
 import { type HolderOptions, shapeOf } from "./holder.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
 import { OutboxTable } from "./outbox.ts";
-import { DEFAULT_SCHEMA, Tables } from "./tables.ts";
+import { Tables } from "./tables.ts";
 
 /** The longest delay between attempts to reach the node. It is not shorter, because each attempt crosses a network. */
 const MAX_REDIAL_MS = 100;

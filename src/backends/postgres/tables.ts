@@ -20,7 +20,6 @@ import { isMissingTable, standbyError } from "./errors.ts";
 import { createMessages } from "./messages.ts";
 import { checkOutbox, createOutbox } from "./outbox.ts";
 
-export const DEFAULT_SCHEMA = "conclave";
 /** The number of rows that `epochs` keeps. */
 export const MAX_EPOCHS = 100;
 const VERSION = 1;

@@ -15,7 +15,7 @@ import {
   type SnapshotReport,
   verifyBackup,
 } from "../../storage/index.ts";
-import { byteSize, colours, describeMissingPayloads, errorText, table } from "./console/index.ts";
+import { byteSize, colours, describeMissingPayloads, errorText, table } from "./console/text.ts";
 
 export const define = (command: Command) =>
   command

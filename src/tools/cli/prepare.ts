@@ -3,9 +3,9 @@
 import { rm, writeFile } from "node:fs/promises";
 import * as path from "node:path";
 import { LOCK_FILE } from "../../platform/runtime/disk/data-lock.ts";
+import { disk } from "../../platform/runtime/disk/disk.ts";
 import type { FolderLock } from "../../platform/runtime/environment.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { toDiskError } from "../../storage/index.ts";
+import { toDiskError } from "../../storage/files.ts";
 
 /** The configuration of a cluster on this computer. */
 export const DEMO_CONFIG = {
@@ -27,8 +27,6 @@ export async function writeDemoConfig(file: string): Promise<boolean> {
     throw toDiskError(error, `Cannot write ${path.resolve(file)}`);
   }
 }
-
-const { disk } = realEnvironment;
 
 /**
  * Checks that no process uses the data directories of a cluster, and deletes their contents with `clear`. It locks all

@@ -1,60 +1,60 @@
 /** `conclave start`: starts a whole cluster on this computer, each node as a process of its own, and a prompt. */
 
+import { once } from "node:events";
 import * as path from "node:path";
 import type { Command } from "commander";
-import type { Client } from "../../client.ts";
 import { type Config, readConfig } from "../../platform/config/index.ts";
-import { standardClock } from "../../platform/runtime/clock.ts";
-import { realEnvironment } from "../../platform/runtime/real-environment.ts";
-import { type LogEntry, logEntry, type Repl, startRepl } from "./console/index.ts";
-import { failureCommands } from "./demo/commands.ts";
+import { type LogEntry, logEntry } from "./console/log.ts";
 import { DemoLog } from "./demo/events.ts";
-import { logsCommand } from "./demo/logs.ts";
-import type { LocalServer } from "./page/local-server.ts";
+import { precompileNode } from "./demo/precompile.ts";
+import type { Session } from "./demo/session.ts";
 import { DEMO_CONFIG, prepareDataDirs, writeDemoConfig } from "./prepare.ts";
+import { TYPED_CLIENT } from "./processes/child.ts";
 import { CONFIG_FILE, CONFIG_OPTION, DATA_DIR_OPTION, directoryName } from "./processes/cluster.ts";
 import { fail, onStop } from "./processes/command.ts";
+import { useCompileCache } from "./processes/compile-cache.ts";
 import { LOG_FORMAT_OPTION, LOG_LEVEL_OPTION } from "./processes/server.ts";
 import { Supervisor } from "./processes/supervisor.ts";
 
+const loadSession = () => import("./demo/session.ts");
+
 export const define = (command: Command) =>
   command
-    .description(`Starts a whole cluster on this computer, with a prompt. Creates ${CONFIG_FILE} if it is missing.`)
+    .description(
+      "Starts a whole cluster on this computer, with a prompt on a terminal, or with one command per line from a " +
+        `pipe. Creates ${CONFIG_FILE} if it is missing.`,
+    )
     .addOption(CONFIG_OPTION)
     .addOption(DATA_DIR_OPTION)
     .option("--fresh", "delete the data of all nodes first", false)
-    .option("--no-prompt", "only show logs, also on a terminal")
+    .option("--no-prompt", "only show logs, and read no commands")
     .addOption(LOG_FORMAT_OPTION)
     .addOption(LOG_LEVEL_OPTION);
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {
   const values = command.opts();
-  const hasPrompt = process.stdin.isTTY === true && process.stdout.isTTY === true && values.prompt;
-  let repl: Repl | null = null;
-  let client: Client | null = null;
-  let page: LocalServer | null = null;
+  let session: Session | null = null;
   const show = (text: string): void => {
-    if (repl !== null) repl.print(text);
+    if (session?.repl) session.repl.print(text);
     else process.stdout.write(`${text}\n`);
   };
-  let isStopping = false;
+  const stopping = new AbortController();
+  const { signal } = stopping;
   const log = new DemoLog(values);
   const onLog = (entry: LogEntry): void => {
-    const line = log.format(entry, isStopping);
+    const line = log.format(entry, signal.aborted);
     if (line !== null) show(line);
   };
   const supervisor = new Supervisor(onLog);
 
   const stop = async (): Promise<void> => {
-    if (isStopping) return;
-    isStopping = true;
+    if (signal.aborted) return;
+    stopping.abort();
     onLog(logEntry("cluster", { type: "stopping" }));
-    repl?.close();
-    await page?.close();
-    await client?.close();
+    await session?.close();
     await supervisor.stop();
     onLog(logEntry("cluster", { type: "stopped" }));
-    process.exit(0);
+    process.exit(session?.hasFailed ? 1 : 0);
   };
   onStop(() => void stop().catch(fail));
 
@@ -66,46 +66,58 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   const config = await readConfig(configFile);
   const dataDirs = config.nodes.map(({ id }) => path.join(values.dataDir, id));
   await prepareDataDirs(dataDirs, { clear: values.fresh });
-  if (isStopping) return;
+  useCompileCache();
+  const precompiled = precompileNode();
+  if (precompiled !== null) await Promise.all([precompiled, loadSession()]);
+  if (signal.aborted) return;
   const started = startAll(supervisor, config, ["--config", configFile], ["--data-dir", values.dataDir]);
   if (values.logFormat === "pretty")
     show(`Starting ${supervisor.names.join(", ")}. --log-level debug shows every step.\n`);
-  // The client and the page are loaded while the nodes start, because the first election does not need them.
-  const loading = Promise.all([import("./processes/connect.ts"), import("./page/server.ts")]);
   try {
     await started;
   } catch (error) {
-    if (isStopping) return; // `stop` ends the process.
+    if (signal.aborted) return; // `stop` ends the process.
     if (supervisor.wasInterrupted) return stop();
     await supervisor.stop();
     fail(error);
   }
-  if (isStopping) return;
-  if (values.logFormat === "json" && !hasPrompt) return;
-  const [{ connectToCluster }, { serveLivePage }] = await loading;
-  client = await connectToCluster(config);
-  const urls = config.nodes.map(({ url }) => url);
-  page = await serveLivePage({ client, urls, supervisor });
-  // The prompt appears after the first election. Without a leader, it appears when this call times out.
-  if (hasPrompt) await client.cluster.members().catch(() => {});
-  if (isStopping) return;
-  show(`\nWatch the cluster in the browser: ${page.url}`);
-  if (!hasPrompt) return;
-  show('The cluster is running. Type "help" for a list of commands, or try: put greeting hello\n');
-  repl = startRepl({
-    context: {
-      client,
-      clock: standardClock,
-      disk: realEnvironment.disk,
-      nodes: config.nodes.map(({ id }) => id),
-      isPaused: (name) => supervisor.isPaused(name),
-    },
-    extraCommands: [...failureCommands(supervisor), logsCommand(values.dataDir)],
-    processes: [...supervisor.names, "leader"],
-  });
-  await repl.closed;
-  repl = null;
-  await stop();
+  if (signal.aborted) return;
+
+  const input = values.prompt ? findInput() : "none";
+  const isJson = values.logFormat === "json" && input !== "prompt";
+  if (isJson && (input === "none" || !(await hasPipedInput()))) return;
+  // Loads the client only now, while the nodes wait for their election timeouts and leave the processors idle.
+  const { openSession } = await loadSession();
+  session = await openSession({ config, supervisor, dataDir: values.dataDir, signal });
+  const pageUrl = isJson ? null : await session.servePage();
+  if (input !== "none") await session.waitForLeader(input);
+  if (signal.aborted) return;
+  if (pageUrl !== null) show(`\nWatch the cluster in the browser: ${pageUrl}`);
+  if (input === "prompt") {
+    show('The cluster is running. Type "help" for a list of commands, or try: put greeting hello\n');
+    await session.runPrompt();
+    return stop();
+  }
+  if (input === "pipe" && (await session.runPipe(isJson))) return stop();
+  if (!isJson && !signal.aborted) show(describeClient(values.config));
+}
+
+/** Returns where commands come from. A terminal whose output is redirected gives none, because it shows no prompt. */
+function findInput(): "prompt" | "pipe" | "none" {
+  if (process.stdin.isTTY !== true) return "pipe";
+  return process.stdout.isTTY === true ? "prompt" : "none";
+}
+
+/** Waits for the first bytes of the standard input, or for its end. */
+async function hasPipedInput(): Promise<boolean> {
+  await Promise.race([once(process.stdin, "readable"), once(process.stdin, "end")]).catch(() => {});
+  return process.stdin.readableLength > 0;
+}
+
+function describeClient(configFile: string | undefined): string {
+  const quoted = configFile !== undefined && /\s/.test(configFile) ? `"${configFile}"` : configFile;
+  const client = quoted === undefined ? TYPED_CLIENT : `${TYPED_CLIENT} --config ${quoted}`;
+  return `The cluster runs until you press Ctrl-C. To connect a client, run this in another terminal: ${client}`;
 }
 
 /** Starts all nodes, and the directories that are not part of a node's process. @throws ConclaveError */

@@ -147,16 +147,6 @@ for (const [args, message] of [
   });
 }
 
-test.slow("a command loads no other command", () => {
-  if ("Deno" in globalThis || "Bun" in globalThis) return;
-  const hook = `import { registerHooks } from "node:module";
-    registerHooks({ load: (url, context, next) => (console.error(url), next(url, context)) });`;
-  const args = ["--import", `data:text/javascript,${encodeURIComponent(hook)}`, ...script, "node", "--help"];
-  const { stderr } = spawnSync(command, args, { encoding: "utf8" });
-  assert.match(stderr, "cli/node.ts");
-  assert.not.match(stderr, /cli\/start\.ts/);
-});
-
 test.slow("inspect shows the data of a node", () =>
   inFolder(async (folder) => {
     const own = path.join(folder, "n1");

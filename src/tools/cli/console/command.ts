@@ -43,7 +43,11 @@ export interface ConsoleContext {
   readonly emit?: (result: unknown) => void;
   /** Aborted when the user presses Ctrl-C. */
   readonly signal: AbortSignal;
+  /** Replaces `signal` for the commands that watch. It is also aborted when the output is closed, as by `| head`. */
+  readonly watchSignal?: AbortSignal;
 }
+
+export const isQuit = ([name]: readonly string[]): boolean => name === "quit" || name === "exit";
 
 export const findCommand = <Command extends ConsoleCommand>(commands: readonly Command[], name: string) =>
   commands.find((known) => known.name === name || known.aliases?.includes(name));

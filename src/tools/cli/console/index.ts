@@ -1,8 +1,11 @@
-/** Terminal output: the log, the prompt and its commands. */
+/**
+ * Terminal output: the log, the prompt and its commands. This file loads all of them, so a process without a prompt
+ * imports log.ts or text.ts instead.
+ */
 
 export type { ConsoleCommand, ConsoleContext } from "./command.ts";
 export { splitLine } from "./command.ts";
-export { CLIENT_COMMANDS, errorText, helpText, runCommand } from "./commands.ts";
+export { CLIENT_COMMANDS, helpText, runCommand } from "./commands.ts";
 export { describeEvent, LOG_LEVELS, type LogLevel, type ProcessEvent } from "./events.ts";
 export {
   formatLog,
@@ -14,6 +17,7 @@ export {
   messageText,
   parseLog,
 } from "./log.ts";
+export { Pipe } from "./pipe.ts";
 export { type Repl, startRepl } from "./repl.ts";
 export {
   byteSize,
@@ -21,6 +25,7 @@ export {
   colours,
   describeMissingPayloads,
   errorColours,
+  errorText,
   jsonText,
   leaderText,
   table,

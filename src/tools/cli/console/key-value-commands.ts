@@ -106,11 +106,11 @@ const watch: ConsoleCommand = {
   help: "show changes of keys that start with PREFIX, until Ctrl-C",
   words: [0, 1],
   options: { "--from": "a revision" },
-  run: async ({ words: [prefix = ""], options }, { client, signal, print, emit }) => {
+  run: async ({ words: [prefix = ""], options }, { client, signal, watchSignal = signal, print, emit }) => {
     const from = options.get("--from");
     const fromRevision = from === undefined ? {} : { fromRevision: parseInteger(from, "REVISION") };
     try {
-      for await (const change of client.watch(prefix, { signal, ...fromRevision })) {
+      for await (const change of client.watch(prefix, { signal: watchSignal, ...fromRevision })) {
         print(changeText(change));
         emit?.(change.type === "put" ? jsonEntry(change) : change);
       }

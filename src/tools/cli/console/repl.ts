@@ -4,9 +4,10 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as readline from "node:readline";
-import { type ConsoleCommand, type ConsoleContext, splitLine } from "./command.ts";
-import { CLIENT_COMMANDS, errorText, runCommand } from "./commands.ts";
+import { type ConsoleCommand, type ConsoleContext, isQuit, splitLine } from "./command.ts";
+import { CLIENT_COMMANDS, runCommand } from "./commands.ts";
 import { complete } from "./completion.ts";
+import { errorText } from "./text.ts";
 
 const PROMPT = "conclave> ";
 /** Shown while a command runs. Lines that are typed now run after it. */
@@ -83,7 +84,7 @@ export function startRepl(options: ReplOptions): Repl {
     running = new AbortController();
     try {
       const words = splitLine(line);
-      if (words[0] === "quit" || words[0] === "exit") input.close();
+      if (isQuit(words)) input.close();
       else if (words.length > 0) await runCommand(commands, words, { ...context, print, signal: running.signal });
     } catch (error) {
       print(errorText(error));

@@ -1,9 +1,12 @@
-/** Terminal output: colours, escaping, tables, and how values and sizes are shown. */
+/** Terminal output: colours, escaping, tables, and how values, sizes and errors are shown. */
 
+import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { Chalk, type ChalkInstance, default as chalk, chalkStderr } from "chalk";
 import type { LeaderInfo, Value } from "../../../client.ts";
-import { escapeControls } from "../../../platform/codec/escape.ts";
+import { escapeControls, onOneLine } from "../../../platform/codec/escape.ts";
+import { messageOf } from "../../../platform/errors.ts";
+import { mayHaveSecret, REDACTED } from "../../../platform/security/redact.ts";
 
 // Chalk respects FORCE_COLOR, but not NO_COLOR (https://no-color.org).
 const isColourOff = (process.env["NO_COLOR"] ?? "") !== "" && process.env["FORCE_COLOR"] === undefined;
@@ -80,3 +83,21 @@ export function leaderText(leader: LeaderInfo | null): string {
   if (leader === null) return colours.dim("no leader");
   return `leader: ${colourOf(leader.id)(leader.id)}, term ${leader.term}, ${leader.url}`;
 }
+
+/** An error on one line, with its code. */
+export function errorText(error: unknown): string {
+  const code = error instanceof Error && "code" in error ? String(error.code) : "INTERNAL";
+  return `${errorColours.red(code)} ${onOneLine(redactArguments(messageOf(error)).replace(`${code}: `, ""))}`;
+}
+
+/**
+ * Hides the arguments of this process that might contain a secret. Errors of commander and of the operating system
+ * quote arguments, sometimes as a part of a path.
+ */
+const redactArguments = (text: string): string =>
+  process.argv
+    .slice(2)
+    .flatMap((argument) => [argument, argument.replace(/^--[\w-]+=|^-\w/, "")])
+    .filter(mayHaveSecret)
+    .flatMap((value) => [value, path.join(value, ".")])
+    .reduce((rest, value) => rest.replaceAll(value, REDACTED), text);

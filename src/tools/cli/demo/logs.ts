@@ -6,8 +6,7 @@ import { decodeCommand } from "../../../features/key-value/payloads.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { shorten } from "../../../platform/errors.ts";
 import type { Disk } from "../../../platform/runtime/environment.ts";
-import { type Entry, EntryKind } from "../../../raft/index.ts";
-import { inspect } from "../../../storage/index.ts";
+import { type Entry, EntryKind } from "../../../raft/types.ts";
 import { decodePayload } from "../../../transport/protocol/entry.ts";
 import { describeCall } from "../../../transport/protocol/target.ts";
 import type { ConsoleCommand } from "../console/command.ts";
@@ -53,6 +52,7 @@ export const logsCommand = (dataDir: string): ConsoleCommand => ({
 
 /** Reads the files, so that it also works for a node that is killed. */
 async function readLog(disk: Disk, folder: string, id: string, reports: readonly NodeReport[]): Promise<NodeLog> {
+  const { inspect } = await import("../../../storage/inspect.ts");
   const entries = new Map<number, StoredEntry>();
   const { base, terms, state } = await inspect(disk, folder, (entry) => entries.set(entry.index, entry));
   const lastIndex = terms.at(-1)?.last ?? base;

@@ -15,6 +15,7 @@ export const COMMAND_LINE = fileOf(isBuilt ? "../cli/main.js" : "../../../../scr
 
 /** The text that users type before the name of a command. */
 export const TYPED_COMMAND = isBuilt ? "npx --no-install conclave" : "node scripts/conclave.ts";
+export const TYPED_CLIENT = isBuilt ? `${TYPED_COMMAND} client` : "node scripts/client.ts";
 
 /**
  * The environment variable that marks a child process. Such a process leaves Ctrl-C to its parent, and stops when its

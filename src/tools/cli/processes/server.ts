@@ -2,7 +2,8 @@
 
 import { Option } from "commander";
 import { ConclaveError } from "../../../platform/errors.ts";
-import { formatLog, LOG_FORMATS, LOG_LEVELS, type LogOptions, logEntry, type ProcessEvent } from "../console/index.ts";
+import { LOG_LEVELS, type ProcessEvent } from "../console/events.ts";
+import { formatLog, LOG_FORMATS, type LogOptions, logEntry } from "../console/log.ts";
 import { SUPERVISED } from "./child.ts";
 import { exitCodeOf, fail, onStop } from "./command.ts";
 

@@ -1,0 +1,81 @@
+/** Runs commands without a terminal: a single one, or one per line of the standard input. */
+
+import { createInterface } from "node:readline";
+import { ConclaveError } from "../../../platform/errors.ts";
+import { type ConsoleCommand, type ConsoleContext, isQuit, splitLine } from "./command.ts";
+import { runCommand } from "./commands.ts";
+import { errorText, jsonText } from "./text.ts";
+
+/** Writes results to the standard output, and errors to the standard error. */
+export class Pipe {
+  readonly #commands: readonly ConsoleCommand[];
+  readonly #context: ConsoleContext;
+  #hasFailed = false;
+
+  /** @param isJson prints each result as one line of JSON */
+  constructor(commands: readonly ConsoleCommand[], context: Omit<ConsoleContext, "print">, isJson: boolean) {
+    const write = (text: string): void => void process.stdout.write(`${text}\n`);
+    const output = isJson ? { print: () => {}, emit: (result: unknown) => write(jsonText(result)) } : { print: write };
+    const watching = new AbortController();
+    context.signal.addEventListener("abort", () => watching.abort());
+    if (context.signal.aborted) watching.abort();
+    process.stdout.once("error", () => watching.abort());
+    this.#commands = commands;
+    this.#context = { ...context, ...output, watchSignal: watching.signal };
+  }
+
+  /** Whether a command has failed, other than by the abort of the context's signal. */
+  get hasFailed(): boolean {
+    return this.#hasFailed;
+  }
+
+  /** Runs one command, and prints its error if it fails. @throws unexpected errors */
+  async runWords(words: readonly string[]): Promise<void> {
+    try {
+      const result = await runCommand(this.#commands, words, this.#context);
+      if (result !== undefined) this.#context.emit?.(result);
+    } catch (error) {
+      if (!(error instanceof ConclaveError)) throw error;
+      this.#report(error);
+    }
+    await this.#flush();
+  }
+
+  /** Runs each line after the previous one has ended. Returns whether it has stopped at `quit`. @throws read errors */
+  async runLines(): Promise<boolean> {
+    const { signal } = this.#context;
+    if (signal.aborted) return false;
+    const lines = createInterface({ input: process.stdin });
+    signal.addEventListener("abort", () => lines.close());
+    for await (const line of lines) {
+      if (signal.aborted) break; // Buffered lines still arrive after `close`.
+      try {
+        const words = splitLine(line.replace(/^\uFEFF/, "")); // Programs on Windows may write a byte order mark.
+        if (isQuit(words)) return true;
+        if (words.length > 0) await this.runWords(words);
+      } catch (error) {
+        this.#report(error);
+      }
+    }
+    return false;
+  }
+
+  #report(error: unknown): void {
+    process.stderr.write(`${errorText(error)}\n`);
+    if (!this.#context.signal.aborted) this.#hasFailed = true;
+  }
+
+  /** Waits for a slow reader, so that the output neither piles up in memory nor is cut off when the process exits. */
+  #flush(): Promise<void> {
+    const { watchSignal } = this.#context;
+    return new Promise((resolve) => {
+      const done = (): void => {
+        watchSignal?.removeEventListener("abort", done);
+        resolve();
+      };
+      if (watchSignal?.aborted === true) return done();
+      watchSignal?.addEventListener("abort", done);
+      process.stdout.write("", done);
+    });
+  }
+}

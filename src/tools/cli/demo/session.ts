@@ -1,0 +1,93 @@
+/** The part of `conclave start` that uses the cluster: its client, the live page, and the prompt or piped commands. */
+
+import type { Client } from "../../../client.ts";
+import type { Config } from "../../../platform/config/index.ts";
+import { standardClock } from "../../../platform/runtime/clock.ts";
+import { disk } from "../../../platform/runtime/disk/disk.ts";
+import { CLIENT_COMMANDS, type ConsoleCommand, Pipe, type Repl, startRepl } from "../console/index.ts";
+import type { LocalServer } from "../page/local-server.ts";
+import { serveLivePage } from "../page/server.ts";
+import { connectToCluster } from "../processes/connect.ts";
+import type { Supervisor } from "../processes/supervisor.ts";
+import { failureCommands } from "./commands.ts";
+import { logsCommand } from "./logs.ts";
+
+/** The longest wait for the first leader. After it, the commands themselves report why there is none. */
+const LEADER_TIMEOUT_MS = { prompt: 5_000, pipe: 60_000 };
+
+interface SessionOptions {
+  readonly config: Config;
+  readonly supervisor: Supervisor;
+  /** The folder that contains the data directories of the nodes. */
+  readonly dataDir: string;
+  /** Aborted when the cluster stops. */
+  readonly signal: AbortSignal;
+}
+
+export const openSession = async (options: SessionOptions): Promise<Session> =>
+  new Session(await connectToCluster(options.config), options);
+
+export class Session {
+  readonly #client: Client;
+  readonly #options: SessionOptions;
+  readonly #demoCommands: readonly ConsoleCommand[];
+  #page: LocalServer | null = null;
+  #repl: Repl | null = null;
+  #pipe: Pipe | null = null;
+
+  constructor(client: Client, options: SessionOptions) {
+    this.#client = client;
+    this.#options = options;
+    this.#demoCommands = [...failureCommands(options.supervisor), logsCommand(options.dataDir)];
+  }
+
+  /** Null unless the prompt is open. */
+  get repl(): Repl | null {
+    return this.#repl;
+  }
+
+  /** Whether a piped command has failed. */
+  get hasFailed(): boolean {
+    return this.#pipe?.hasFailed === true;
+  }
+
+  /** Returns the URL of the live page. */
+  async servePage(): Promise<string> {
+    const { config, supervisor } = this.#options;
+    this.#page = await serveLivePage({ client: this.#client, urls: config.nodes.map(({ url }) => url), supervisor });
+    return this.#page.url;
+  }
+
+  async waitForLeader(input: keyof typeof LEADER_TIMEOUT_MS): Promise<void> {
+    const { signal } = this.#options;
+    await this.#client.cluster.members({ signal, timeoutMs: LEADER_TIMEOUT_MS[input] }).catch(() => {});
+  }
+
+  /** Resolves when the user leaves the prompt. */
+  async runPrompt(): Promise<void> {
+    const processes = [...this.#options.supervisor.names, "leader"];
+    this.#repl = startRepl({ context: this.#context, extraCommands: this.#demoCommands, processes });
+    await this.#repl.closed;
+    this.#repl = null;
+  }
+
+  /** Runs the commands of the standard input. Returns whether it has stopped at `quit`. */
+  runPipe(isJson: boolean): Promise<boolean> {
+    const context = { ...this.#context, signal: this.#options.signal };
+    this.#pipe = new Pipe([...CLIENT_COMMANDS, ...this.#demoCommands], context, isJson);
+    // An input that can't be read, as under `nohup`, counts as ended.
+    return this.#pipe.runLines().catch(() => false);
+  }
+
+  async close(): Promise<void> {
+    this.#repl?.close();
+    await this.#page?.close();
+    await this.#client.close();
+  }
+
+  get #context() {
+    const { config, supervisor } = this.#options;
+    const isPaused = (name: string): boolean => supervisor.isPaused(name);
+    return { client: this.#client, clock: standardClock, disk, nodes: config.nodes.map(({ id }) => id), isPaused };
+  }
+}

@@ -1,0 +1,34 @@
+/**
+ * Connects a command to the node of a program that keeps its data on one host or in PostgreSQL. This is apart from
+ * `connect.ts`, because only such a command may have to run a node itself.
+ */
+
+import { postgres } from "../../../backends/postgres/index.ts";
+import type { Client } from "../../../client.ts";
+import { DEFAULT_DATA_DIR } from "../../../join/data-dir.ts";
+import { joinAsCommand } from "../../../join/one-host/client.ts";
+import { HostFolder } from "../../../join/one-host/folder.ts";
+import { sharedConfigOf } from "../../../join/takeover/node.ts";
+import type { Config } from "../../../platform/config/index.ts";
+import { invalidArgument } from "../../../platform/errors.ts";
+
+export interface StorageValues {
+  readonly postgres?: string | undefined;
+  readonly schema?: string | undefined;
+  readonly dataDir?: string | undefined;
+}
+
+/** Returns null if the options name no storage, and the default data directory does not exist. */
+export async function connectToStorage(values: StorageValues): Promise<{ client: Client; config: Config } | null> {
+  const { postgres: url, schema, dataDir } = values;
+  const config = sharedConfigOf({});
+  const options = { command: true, thread: false } as const;
+  if (url !== undefined) {
+    const storage = postgres(url, { schema });
+    return { client: (await storage.join({ storage, ...options })).client, config };
+  }
+  if (schema !== undefined) throw invalidArgument("--schema needs --postgres.");
+  const folder = await HostFolder.find(dataDir ?? DEFAULT_DATA_DIR);
+  if (dataDir === undefined && !(await folder.exists())) return null;
+  return { client: await joinAsCommand(folder, options), config };
+}
