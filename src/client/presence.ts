@@ -33,7 +33,7 @@ export interface PresenceChange extends PresentMember {
 /** The options of `presence`. */
 export interface PresenceOptions extends CallOptions {
   /**
-   * Plain data of at most 1 KiB, which all clients see in the list of members. Without a value, this client sees the
+   * A plain value of at most 1 KiB, which all clients see in the list of members. Without a value, this client sees the
    * members but is not a member itself.
    */
   readonly value?: unknown;

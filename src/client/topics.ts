@@ -2,8 +2,9 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { decodeUntrusted, encodeValue, MIN_REJECTED_BYTES } from "../platform/codec/value-codec.ts";
-import { checkSize, convertArgument, invalidArgument } from "../platform/errors.ts";
+import { encodeProgramValue } from "../platform/codec/program-values.ts";
+import { decodeUntrusted } from "../platform/codec/value-codec.ts";
+import { checkSize, invalidArgument } from "../platform/errors.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../platform/limits.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/async/abort.ts";
@@ -111,9 +112,6 @@ export class Topics {
   async send(route: Route, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     checkTopic(route.topic);
     const value = encodeMessage(message, this.#options.maxValueBytes);
-    // Checks a large message against the subscribers' limits, because they would drop it without an error.
-    const isLarge = route.type === "publish" && value.byteLength > MIN_REJECTED_BYTES;
-    if (isLarge) convertArgument("", () => decodeUntrusted(value));
     return this.#requests.ask({ ...route, value }, options);
   }
 
@@ -233,7 +231,7 @@ function checkTopic(topic: unknown): void {
 
 /** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE` */
 function encodeMessage(message: unknown, maxBytes: number): Uint8Array {
-  const bytes = convertArgument("The message is not plain data: ", () => encodeValue(message));
+  const bytes = encodeProgramValue("message", message);
   checkSize("message", bytes.byteLength, maxBytes);
   return bytes;
 }

@@ -13,11 +13,12 @@ import { commandSpans, keyv, lockSpans, redlock } from "./features/other-adapter
 import { actors, stateMachine } from "./features/programs.ts";
 import { queueFlows, queueGroups, queueSchedules, queues } from "./features/queues.ts";
 import { expressRateLimit, fastifyRateLimit, rateLimiterFlexible, rateLimits } from "./features/rate-limits.ts";
+import { values } from "./features/values.ts";
 import { queueWorkers } from "./features/workers.ts";
 
 /** In the order of the table. */
 export const FEATURES: readonly Feature[] = [
-  ...[keys, transactions, watches, expiry, counters, settings],
+  ...[keys, transactions, watches, expiry, counters, settings, values],
   ...[locks, elections, runSingleton, leases, registry, once, rateLimits],
   ...[queues, queueGroups, queueFlows, queueSchedules, queueWorkers, bullmq],
   ...[barriers, actors, stateMachine, topics, presence, tokens, backups, status],

@@ -4,11 +4,9 @@
  */
 
 import type { CallOptions } from "../../client/options.ts";
-import type { Value } from "../../features/key-value/payloads.ts";
-import { areEqual } from "../../features/key-value/plan.ts";
 import { encodeText } from "../../platform/codec/bytes.ts";
-import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
-import { invalidArgument, messageOf } from "../../platform/errors.ts";
+import { toJsonOrBytes } from "../../platform/codec/program-values.ts";
+import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { encodeStored, type Record, Records } from "./records.ts";
 
 /**
@@ -40,7 +38,7 @@ export class OwnedRecords extends Records {
     { condition = [], also }: { readonly condition?: readonly object[]; readonly also?: object } = {},
   ): Promise<readonly Record[]> {
     const encoded = this.encodeKey(key);
-    const put = { key: encoded, value: encodeStored(encodePlain(value)), lease: leaseIdOf(owner) };
+    const put = { key: encoded, value: encodeStored(toJsonOrBytes("value", value)), lease: leaseIdOf(owner) };
     const reads = [{ request_range: { key: encoded } }, ...(also === undefined ? [] : [{ request_range: also }])];
     const transaction = {
       compare: [{ key: encoded, target: "CREATE", create_revision: "0" }, ...condition],
@@ -54,22 +52,9 @@ export class OwnedRecords extends Records {
   async replace(before: Record, { owner, value }: Omit<NewRecord, "key">, options: CallOptions): Promise<boolean> {
     const key = this.encodeKey(before.key);
     const compare = [{ key, target: "MOD", mod_revision: `${before.revision}` }];
-    const put = { key, value: encodeStored(encodePlain(value)), lease: leaseIdOf(owner) };
+    const put = { key, value: encodeStored(toJsonOrBytes("value", value)), lease: leaseIdOf(owner) };
     const transaction = { compare, success: [{ request_put: put }] };
     return (await this.transact(transaction, { ...options, isRepeatable: false })).succeeded;
-  }
-}
-
-/**
- * Encodes a plain value as JSON, which other programs can read, unless that would lose a part of it, such as a `Map`.
- */
-function encodePlain(value: unknown): Value {
-  try {
-    const bytes = encodeValue(value);
-    const json = JSON.stringify(value, (_key, part: unknown) => (typeof part === "bigint" ? null : part));
-    return json !== undefined && areEqual(encodeValue(JSON.parse(json)), bytes) ? json : bytes;
-  } catch (cause) {
-    throw invalidArgument(messageOf(cause), cause);
   }
 }
 

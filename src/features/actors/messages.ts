@@ -7,6 +7,7 @@ import * as v from "valibot";
 import type { CallOptions } from "../../client/options.ts";
 import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
+import { describeInvalidValue } from "../../platform/codec/program-values.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
@@ -157,7 +158,7 @@ export function failed(error: unknown, where = ""): ActorAnswer {
     };
   }
   const isPublic = isRejection || error instanceof InvalidCall;
-  const details = plainOrNull(error.details);
+  const details = plainOrNull(error.details, where);
   return { type: "failed", error: { isRejection, isPublic, code: messageOf(error.code), message, details } };
 }
 
@@ -175,10 +176,12 @@ export function errorOfAnswer({ isRejection, code, message, details }: FailedCal
  * Returns the details of an error, or null if they can't be encoded. The check wraps them in three arrays, because they
  * are nested three levels deep in a message, and the encoder limits the depth.
  */
-function plainOrNull(value: unknown): unknown {
+function plainOrNull(value: unknown, where: string): unknown {
   try {
     return (decodeValue(encodeValue([[[value]]], { maxBytes: MAX_ANSWER_BYTES })) as [[[unknown]]])[0][0][0];
-  } catch {
+  } catch (error) {
+    const text = `${where} has thrown an error whose details can't be sent, so the caller gets null in their place.`;
+    warn(`actor-details ${where.split("/", 1)[0]}`, text, describeInvalidValue("details", error));
     return null;
   }
 }

@@ -6,7 +6,7 @@
 import { MAX_PIECE_BYTES } from "../../machine/pieces.ts";
 import { type AnyMachine, defineMachine } from "../../machine/typed/definition.ts";
 import { Tables, type TablesLoader } from "../../machine/typed/tables.ts";
-import { ByteWriter } from "../../platform/codec/bytes.ts";
+import { asPlainBytes, ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { CUSTOM_MACHINE } from "../../transport/protocol/machine-calls.ts";
@@ -61,13 +61,13 @@ export const custom = defineMachine({
     apply({ machine }, command: Uint8Array, context) {
       if (!(command instanceof Uint8Array)) throw invalid("The command must be a Uint8Array.");
       context.skipQuota(); // The quota rejects a command after it has run, but a `StateMachine` has no rollback.
-      return toResult("apply", machine.apply(command));
+      return toResult("apply", machine.apply(asPlainBytes(command)));
     },
   },
   queries: {
     query({ machine }, query: Uint8Array) {
       if (!(query instanceof Uint8Array)) throw invalid("The query must be a Uint8Array.");
-      return toResult("query", machine.query(query));
+      return toResult("query", machine.query(asPlainBytes(query)));
     },
   },
 });
@@ -79,7 +79,8 @@ export const customMachineOf = (create: () => StateMachine): AnyMachine => ({
 });
 
 function toResult(method: string, value: unknown): Uint8Array {
-  const result = requireBytes(method, value);
+  // Replicas compare their results, and a machine might return a `Buffer` only before it was restored.
+  const result = asPlainBytes(requireBytes(method, value));
   if (result.byteLength <= MAX_RESULT_BYTES) return result;
   throw new RangeError(`${method}() has returned ${result.byteLength} bytes. The limit is ${MAX_RESULT_BYTES} bytes`);
 }

@@ -229,8 +229,7 @@ export function writeChange(writer: ByteWriter, change: Change): void {
   writer.text(change.key).u53(change.revision);
   const more = change.more === true ? MORE : 0;
   if (change.type === "delete") writer.u8(Tag.nothing | more);
-  else if (typeof change.value === "string") writer.u8(Tag.text | more).text(change.value);
-  else writer.u8(Tag.bytes | more).bytes(change.value);
+  else writeValue(writer, change.value, more);
 }
 
 export function readChange(reader: ByteReader): Change {

@@ -89,7 +89,9 @@ export class Checks {
 
   value(value: Value): void {
     if (typeof value === "string" ? !value.isWellFormed() : !(value instanceof Uint8Array)) {
-      throw invalidArgument("A value must be a string without lone surrogates, or a Uint8Array.");
+      throw invalidArgument(
+        "A value must be a string without lone surrogates, or a Uint8Array. `settings` stores other values.",
+      );
     }
     if (value.length * 3 > this.maxValueBytes) checkSize("value", valueBytes(value), this.maxValueBytes);
   }

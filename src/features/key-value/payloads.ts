@@ -1,6 +1,6 @@
 /** The commands and queries of the key-value machine, and their encoding. `answers.ts` has their results. */
 
-import { ByteReader, ByteWriter, textBytes } from "../../platform/codec/bytes.ts";
+import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "../../platform/codec/bytes.ts";
 import { readTarget, type Target, writeTarget } from "../../transport/protocol/target.ts";
 
 /** The value of a key: text or bytes. */
@@ -89,19 +89,21 @@ export const MAX_TRANSACTION_BYTES = 16 * 1024 * 1024;
 export const MAX_KEY_TTL_MS = 36_525 * 24 * 60 * 60 * 1_000;
 
 /** The byte that says what follows in an encoding: a value, a revision, nothing, or an expiry before a value. */
-export const Tag = { text: 0, bytes: 1, revision: 2, nothing: 3, ttl: 4, lease: 5 } as const;
+export const Tag = { text: 0, bytes: 1, revision: 2, nothing: 3, ttl: 4, lease: 5, nodeBuffer: 6 } as const;
 
 /** Returns the size of a value, for text in UTF-8. */
 export const valueBytes = (value: Value): number => (typeof value === "string" ? textBytes(value) : value.byteLength);
 
-export function writeValue(writer: ByteWriter, value: Value): void {
-  if (typeof value === "string") writer.u8(Tag.text).text(value);
-  else writer.u8(Tag.bytes).bytes(value);
+/** @param flags bits that share the byte of the tag */
+export function writeValue(writer: ByteWriter, value: Value, flags = 0): void {
+  if (typeof value === "string") writer.u8(Tag.text | flags).text(value);
+  else writer.u8((isNodeBuffer(value) ? Tag.nodeBuffer : Tag.bytes) | flags).bytes(value);
 }
 
 export function readValue(reader: ByteReader, tag: number = reader.u8()): Value {
   if (tag === Tag.text) return reader.text();
   if (tag === Tag.bytes) return reader.bytes();
+  if (tag === Tag.nodeBuffer) return asNodeBuffer(reader.bytes());
   throw new RangeError(`unknown kind of value: ${tag}`);
 }
 
@@ -223,7 +225,7 @@ function writeArguments(writer: ByteWriter, operation: Operation): void {
 
 function readPut(reader: ByteReader, key: string): OperationOf<"put"> {
   const tag = reader.u8();
-  if (tag < Tag.ttl) return { op: "put", key, value: readValue(reader, tag) };
+  if (tag !== Tag.ttl && tag !== Tag.lease) return { op: "put", key, value: readValue(reader, tag) };
   return { op: "put", key, expiry: readExpiry(reader, tag), value: readValue(reader) };
 }
 

@@ -4,6 +4,7 @@
  */
 
 import { isTwoByteText } from "../../machine/size.ts";
+import { asNodeBuffer, isNodeBuffer } from "../../platform/codec/bytes.ts";
 import type { KeyValueEntry, OperationOutcome, Rejected, TransactionOutcome } from "./answers.ts";
 import {
   type Condition,
@@ -336,5 +337,5 @@ function concatenate(a: Value, b: Value): Value {
   const all = new Uint8Array(a.byteLength + b.byteLength);
   all.set(a);
   all.set(b, a.byteLength);
-  return all;
+  return isNodeBuffer(a) ? asNodeBuffer(all) : all;
 }

@@ -2,7 +2,7 @@
 
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { packPieces } from "../../machine/pieces.ts";
-import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
+import { ByteReader, ByteWriter, copyOfBytes } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { type Change, readChange, writeChange } from "./answers.ts";
 import { readValue, Tag, type Value, writeValue } from "./payloads.ts";
@@ -121,4 +121,4 @@ function readChanges(reader: ByteReader, changes: ChangeFeed<Change>): void {
  * Copies a binary value if it is a slice of a larger buffer, because the slice would keep that whole buffer in memory.
  */
 export const copyValue = (value: Value): Value =>
-  typeof value === "string" || value.byteLength === value.buffer.byteLength ? value : new Uint8Array(value);
+  typeof value === "string" || value.byteLength === value.buffer.byteLength ? value : copyOfBytes(value);

@@ -6,6 +6,7 @@ import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/options.ts";
+import { encodeProgramValue } from "../../platform/codec/program-values.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
 import { isAborted } from "../../platform/runtime/async/abort.ts";
@@ -94,6 +95,9 @@ export interface ElectOptions {
   readonly signal?: AbortSignal;
 }
 
+/** Names the value in errors. The client checks it, so that all backends reject it with the same message. */
+const ELECTION_VALUE = "value of the election";
+
 export const RUN_SINGLETON_OPTIONS: OptionTypes<ElectOptions> = { value: "unknown?", ...LEASE_OPTIONS };
 
 /** The options of `elect`. `runSingleton` has no `timeoutMs`, because it waits again after each lost leadership. */
@@ -179,6 +183,7 @@ export class Locks {
       this.#elect(name, options, signal),
     );
     const update = async (value: unknown, callOptions: CallOptions = {}): Promise<void> => {
+      encodeProgramValue(ELECTION_VALUE, value);
       if (await this.#backend.update({ name: held.name, owner: held.owner, value }, callOptions)) return;
       throw new ConclaveError("LOST", `This process no longer leads the election "${name}".`);
     };
@@ -187,7 +192,13 @@ export class Locks {
     return Object.assign(new AcquiredLock(held, name), { proclaim });
   }
 
-  #elect(name: string, { value = null, ttlMs }: ElectOptions, signal?: AbortSignal, what?: string): Promise<HeldLock> {
+  async #elect(
+    name: string,
+    { value = null, ttlMs }: ElectOptions,
+    signal?: AbortSignal,
+    what?: string,
+  ): Promise<HeldLock> {
+    encodeProgramValue(ELECTION_VALUE, value);
     return this.#acquire(keyOf("election", name), 1, { ttlMs, signal, what }, value);
   }
 

@@ -46,8 +46,7 @@ export interface Schedule {
 }
 
 /**
- * A queue of jobs. The data and the result of a job can have 1 MiB each. They are stored like JSON, except that Maps,
- * Sets, dates, bigints and binary data keep their types.
+ * A queue of jobs. The data and the result of a job are plain values of up to 1 MiB each, see the guide "Values".
  */
 export interface Queue<T> {
   readonly name: string;

@@ -4,8 +4,9 @@
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
-import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
-import { ConclaveError, convertArgument, hasCode } from "../../platform/errors.ts";
+import { encodeProgramValue } from "../../platform/codec/program-values.ts";
+import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../platform/options.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { KeyValueEntry } from "../key-value/answers.ts";
@@ -20,7 +21,7 @@ export interface RegisterOptions {
   readonly id?: string;
   /** The address of the instance, in any format that its clients understand. */
   readonly address: string;
-  /** More information about the instance, as plain data. */
+  /** More information about the instance, as a plain value. See the guide "Values". */
   readonly meta?: unknown;
   /**
    * If this process fails, the instance is removed after this time. From 10 ms to 24 hours. Default: the `ttlMs` of the
@@ -221,12 +222,12 @@ class ActiveRegistration implements Registration {
 
   /** @throws ConclaveError `INVALID_ARGUMENT` */
   #encode(meta: unknown, token: number | null): Uint8Array {
-    return convertArgument("", () => {
-      const value = encodeValue({ address: this.address, meta, author: this.#author, token } satisfies Listing);
-      // Checks that readers can decode the value. They have stricter limits, and would skip the instance.
-      decodeUntrusted(value);
-      return value;
-    });
+    return encodeProgramValue("instance", {
+      address: this.address,
+      meta,
+      author: this.#author,
+      token,
+    } satisfies Listing);
   }
 }
 

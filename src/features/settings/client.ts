@@ -8,7 +8,10 @@ import {
   type ReadOptions,
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
-import { convertArgument, invalidArgument } from "../../platform/errors.ts";
+import { ByteWriter } from "../../platform/codec/bytes.ts";
+import { toJsonOrBytes } from "../../platform/codec/program-values.ts";
+import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
@@ -23,13 +26,13 @@ export type SettingsChange<T> =
   | { readonly type: "deleted"; readonly key: keyof T & string };
 
 /**
- * Typed values by name, stored as JSON. If another program has written a value that is not JSON, reading it returns the
- * raw text or bytes.
+ * Typed values by name. A setting is a plain value, see the guide "Values", and is stored as JSON if that loses
+ * nothing. If another program has written a value that is not JSON, reading it returns the raw text or bytes.
  */
 export interface Settings<T> {
   /** Returns null if the setting does not exist. */
   get<K extends keyof T & string>(name: K, options?: ReadOptions): Promise<T[K] | null>;
-  /** @throws ConclaveError `INVALID_ARGUMENT` if the value can't be written as JSON */
+  /** @throws ConclaveError `INVALID_ARGUMENT` if the value is undefined, or is not a plain value */
   set<K extends keyof T & string>(name: K, value: T[K], options?: CallOptions): Promise<void>;
   /** Returns false if the setting did not exist. */
   delete(name: keyof T & string, options?: CallOptions): Promise<boolean>;
@@ -51,7 +54,7 @@ export function settings<T>(store: KeyValueStore, environment: ClientEnvironment
     },
     set: async (name, value, options = {}) => {
       checkOptions("settings.set", options, CALL_OPTIONS);
-      await store.put(prefix + name, stringify(name, value), options);
+      await store.put(prefix + name, encode(name, value), options);
     },
     delete: async (name, options = {}) => {
       checkOptions("settings.delete", options, CALL_OPTIONS);
@@ -78,16 +81,21 @@ export function settings<T>(store: KeyValueStore, environment: ClientEnvironment
   };
 }
 
+/** Precedes a value that is not stored as JSON, to tell it from the bytes of another program. */
+const MARK = Uint8Array.of(0xff, 2);
+
 function parse(value: Value): unknown {
   try {
-    return typeof value === "string" ? JSON.parse(value) : value;
+    if (typeof value === "string") return JSON.parse(value);
+    return MARK.every((byte, i) => value[i] === byte) ? decodeUntrusted(value.subarray(MARK.length)) : value;
   } catch {
     return value;
   }
 }
 
-function stringify(name: string, value: unknown): string {
-  const text: string | undefined = convertArgument(`${name}: `, () => JSON.stringify(value));
-  if (text === undefined) throw invalidArgument(`${name}: a ${typeof value} can't be written as JSON.`);
-  return text;
+function encode(name: string, value: unknown): Value {
+  if (value === undefined)
+    throw invalidArgument(`The setting "${name}" can't be undefined. Use \`delete\` to remove it.`);
+  const encoded = toJsonOrBytes(`setting "${name}"`, value);
+  return typeof encoded === "string" ? encoded : new ByteWriter().raw(MARK).raw(encoded).finish();
 }

@@ -17,8 +17,11 @@ const MAX_LOOP_LENGTH = 64;
 const MAX_IN_PLACE_LENGTH = 4_096;
 /** Up to this size, checking for ASCII and decoding with `latin1Slice` is faster than `TextDecoder`. */
 const MAX_ASCII_CHECK_BYTES = 128;
-/** Node's fast decoder for ASCII. Browsers have none. */
-const latin1Slice = (globalThis.Buffer as { prototype: Latin1 } | undefined)?.prototype.latin1Slice;
+/** Undefined in browsers. Every node has it, although older versions of Deno have no such global. */
+const NodeBuffer: typeof Buffer | undefined =
+  globalThis.Buffer ?? globalThis.process?.getBuiltinModule?.("node:buffer")?.Buffer;
+/** Node's fast decoder for ASCII. */
+const latin1Slice = (NodeBuffer?.prototype as Latin1 | undefined)?.latin1Slice;
 
 interface Latin1 {
   latin1Slice(this: Uint8Array, start: number, end: number): string;
@@ -45,6 +48,22 @@ const knownLengths = new Uint8Array(MAX_KNOWN_TEXTS);
 const floatView = new DataView(new ArrayBuffer(8));
 const floatBytes = new Uint8Array(floatView.buffer);
 const NAN_HIGH = 0x7ff80000;
+
+/** Returns true for a `Buffer` of Node, or of the package that stands in for it in browsers. */
+export const isNodeBuffer = (view: ArrayBufferView): boolean =>
+  view.constructor !== Uint8Array && (view.constructor as Partial<typeof Buffer>).isBuffer?.(view) === true;
+
+/** Returns a `Buffer` with the same memory. Returns the array itself if the runtime has no `Buffer`. */
+export const asNodeBuffer = (bytes: Uint8Array): Uint8Array =>
+  NodeBuffer?.from(bytes.buffer, bytes.byteOffset, bytes.byteLength) ?? bytes;
+
+/** Returns a plain `Uint8Array` with the same memory. */
+export const asPlainBytes = (bytes: Uint8Array): Uint8Array =>
+  bytes.constructor === Uint8Array ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+
+/** Copies bytes. The copy of a `Buffer` is a `Buffer`. */
+export const copyOfBytes = (bytes: Uint8Array): Uint8Array =>
+  isNodeBuffer(bytes) ? asNodeBuffer(new Uint8Array(bytes)) : new Uint8Array(bytes);
 
 /** Allocates an array of zeros. Arrays of medium size share a slab, which is faster than one allocation each. */
 export function allocate(bytes: number): Uint8Array {
@@ -287,7 +306,8 @@ export class ByteReader {
   #at = 0;
 
   constructor(bytes: Uint8Array) {
-    this.#bytes = bytes;
+    // A slice of a `Buffer` would be encoded as one, so replicas would differ by where their bytes came from.
+    this.#bytes = asPlainBytes(bytes);
   }
 
   get remaining(): number {

@@ -4,6 +4,8 @@
  * `accounts["a"].owner`.
  */
 
+import { copyOfBytes, isNodeBuffer } from "./bytes.ts";
+
 export type PlainObject = Record<PropertyKey, unknown>;
 /** A mutable object that contains no other values. */
 export type Leaf = Date | ArrayBuffer | ArrayBufferView;
@@ -33,10 +35,12 @@ export function enter(container: object, parent: ValuePosition | null): ValuePos
   return { parent, container, depth, key: undefined };
 }
 
-/** Returns the error for a value that is not plain. */
-export function notStorable(position: ValuePosition | null, value: string): TypeError {
+/** The error for a value that is not plain. */
+export class NotPlain extends TypeError {}
+
+export function notStorable(position: ValuePosition | null, value: string): NotPlain {
   const path = pathOf(position);
-  return new TypeError(`${path === "" ? "" : `${path}: `}${value} can't be stored`);
+  return new NotPlain(`${path === "" ? "" : `${path}: `}${value} can't be stored`);
 }
 
 /** Returns a path in the notation of JavaScript, such as `accounts["a"].owner`. */
@@ -80,17 +84,21 @@ export function checkPrimitive(value: unknown, position: ValuePosition | null): 
 /** `Object.getPrototypeOf` takes five times as long as `instanceof`, so the checks below try `instanceof` first. */
 const prototypeOf: (value: object) => unknown = Object.getPrototypeOf;
 
-// Additional properties of an array, Map, Set or Date are ignored.
-export const isArray = (value: object): value is unknown[] =>
-  Array.isArray(value) && prototypeOf(value) === Array.prototype;
+// Additional properties of an array, Map, Set or Date are ignored. Arrays and objects can be from another realm, as
+// those that Node's own modules create are under Jest. Only the prototype of all arrays is an array itself.
+export const isArray = (value: object): value is unknown[] => Array.isArray(value) && Array.isArray(prototypeOf(value));
 export const isMap = (value: object): value is Map<unknown, unknown> =>
   value instanceof Map && prototypeOf(value) === Map.prototype;
 export const isSet = (value: object): value is Set<unknown> =>
   value instanceof Set && prototypeOf(value) === Set.prototype;
 export function isPlainObject(value: object): value is PlainObject {
   const prototype = prototypeOf(value);
-  return prototype === Object.prototype || prototype === null;
+  if (prototype === Object.prototype || prototype === null) return true;
+  return prototype !== Array.prototype && isObjectPrototype(prototype as object);
 }
+
+const isObjectPrototype = (prototype: object): boolean =>
+  Object.hasOwn(prototype, "isPrototypeOf") && prototypeOf(prototype) === null;
 
 /** Returns an element. @throws TypeError if it is a hole */
 export function elementOf(array: readonly unknown[], index: number, position: ValuePosition): unknown {
@@ -164,9 +172,8 @@ interface ViewType {
 }
 
 /**
- * The types of views of an ArrayBuffer. Their index is used in encoded values. Subclasses, such as Node's Buffer, are
- * encoded as their base class. `Float16Array` is left out, because a node on a runtime without it would reject values
- * that other nodes accept.
+ * The types of views of an ArrayBuffer. Their index is used in encoded values. `Float16Array` is left out, because a
+ * node on a runtime without it would reject values that other nodes accept.
  */
 export const VIEW_TYPES: readonly ViewType[] = [
   Uint8Array,
@@ -183,8 +190,9 @@ export const VIEW_TYPES: readonly ViewType[] = [
   Float64Array,
 ];
 
+/** Returns -1 for a subclass, except for Node's `Buffer`. */
 export const viewTypeIndex = (view: ArrayBufferView): number =>
-  view instanceof Uint8Array ? 0 : VIEW_TYPES.findIndex((type) => view instanceof type);
+  isNodeBuffer(view) ? 0 : VIEW_TYPES.indexOf(view.constructor as ViewType);
 
 /** `Date` for code that must not name it, because it could read the real clock that way. */
 export type DateObject = Date;
@@ -211,7 +219,7 @@ export const bytesOf = (value: ArrayBuffer | ArrayBufferView): Uint8Array =>
  * pattern of NaN differs between hosts.
  */
 export function copyOfLeaf(leaf: Leaf): Leaf {
-  if (leaf instanceof Uint8Array) return new Uint8Array(leaf);
+  if (leaf instanceof Uint8Array) return copyOfBytes(leaf);
   if (isDate(leaf)) return dateAt(leaf.getTime());
   const { buffer } = new Uint8Array(bytesOf(leaf));
   if (!ArrayBuffer.isView(leaf)) return buffer;

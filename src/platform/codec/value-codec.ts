@@ -14,12 +14,13 @@
  *     8    negative bigint, negated           64-  text of 0 to 63 bytes: UTF-8
  *     9    text: count, UTF-8                 128- integers 0 to 127
  *     10   array: count, elements             17   a payload, whose handle is kept beside the bytes
- *     11   object: count, keys (as text without a tag) with their values
+ *     11   object: count, keys (as text       18   Node's Buffer: count, bytes
+ *          without a tag) with their values
  *
  * Integers and counts are encoded as LEB128, see `ByteWriter.count`.
  */
 
-import { ByteReader, ByteWriter, textBytes } from "./bytes.ts";
+import { asNodeBuffer, asPlainBytes, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "./bytes.ts";
 import { type DamagedPayload, type Hole, PayloadHandle } from "./payload.ts";
 import {
   bytesOf,
@@ -67,6 +68,7 @@ const Tag = {
   buffer: 15,
   view: 16,
   payload: 17,
+  nodeBuffer: 18,
   shortText: 64,
   smallInteger: 128,
 } as const;
@@ -246,7 +248,7 @@ function writePayload(writer: ByteWriter, payload: PayloadHandle, { onPayload }:
   if (onPayload !== undefined) {
     onPayload(payload, writer.length);
     writer.u8(Tag.payload);
-  } else if (payload.home instanceof Uint8Array) writeLeaf(writer, payload.home);
+  } else if (payload.home instanceof Uint8Array) writeLeaf(writer, asPlainBytes(payload.home));
   else throw new TypeError("a payload on the disk can't be encoded here");
 }
 
@@ -264,7 +266,11 @@ export function fillHoles(
   let start = 0;
   for (const { payload, bytesAfter } of holes) {
     const end = answer.byteLength - bytesAfter;
-    writeValue(writer.raw(answer.subarray(start, end - 1)), contentOf(payload));
+    const content = contentOf(payload);
+    writeValue(
+      writer.raw(answer.subarray(start, end - 1)),
+      content instanceof Uint8Array ? asPlainBytes(content) : content,
+    );
     start = end;
   }
   return writer.raw(answer.subarray(start)).finish();
@@ -310,8 +316,9 @@ function writeLeaf(writer: ByteWriter, leaf: Leaf): void {
     return;
   }
   const isView = ArrayBuffer.isView(leaf);
-  if (isView) writer.u8(Tag.view).u8(viewTypeIndex(leaf));
-  else writer.u8(Tag.buffer);
+  if (!isView) writer.u8(Tag.buffer);
+  else if (isNodeBuffer(leaf)) writer.u8(Tag.nodeBuffer);
+  else writer.u8(Tag.view).u8(viewTypeIndex(leaf));
   const bytes = bytesOf(isView && isFloats(leaf) ? (copyOfLeaf(leaf) as Float64Array) : leaf);
   writer.count(bytes.byteLength);
   writer.raw(bytes);
@@ -457,6 +464,7 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
   if (tag === Tag.date) return dateAt(reader.f64());
   if (tag === Tag.buffer) return readBuffer(reader);
   if (tag === Tag.view) return readView(reader);
+  if (tag === Tag.nodeBuffer) return asNodeBuffer(new Uint8Array(reader.raw(reader.count())));
   if (outerDepth >= MAX_DEPTH) throw new RangeError(`a container is nested in ${MAX_DEPTH} others`);
   const depth = outerDepth + 1;
   switch (tag) {

@@ -261,7 +261,7 @@ export const settings: Feature = {
       assert.is(await settings.get("theme"), null);
       const untyped = a.settings("other/");
       assert.is(await codeOf(untyped.set("f", () => {})), "INVALID_ARGUMENT");
-      assert.is(await codeOf(untyped.set("n", 1n)), "INVALID_ARGUMENT");
+      assert.is(await codeOf(untyped.set("n", undefined)), "INVALID_ARGUMENT");
     });
 
     test("a watch yields all settings first, and then every change, also after a change of leader", async ([a, b], {

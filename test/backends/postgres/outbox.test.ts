@@ -151,6 +151,7 @@ slow("all data arrives unchanged and in order, also from connect, and in more th
   await using client = await connect({ storage });
   const queue = client.queue("mails");
   const special = [undefined, null, "\0\ud800\\", { b: 1, a: "ü".repeat(500_000) }, new Map([[1n, new Date(0)]])];
+  special.push({ small: Buffer.from("a"), large: Buffer.alloc(300), gone: undefined } as never);
   const all = [...special, ...Array.from({ length: 1_200 }, (_, i) => i)];
   const jobs = all.map((data) => ({ data }));
   const ids = await transact((transaction) => queue.pushBulk(jobs, { transaction }));

@@ -1,52 +1,36 @@
 /** The data of jobs. */
 
+import { deepStrictEqual } from "node:assert";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { decodeData, encodeData } from "../../../src/features/queue/data.ts";
+import { decodeData, encodeAgain, encodeData, encodeJobData } from "../../../src/features/queue/data.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { formatValue, plainValue } from "../../platform/codec/plain-values.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("queue: data");
 
+const nested = (depth: number): string => "[".repeat(depth) + "]".repeat(depth);
 const stored = (value: unknown): unknown => decodeData("data", encodeData("data", value));
 
-class Dto {
-  to = "ann";
-  send = (): void => {};
-}
-
-test("data means what it means in JSON", () => {
-  const shared = { a: 1 };
+test("a value is stored as JSON only if JSON restores it exactly", () => {
+  assert.is(encodeJobData({ to: ["ann", 1, null] }), '{"to":["ann",1,null]}');
+  for (const value of [{ a: undefined }, [Number.NaN], [-0], { toJSON: 1 }, { at: new Date(5) }]) {
+    assert.instance(encodeJobData(value), Uint8Array);
+    deepStrictEqual(stored(value), value);
+  }
   for (const value of [
-    new Dto(),
-    { id: { toJSON: (key: string) => `${key} 7` }, url: new URL("https://example.org") },
-    { ["😀".slice(0, 1)]: "😀".slice(1) },
-    { gone: undefined, symbol: Symbol("a"), [Symbol("b")]: 1, list: [undefined, () => {}, Number.NaN] },
-    [new Array(2), Object(1), Object("a"), Object(false), new Error("why"), /a/, shared, shared],
-    Object.defineProperty({}, "computed", { get: () => 1, enumerable: true }),
+    { "\ud800": "\0\udc00" },
     JSON.parse('{ "__proto__": { "isAdmin": true } }'),
-    Array.from({ length: 300 }).reduce((inner) => [inner], 1),
     Array.from({ length: 120_000 }, () => []),
   ]) {
     assert.is(JSON.stringify(stored(value)), JSON.stringify(value));
   }
-  assert.equal(stored(new Dto()), { to: "ann" });
 });
 
-test("Maps, Sets, dates, bigints and binary data keep their types, also beside texts that look like them", () => {
-  const value = {
-    map: new Map<unknown, unknown>([[1n, new Set([new Date(5), "\0Map"])]]),
-    data: [Uint8Array.of(1), Float64Array.of(0.5)],
-    texts: [["\0Set", "\x000", "\0", "\0\0"], "😀".slice(1)],
-  };
-  assert.equal(stored(value), value);
-  assert.equal(stored(Buffer.from("a")), Uint8Array.of(97));
-  assert.equal(stored(new Map([["a", new Dto()]])), new Map([["a", { to: "ann" }]]));
-  assert.is(stored(undefined), undefined);
+test("every plain value is decoded as it was encoded", () => {
   void fc.assert(
-    fc.property(fc.jsonValue({ stringUnit: fc.constantFrom("\0", "Map", "0", "\ud800") }), (json) => {
-      assert.is(JSON.stringify(stored([json, new Date(0)])), JSON.stringify([json, new Date(0)]));
-    }),
+    fc.property(plainValue, (value) => void assert.is(formatValue(stored(value)), formatValue(value))),
     { numRuns: runs(100) },
   );
 });
@@ -54,25 +38,26 @@ test("Maps, Sets, dates, bigints and binary data keep their types, also beside t
 test("data that can't be stored is rejected with the reason", () => {
   const cycle: unknown[] = [];
   cycle.push({ cycle });
-  assert.throws(() => stored(cycle), /cycle, at "cycle"/);
-  assert.throws(() => stored(() => {}), /it is a function/);
+  assert.throws(() => stored(cycle), /\[0\]\.cycle: a cycle/);
+  assert.throws(() => stored(() => {}), /a function/);
   assert.throws(() => stored("x".repeat(1024 * 1024)), /limit is 1048576/);
+  assert.throws(() => stored(new Set(Array(20_000).keys())), /at most 16384 numbers/);
 });
 
-test("forged data can't use a value twice, attach a container, or contain a constructor", () => {
-  const decode = (json: unknown, value: unknown) => decodeData("data", encodeValue([JSON.stringify(json), value]));
-  const bytes = Uint8Array.of(1);
-  assert.equal(decode(["\x000"], bytes), [bytes]);
-  assert.throws(() => decode(["\x000", "\x000.0"], bytes), /already used/);
-  assert.throws(() => decode(["\x000"], [1]), /invalid/);
-  assert.throws(() => decode({ a: "\0Map" }, bytes), /without an array/);
-  assert.equal(stored([bytes, bytes]), [bytes, bytes]);
+test("forged data is rejected", () => {
+  for (const forged of [1, ["{}"], "{", Uint8Array.of(63)]) {
+    assert.throws(() => decodeData("data", encodeValue(forged)), /is invalid/);
+  }
+});
+
+test("JSON of another producer can be passed on to a thread, even if it is not a plain value", () => {
+  assert.is(JSON.stringify(decodeData("data", encodeAgain(decodeData("data", nested(101))))), nested(101));
 });
 
 test("data that is nested too deeply is neither written nor read, and brackets in texts do not count", () => {
-  const nested = (depth: number): string => "[".repeat(depth) + "]".repeat(depth);
-  assert.is(JSON.stringify(stored(JSON.parse(nested(500)))), nested(500));
-  assert.throws(() => encodeData("data", JSON.parse(nested(501))), /nested/);
+  assert.is(JSON.stringify(stored(JSON.parse(nested(100)))), nested(100));
+  assert.is(JSON.stringify(decodeData("data", nested(500))), nested(500));
+  assert.throws(() => encodeData("data", JSON.parse(nested(101))), /nested/);
   assert.throws(() => decodeData("data", nested(501)), /nested/);
   assert.is(stored(`"${nested(501)}`), `"${nested(501)}`);
 });

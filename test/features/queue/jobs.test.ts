@@ -99,7 +99,7 @@ test("a job whose result can't be stored is completed once, and its clients lear
     for (const id of ids) assert.is(await codeOf(queue.result(id)), "RESULT_NOT_STORED");
     await worker.close();
     const [large, cyclic] = await queue.getJobs({ state: "completed" });
-    assert.match(`${large?.resultError} ${cyclic?.resultError}`, /The limit is .* has a cycle/);
+    assert.match(`${large?.resultError} ${cyclic?.resultError}`, /The limit is .* a cycle/);
     assert.equal([errors, large?.attemptsMade], [["RESULT_NOT_STORED", "RESULT_NOT_STORED"], 1]);
   }));
 

@@ -30,7 +30,7 @@ export function formatValue(value: unknown): string {
   if (value instanceof Date) return `Date(${value.getTime()})`;
   if (value instanceof ArrayBuffer) return `ArrayBuffer(${hex(new Uint8Array(value))})`;
   if (ArrayBuffer.isView(value)) {
-    const name = VIEWS.find((type) => value instanceof type)?.name;
+    const name = Buffer.isBuffer(value) ? "Buffer" : VIEWS.find((type) => value instanceof type)?.name;
     return `${name}(${hex(new Uint8Array(value.buffer, value.byteOffset, value.byteLength))})`;
   }
   return `{${Object.entries(value)
@@ -47,6 +47,8 @@ const view = fc.tuple(fc.constantFrom(...VIEWS), bytes).map(([type, part]) => {
   return new type(whole.buffer);
 });
 
+const buffer = bytes.map((part) => Buffer.from(part));
+
 const primitive: fc.Arbitrary<unknown> = fc.oneof(
   fc.constantFrom(undefined, null, true, false),
   fc.nat(300),
@@ -56,17 +58,14 @@ const primitive: fc.Arbitrary<unknown> = fc.oneof(
   fc.string({ unit: "binary", maxLength: 5 }),
   fc.string({ maxLength: 80 }),
 );
-const leaf: fc.Arbitrary<unknown> = fc.oneof(
-  { weight: 6, arbitrary: primitive },
-  {
-    weight: 1,
-    arbitrary: fc.oneof(
-      fc.date(),
-      view,
-      bytes.map((some) => new Uint8Array(some).buffer),
-    ),
-  },
-);
+const leaf: fc.Arbitrary<unknown> = fc.oneof({ weight: 6, arbitrary: primitive }, buffer, {
+  weight: 1,
+  arbitrary: fc.oneof(
+    fc.date(),
+    view,
+    bytes.map((some) => new Uint8Array(some).buffer),
+  ),
+});
 const key = fc.oneof(
   fc.constantFrom("a", "b", "c", "__proto__", "constructor", "length", "7", "2", ""),
   fc.string({ unit: "binary", maxLength: 5 }),

@@ -119,11 +119,11 @@ test("a typed array is encoded without the rest of its buffer, and decoded as a 
     Buffer.from(bytes.buffer, 1, 2),
   ]);
   const read = decodeValue(written);
-  assert.is(formatValue(read), "[Uint8Array(0102),DataView(0102),Uint8Array(0102)]");
+  assert.is(formatValue(read), "[Uint8Array(0102),DataView(0102),Buffer(0102)]");
   for (const view of read as ArrayBufferView[]) assert.is(view.buffer.byteLength, 2);
   written.fill(0);
-  assert.is(formatValue(read), "[Uint8Array(0102),DataView(0102),Uint8Array(0102)]");
-  assert.is(Object.getPrototypeOf((read as unknown[])[2]), Uint8Array.prototype);
+  assert.is(formatValue(read), "[Uint8Array(0102),DataView(0102),Buffer(0102)]");
+  assert.is(Object.getPrototypeOf((read as unknown[])[2]), Buffer.prototype);
   const buffers = decodeValue(Buffer.from(encodeValue([bytes]))) as [Uint8Array];
   assert.is(buffers[0].buffer.byteLength, 4, "also if the encoded bytes are a Node Buffer");
 });

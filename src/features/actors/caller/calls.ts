@@ -7,8 +7,9 @@ import { type CallStart, Calls } from "../../../client/call.ts";
 import { abortedError, closedError, toConclaveError } from "../../../client/errors.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import type { CallOptions } from "../../../client/options.ts";
+import { convertValue } from "../../../platform/codec/program-values.ts";
 import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
-import { ConclaveError, convertArgument, messageOf } from "../../../platform/errors.ts";
+import { ConclaveError, messageOf } from "../../../platform/errors.ts";
 import { Backoff, isRetryable, outcomeOf, retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
@@ -120,7 +121,7 @@ export class ActorCalls implements CallOwner {
     { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions,
   ): Promise<unknown> {
     if (from?.signal.aborted === true) throw abortedError(from.signal);
-    const args = convertArgument(`${name}.${method}: `, () => encodeValue(given));
+    const args = convertValue(`arguments of ${name}.${method}`, () => encodeValue(given));
     const create = (start: CallStart<unknown>): Call => {
       const { lane, number } = from?.placeOf(name, method, args) ?? this.#lanes.take();
       const timer = from?.timer ?? null;

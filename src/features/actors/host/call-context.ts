@@ -5,6 +5,7 @@ import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { textBytes } from "../../../platform/codec/bytes.ts";
 import type { DateObject } from "../../../platform/codec/plain-value.ts";
+import { checkDecodable } from "../../../platform/codec/program-values.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
 import { MAX_ANSWER_BYTES, MAX_TIME_MS } from "../../../platform/limits.ts";
 import { checkOptions } from "../../../platform/options.ts";
@@ -138,7 +139,7 @@ export class CallContext implements ActorContext<object> {
 
   readonly broadcast = (message: unknown): void => {
     if (!this.#checkRunning()) return;
-    const bytes = encode("message", message, Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft));
+    const bytes = checkDecodable(encode("message", message, Math.min(MAX_MESSAGE_BYTES, this.#bytesLeft)));
     this.#bytesLeft -= bytes.byteLength;
     this.#broadcasts.push(bytes);
   };

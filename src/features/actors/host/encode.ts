@@ -1,14 +1,16 @@
 /** Encodes the values that a method hands over, each within its limit. */
 
+import { describeInvalidValue } from "../../../platform/codec/program-values.ts";
 import { encodeValue, TooManyBytes } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 
-/** @throws ConclaveError `TOO_LARGE` */
-export function encode(what: string, value: unknown, maxBytes: number): Uint8Array {
+/** @throws TypeError if the value is not plain; ConclaveError `TOO_LARGE` */
+export function encode(what: string, value: unknown, maxBytes: number, actor?: string): Uint8Array {
   try {
     return encodeValue(value, { maxBytes });
   } catch (error) {
-    if (!(error instanceof TooManyBytes)) throw error;
-    throw new ConclaveError("TOO_LARGE", `The ${what} exceeds the limit of ${maxBytes} bytes.`);
+    if (!(error instanceof TooManyBytes)) throw new TypeError(describeInvalidValue(what, error), { cause: error });
+    const subject = actor === undefined ? what : `${what} of "${actor}"`;
+    throw new ConclaveError("TOO_LARGE", `The ${subject} exceeds the limit of ${maxBytes} bytes.`);
   }
 }

@@ -11,8 +11,7 @@ import { encode } from "./encode.ts";
 type SavedState = Omit<ActorContent, "timers" | "rowCount">;
 
 /** @throws ConclaveError `TOO_LARGE` */
-export const encodeState = (name: string, state: object): Uint8Array =>
-  encode(`state of "${name}"`, state, MAX_STATE_BYTES);
+export const encodeState = (name: string, state: object): Uint8Array => encode("state", state, MAX_STATE_BYTES, name);
 
 /** Returns the encoded state for the version of this process. @throws ConclaveError `MACHINE_MISSING` */
 export function readState({ version = 1, upgrade }: AnyActor, name: string, saved: SavedState): Uint8Array {

@@ -17,7 +17,7 @@ let earlierSignal: AbortSignal | undefined;
 const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
   async echo({ id, name, data, attempt, progress }) {
     for (let step = 1; step <= 2_000; step++) void progress(step);
-    return { id, name, data, attempt, url: new URL("http://localhost/") };
+    return { id, name, data, attempt, url: "http://localhost/" };
   },
   children: async (job) => ({
     group: job.group,
@@ -36,7 +36,7 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     void job.log("not awaited");
     const children = [{ name: "thread", data: 0, attempts: Number.POSITIVE_INFINITY }];
     return job.waitForChildren([
-      { name: "echo", data: new Map([[1n, new URL("http://localhost/")]]), children },
+      { name: "echo", data: new Map([[1n, Buffer.from("a")]]), children },
       { name: "echo", data: 2, queue: "pdf" },
     ]);
   },

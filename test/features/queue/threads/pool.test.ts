@@ -40,7 +40,7 @@ test("a job has the same data, progress, result and errors in a thread, and one 
   withQueue(async ({ queue, errors, onError }) => {
     await using _worker = queue.work(MODULE, { backoff: 0, onError });
     const thread = (await run(queue, "thread"))?.result;
-    const data = { at: new Date(5), sizes: new Map([["a", 1n]]), bytes: Uint8Array.of(1) };
+    const data = { at: new Date(5), sizes: new Map([["a", 1n]]), bytes: Uint8Array.of(1), file: Buffer.alloc(300) };
     const echo = await run(queue, "echo", data);
     assert.equal(echo?.result, { id: echo?.id, name: "echo", data, attempt: 1, url: "http://localhost/" });
     assert.is(echo?.progress, 2_000);
@@ -66,14 +66,14 @@ test("a parent in a thread has its group, and the results of its children", () =
       { name: "unrecoverable", data: null, optional: true },
     ];
     const id = await queue.push(null, { name: "children", group: "g", children });
-    assert.equal(await queue.result(id), { group: "g", data: [1n, null], states: ["completed", "failed"] });
+    assert.equal(await queue.result(id), { group: "g", data: [1n, undefined], states: ["completed", "failed"] });
   }));
 
 test("a job in a thread logs, and adds children whose data is stored as without a thread", () =>
   withQueue(async ({ queue, errors, onError }) => {
     await using _worker = queue.work(MODULE, { onError });
     const job = await run(queue, "grow");
-    assert.equal([job?.result, job?.attemptsMade, errors], [[new Map([[1n, "http://localhost/"]]), 2], 1, []]);
+    assert.equal([job?.result, job?.attemptsMade, errors], [[new Map([[1n, Buffer.from("a")]]), 2], 1, []]);
     assert.equal(await queue.getJobLogs(job?.id ?? ""), ["TOO_LARGE", "INVALID_ARGUMENT", "not awaited"]);
   }));
 

@@ -10,7 +10,7 @@ import { warn } from "../../../../platform/runtime/process/warning.ts";
 import { Bridge, decodeError } from "../../../../platform/runtime/thread/bridge.ts";
 import { formatStack } from "../../../../platform/stack.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
-import { decodeData, type EncodedResult, encodeData } from "../../data.ts";
+import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
 import type { Thrown } from "../failures.ts";
 import { type Interruption, MAX_STOP_MS } from "../job-signal.ts";
 import type { TakenJob } from "../taken-job.ts";
@@ -105,7 +105,7 @@ class JobThread {
 
   async run(job: TakenJob<unknown>, stage: Int32Array): Promise<EncodedResult | Thrown> {
     const { id, name, group, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, signal } = job;
-    const data = encodeData("data", job.data, Number.POSITIVE_INFINITY);
+    const data = encodeAgain(job.data);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
     const startMs = this.#clock.nowMs();
     let timer: Timer | undefined;

@@ -1,0 +1,53 @@
+/** Encodes the values that a program passes to a feature. The guide "Values" says what is accepted. */
+
+import { invalidArgument, messageOf } from "../errors.ts";
+import { isArray, isPlainObject, MAX_DEPTH, NotPlain, type PlainObject } from "./plain-value.ts";
+import { decodeUntrusted, encodeValue, MIN_REJECTED_BYTES } from "./value-codec.ts";
+
+/** Returns the message for an error of the codec. @param name names the value, such as "message" */
+export function describeInvalidValue(name: string, error: unknown): string {
+  const remedy = error instanceof NotPlain ? " Convert it to a plain object, an array or text first." : "";
+  return `Invalid ${name}: ${messageOf(error)}.${remedy}`;
+}
+
+/** @param name names the value in error messages @throws ConclaveError `INVALID_ARGUMENT` if the function throws */
+export function convertValue<T>(name: string, convert: () => T): T {
+  try {
+    return convert();
+  } catch (cause) {
+    throw invalidArgument(describeInvalidValue(name, cause), cause);
+  }
+}
+
+/** Returns the bytes. @throws RangeError if they exceed the limits of `decodeUntrusted` */
+export function checkDecodable(bytes: Uint8Array): Uint8Array {
+  if (bytes.byteLength > MIN_REJECTED_BYTES) decodeUntrusted(bytes);
+  return bytes;
+}
+
+/** Encodes a value for readers that can't report an error to its sender. @throws ConclaveError `INVALID_ARGUMENT` */
+export const encodeProgramValue = (name: string, value: unknown): Uint8Array =>
+  convertValue(name, () => checkDecodable(encodeValue(value)));
+
+/**
+ * Like `encodeProgramValue`, but returns JSON if that loses nothing, so that other programs can read the value.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export const toJsonOrBytes = (name: string, value: unknown): string | Uint8Array =>
+  isJson(value, 0) ? JSON.stringify(value) : encodeProgramValue(name, value);
+
+/** Returns true for a value that `JSON.parse` restores exactly. */
+function isJson(value: unknown, depth: number): boolean {
+  if (typeof value === "number") return Number.isFinite(value) && !Object.is(value, -0);
+  if (typeof value !== "object") return typeof value === "string" || typeof value === "boolean";
+  if (value === null) return true;
+  if (depth === MAX_DEPTH || "toJSON" in value) return false; // The depth also ends a cycle.
+  if (isPlainObject(value)) return hasJsonProperties(value, depth + 1);
+  return isArray(value) && value.findIndex((element) => !isJson(element, depth + 1)) < 0; // `every` would skip holes.
+}
+
+/** Reads descriptors, in which an accessor property has no value. */
+const hasJsonProperties = (object: PlainObject, depth: number): boolean =>
+  Object.getOwnPropertySymbols(object).length === 0 &&
+  Object.keys(object).every((key) => isJson(Object.getOwnPropertyDescriptor(object, key)?.value, depth));
