@@ -7,6 +7,7 @@ import type { Client } from "../../client.ts";
 import { standardClock } from "../../platform/runtime/clock.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { CLIENT_COMMANDS, helpText, leaderText, Pipe, startRepl } from "./console/index.ts";
+import { readLines } from "./console/input.ts";
 import { exitCodeOf, onStop } from "./processes/command.ts";
 import { connectByOptions, withClusterOptions } from "./processes/connect.ts";
 
@@ -35,7 +36,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     await runPrompt(client, context, stopping.signal);
   } else {
     const pipe = new Pipe(CLIENT_COMMANDS, { ...context, signal: stopping.signal }, values.json);
-    await (words.length > 0 ? pipe.runWords(words) : pipe.runLines());
+    await (words.length > 0 ? pipe.runWords(words) : pipe.runLines(readLines(stopping.signal)));
     if (pipe.hasFailed && exitCode === 0) exitCode = 1;
   }
   await client.close();

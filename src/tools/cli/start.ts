@@ -1,9 +1,9 @@
 /** `conclave start`: starts a whole cluster on this computer, each node as a process of its own, and a prompt. */
 
-import { once } from "node:events";
 import * as path from "node:path";
 import type { Command } from "commander";
 import { type Config, readConfig } from "../../platform/config/index.ts";
+import { readLines, waitForLines } from "./console/input.ts";
 import { type LogEntry, logEntry } from "./console/log.ts";
 import { DemoLog } from "./demo/events.ts";
 import { precompileNode } from "./demo/precompile.ts";
@@ -85,7 +85,9 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
 
   const input = values.prompt ? findInput() : "none";
   const isJson = values.logFormat === "json" && input !== "prompt";
-  if (isJson && (input === "none" || !(await hasPipedInput()))) return;
+  // A log in JSON has no link to the live page, so only a command needs the client.
+  const lines = input !== "pipe" ? null : isJson ? await waitForLines(signal) : readLines(signal);
+  if (isJson && lines === null) return;
   // Loads the client only now, while the nodes wait for their election timeouts and leave the processors idle.
   const { openSession } = await loadSession();
   session = await openSession({ config, supervisor, dataDir: values.dataDir, signal });
@@ -98,7 +100,7 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
     await session.runPrompt();
     return stop();
   }
-  if (input === "pipe" && (await session.runPipe(isJson))) return stop();
+  if (lines !== null && (await session.runPipe(lines, isJson))) return stop();
   if (!isJson && !signal.aborted) show(describeClient(values.config));
 }
 
@@ -106,12 +108,6 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
 function findInput(): "prompt" | "pipe" | "none" {
   if (process.stdin.isTTY !== true) return "pipe";
   return process.stdout.isTTY === true ? "prompt" : "none";
-}
-
-/** Waits for the first bytes of the standard input, or for its end. */
-async function hasPipedInput(): Promise<boolean> {
-  await Promise.race([once(process.stdin, "readable"), once(process.stdin, "end")]).catch(() => {});
-  return process.stdin.readableLength > 0;
 }
 
 function describeClient(configFile: string | undefined): string {

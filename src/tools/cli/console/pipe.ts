@@ -1,6 +1,5 @@
 /** Runs commands without a terminal: a single one, or one per line of the standard input. */
 
-import { createInterface } from "node:readline";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { type ConsoleCommand, type ConsoleContext, isQuit, splitLine } from "./command.ts";
 import { runCommand } from "./commands.ts";
@@ -42,15 +41,11 @@ export class Pipe {
   }
 
   /** Runs each line after the previous one has ended. Returns whether it has stopped at `quit`. @throws read errors */
-  async runLines(): Promise<boolean> {
-    const { signal } = this.#context;
-    if (signal.aborted) return false;
-    const lines = createInterface({ input: process.stdin });
-    signal.addEventListener("abort", () => lines.close());
+  async runLines(lines: AsyncIterable<string>): Promise<boolean> {
     for await (const line of lines) {
-      if (signal.aborted) break; // Buffered lines still arrive after `close`.
+      if (this.#context.signal.aborted) break;
       try {
-        const words = splitLine(line.replace(/^\uFEFF/, "")); // Programs on Windows may write a byte order mark.
+        const words = splitLine(line);
         if (isQuit(words)) return true;
         if (words.length > 0) await this.runWords(words);
       } catch (error) {

@@ -71,12 +71,12 @@ export class Session {
     this.#repl = null;
   }
 
-  /** Runs the commands of the standard input. Returns whether it has stopped at `quit`. */
-  runPipe(isJson: boolean): Promise<boolean> {
+  /** Runs one command per line. Returns whether it has stopped at `quit`. */
+  runPipe(lines: AsyncIterable<string>, isJson: boolean): Promise<boolean> {
     const context = { ...this.#context, signal: this.#options.signal };
     this.#pipe = new Pipe([...CLIENT_COMMANDS, ...this.#demoCommands], context, isJson);
     // An input that can't be read, as under `nohup`, counts as ended.
-    return this.#pipe.runLines().catch(() => false);
+    return this.#pipe.runLines(lines).catch(() => false);
   }
 
   async close(): Promise<void> {
