@@ -21,6 +21,7 @@ import * as path from "node:path";
 import { nanoid } from "nanoid";
 import { onAbort, sleep } from "../async/abort.ts";
 import { standardClock } from "../clock.ts";
+import { getPidNamespace, readBootId, readSystemFile } from "../process/host.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
 import { warn } from "../process/warning.ts";
 
@@ -73,12 +74,6 @@ let ownStart: Promise<string> | undefined;
 
 /** Returns "" if Deno does not permit reading the host name. */
 export const getHostName = (): string => (isPermitted({ name: "sys", kind: "hostname" }) ? os.hostname() : "");
-
-/** Returns "" if the file can't be read. */
-const readSystemFile = async (file: string): Promise<string> =>
-  isPermitted({ name: "read", path: file }) ? fsp.readFile(file, "utf8").catch(() => "") : "";
-
-const readBootId = async (): Promise<string> => (await readSystemFile("/proc/sys/kernel/random/boot_id")).trim();
 
 /** Returns the inode number of a file; "" if the file can't be found. */
 export const readInode = (file: string): Promise<string> =>
@@ -226,11 +221,8 @@ async function scopeOf(folder: string, hasSocket: boolean): Promise<string> {
   if (kernel === "") return "";
   if (hasSocket) return `${kernel} ${(await fsp.stat(folder)).dev}`;
   if (process.platform !== "linux") return kernel;
-  if (!isPermitted({ name: "read", path: "/proc" })) return "";
-  return fsp.readlink("/proc/self/ns/pid").then(
-    (namespace) => `${kernel} ${namespace}`,
-    () => "",
-  );
+  const namespace = await getPidNamespace();
+  return namespace === undefined ? "" : `${kernel} ${namespace}`;
 }
 
 async function isLocal(folder: string): Promise<boolean> {
@@ -256,7 +248,8 @@ async function withSocketAddress<T>(folder: string, name: string, use: (address:
     if (Buffer.byteLength(relative) <= MAX_ADDRESS_BYTES) return use(relative);
   }
   if (process.platform !== "linux") {
-    const link = `/tmp/conclave-${nanoid()}`; // The path of `os.tmpdir` is long on macOS.
+    // The path of `os.tmpdir` is long on macOS. With a template here, @vercel/nft would deploy all files that match it.
+    const link = ["/tmp/conclave", nanoid()].join("-");
     await fsp.symlink(path.resolve(folder), link);
     try {
       return await use(`${link}/${name}`);

@@ -1,13 +1,10 @@
 /** `Resolver` over the name service and the network interfaces of the operating system. */
 
 import { lookup } from "node:dns/promises";
-import { readFile } from "node:fs/promises";
 import { hostname, networkInterfaces } from "node:os";
 import type { Resolver } from "../environment.ts";
+import { readBootId } from "../process/host.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
-
-/** This file has the same content in all containers of a Linux host. */
-const BOOT_ID = "/proc/sys/kernel/random/boot_id";
 
 /**
  * The running lookups by name. A lookup can't be cancelled, so a caller that gives up and asks again shares the running
@@ -35,12 +32,6 @@ export const resolver: Resolver = {
 
   getHostName: () => (isPermitted({ name: "sys", kind: "hostname" }) ? hostname() : null),
 
-  // Deno would need `--allow-all` to read this file.
-  getHostId: async () =>
-    "Deno" in globalThis
-      ? null
-      : readFile(BOOT_ID, "utf8").then(
-          (id) => id.trim(),
-          () => null,
-        ),
+  // Deno would need `--allow-all` to read the boot id.
+  getHostId: async () => ("Deno" in globalThis ? null : (await readBootId()) || null),
 };

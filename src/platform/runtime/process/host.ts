@@ -1,5 +1,8 @@
 /**
  * Facts about the host on which this process runs. An optional fact is unknown if Deno lacks the permission to read it.
+ *
+ * Keep the path of a system file out of string constants, and out of direct calls of `node:fs`. Nuxt and Vercel find
+ * such paths with @vercel/nft, and would try to deploy the file of the build host.
  */
 
 import * as fsp from "node:fs/promises";
@@ -23,6 +26,17 @@ const CONTAINER_VARIABLES = [
 export const exists = async (path: string): Promise<boolean> =>
   isPermitted({ name: "read", path }) && (await fsp.stat(path).catch(() => null)) !== null;
 
+/** Returns "" if the file can't be read. */
+export const readSystemFile = async (path: string): Promise<string> =>
+  isPermitted({ name: "read", path }) ? fsp.readFile(path, "utf8").catch(() => "") : "";
+
+/** Returns the target of a symbolic link; undefined if the link can't be read. */
+const readSystemLink = async (path: string): Promise<string | undefined> =>
+  isPermitted({ name: "read", path }) ? fsp.readlink(path).catch(() => undefined) : undefined;
+
+/** Returns the id of this boot of Linux, which is the same in all containers of a host; "" if it is unknown. */
+export const readBootId = async (): Promise<string> => (await readSystemFile("/proc/sys/kernel/random/boot_id")).trim();
+
 export const isInContainer = async (): Promise<boolean> =>
   CONTAINER_VARIABLES.some(readOptionalVariable) || (await Promise.all(CONTAINER_FILES.map(exists))).includes(true);
 
@@ -30,10 +44,10 @@ export const isInContainer = async (): Promise<boolean> =>
  * Returns the id of this process's network namespace, on Linux. Processes in different namespaces can't reach each
  * other at 127.0.0.1.
  */
-export async function getNetworkNamespace(): Promise<string | undefined> {
-  const path = "/proc/self/ns/net";
-  return isPermitted({ name: "read", path }) ? fsp.readlink(path).catch(() => undefined) : undefined;
-}
+export const getNetworkNamespace = (): Promise<string | undefined> => readSystemLink("/proc/self/ns/net");
+
+/** Returns the id of this process's PID namespace, on Linux. A process id is valid only within its namespace. */
+export const getPidNamespace = (): Promise<string | undefined> => readSystemLink("/proc/self/ns/pid");
 
 /** Returns undefined on Windows, which has no user ids. @throws ConclaveError `CONFIG_INVALID` */
 export function getUserId(): number | undefined {
