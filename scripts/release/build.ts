@@ -17,6 +17,7 @@ import jsr from "../../jsr.json" with { type: "json" };
 import manifest from "../../package.json" with { type: "json" };
 import { buildPage } from "../../src/server/ui/build-page.ts";
 import { chunkNames, LIGHT_ENTRIES, lightEntries, machineNames, onlyAscii, plainHttp } from "./loading.ts";
+import { listTracedFiles, THREAD_ENTRIES } from "./tracing.ts";
 
 process.chdir(path.join(import.meta.dirname, "..", ".."));
 
@@ -78,7 +79,8 @@ async function writeModules(): Promise<void> {
     plugins,
   } satisfies BuildOptions;
   // The output omits doc comments, because the type declarations have them.
-  const output = ({ hasCommands = false } = {}) => ({
+  const output = (format: "esm" | "cjs", { hasCommands = false } = {}) => ({
+    format,
     chunkFileNames: "chunks/[name].js",
     paths: { "#ws": "./ws.js" },
     minifyInternalExports: false,
@@ -87,6 +89,7 @@ async function writeModules(): Promise<void> {
       CONTAINED.filter((name) => moduleIds.some((id) => id.includes(path.join("node_modules", name))))
         .map(licenceOf)
         .join("\n"),
+    postFooter: (chunk: RenderedChunk) => listTracedFiles(chunk, format),
     codeSplitting: { groups: [{ name: chunkNames(hasCommands), includeDependenciesRecursively: false }] },
   });
   await build({
@@ -94,20 +97,16 @@ async function writeModules(): Promise<void> {
     input: {
       ...ENTRIES,
       ...LIGHT_ENTRIES,
+      ...THREAD_ENTRIES,
       "cli/main": "./src/tools/cli/main.ts",
-      // The chunks that start these threads look for them in their own folder.
-      "chunks/conclave-thread": "./src/join/thread/conclave-thread.ts",
-      "chunks/conclave-host-thread": "./src/join/one-host/conclave-host-thread.ts",
-      "chunks/conclave-postgres-thread": "./src/backends/postgres/conclave-postgres-thread.ts",
-      "chunks/conclave-job": "./src/features/queue/worker/threads/conclave-job.ts",
     },
-    output: { ...output({ hasCommands: true }), dir: "dist" },
+    output: { ...output("esm", { hasCommands: true }), dir: "dist" },
   });
   // Jest, and Node before 20.19, cannot `require` ES modules. Jest cannot `import()` either.
   await build({
     ...options,
     input: { ...ENTRIES, ...LIGHT_ENTRIES },
-    output: { ...output(), dir: "dist/require", format: "cjs", dynamicImportInCjs: false },
+    output: { ...output("cjs"), dir: "dist/require", dynamicImportInCjs: false },
   });
   write("dist/require/package.json", '{ "type": "commonjs" }\n');
   // A page loads the second file, `croner.min.js`, only when it uses a cron expression.

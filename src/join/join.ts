@@ -20,7 +20,6 @@ import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
-import { THREAD_FILE } from "./thread/start.ts";
 
 /**
  * Runs a node of a cluster in this process, together with any directory (name server) that the configuration assigns to
@@ -93,7 +92,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     };
   });
   const starting = startEmbeddedNode(
-    { threadFile: THREAD_FILE, start: startOnThisThread },
+    { threadFile: "join/thread/conclave-thread.ts", start: startOnThisThread },
     {
       options,
       hooks,

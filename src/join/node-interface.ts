@@ -6,24 +6,17 @@ import type { ConclaveError } from "../platform/errors.ts";
 import type { Environment, Network } from "../platform/runtime/environment.ts";
 import type { Loopback } from "../platform/runtime/network/loopback.ts";
 import type { SharedNetwork } from "../platform/runtime/network/shared-server.ts";
+import type { ThreadFile } from "../platform/runtime/thread/files.ts";
 import type { DiscoveryOptions } from "../server/options.ts";
 import type { JoinHooks, JoinOptions } from "./options.ts";
-
-/** The type of `import.meta`. Deno does not know its `url` when it checks this package for JSR. */
-export interface ModuleMeta {
-  readonly url?: string;
-}
 
 /**
  * Describes how one kind of deployment (one host, PostgreSQL, a cluster) starts its node. `Own` has the options that
  * only this kind reads.
  */
 export interface Shape<Own = unknown> {
-  /**
-   * The entry file of the worker thread, which passes `start` to `serveNode`. `name` has no extension, and `beside` is
-   * the URL of a module in the same folder.
-   */
-  readonly threadFile: { readonly name: string; readonly beside: string | undefined };
+  /** The entry file of the worker thread, which passes `start` to `serveNode`. */
+  readonly threadFile: ThreadFile;
   /** Set if this kind of deployment can't run its node in a worker thread. The text gives the reason. */
   readonly obstacle?: string | undefined;
   /** @param onTurn is called each time the node has processed a batch of inputs */

@@ -7,11 +7,15 @@ import { isBuiltin } from "node:module";
 import * as path from "node:path";
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
+import { join } from "../../src/index.ts";
+import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { findDeadLinks, MARKDOWN } from "../support/links.ts";
+import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
 import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
+import { runTraced, tracePrograms } from "./traced.ts";
 
 const MAX_PACKAGE_BYTES = 2_200_000;
 const MAX_PAGE_BYTES = 124_000;
@@ -51,7 +55,11 @@ if (SKIP_REASON !== null) {
 } else {
   const runtimes = installNodes();
   const installed = packAndInstall();
-  for (const promise of [runtimes, installed]) promise.catch(() => {}); // The tests that await it fail.
+  const findNode = async (version = NODES[0]): Promise<string> =>
+    path.join(await runtimes, "node_modules", `node-${version}`, "bin", "node");
+  // The oldest Node traces, and a newer Node runs the result, because they resolve `require` to different files.
+  const traced = tracePrograms(findNode());
+  for (const promise of [runtimes, installed, traced]) promise.catch(() => {}); // The tests that await it fail.
   const slow = (name: string, body: () => Promise<void>): void => test(name, body, SLOW);
 
   slow("the package is smaller than 2.1 MB", async () => {
@@ -225,7 +233,7 @@ if (SKIP_REASON !== null) {
 
   for (const version of NODES) {
     slow(`the package runs on Node ${version}`, async () => {
-      const node = path.join(await runtimes, "node_modules", `node-${version}`, "bin", "node");
+      const node = await findNode(version);
       assert.is((await run(node, ["--version"], PROJECT)).trim(), `v${version}`);
       await runServer(node, []);
     });
@@ -233,13 +241,59 @@ if (SKIP_REASON !== null) {
 
   slow("CommonJS programs can require the package, even on a Node that cannot require ES modules", async () => {
     const { project } = await installed;
-    const node = path.join(await runtimes, "node_modules", `node-${NODES[0]}`, "bin", "node");
+    const node = await findNode();
     const program = writeProgram(project, "program.cjs", COMMON_JS);
     assert.equal(JSON.parse(await run(node, [program], project)), ["hello", false, true, "INVALID_ARGUMENT"]);
   });
 
   slow("the package runs on Deno", () => runServer(bin("deno"), ["run", "--allow-all"]));
   slow("the package runs on Bun", () => runServer(bin("bun"), []));
+
+  slow("a trace of the package has no warnings, and looks for no file of the build host", async () => {
+    const { project, traces } = await traced;
+    for (const [program, { files, searched, warnings }] of Object.entries(traces)) {
+      // The tracer looks at the working directory for `path.resolve()`, but never collects that folder.
+      const own = [project, path.join(project, program), path.join(project, "square.mjs")];
+      const isOfHost = (file: string): boolean => !own.includes(file) && !/\/(node_modules|package\.json)\b/.test(file);
+      assert.equal([...files, ...searched].filter(isOfHost), [], program);
+      assert.equal(
+        warnings.filter((text) => text.includes("node_modules/conclave/")),
+        [],
+        program,
+      );
+    }
+  });
+
+  slow("a trace of the client has the thread for jobs, and no thread of a node", async () => {
+    const names = (await traced).traces["client.mjs"].files.map((file) => path.basename(file));
+    assert.equal(
+      names.filter((name) => name.startsWith("conclave-")),
+      ["conclave-job.js"],
+    );
+  });
+
+  const getUrl = async (): Promise<string> => `ws://127.0.0.1:${await freePorts(1)}`;
+
+  for (const format of ["mjs", "cjs"] as const) {
+    slow(`the traced files of a .${format} program are enough to load every entry`, async () => {
+      assert.equal(await runTraced(await traced, `entries.${format}`), ["1"]);
+    });
+
+    slow(`the traced files of a .${format} program are enough for nodes and jobs in threads`, async () => {
+      assert.equal(await runTraced(await traced, `nodes.${format}`, await getUrl()), ["true", "49", "49"]);
+    });
+
+    slow(`the traced files of a .${format} program are enough for a client with jobs in threads`, async () => {
+      const url = await getUrl();
+      await using _node = await join({ id: "a", peers: { a: url }, dataDir: path.join(createProject(format), "data") });
+      assert.equal(await runTraced(await traced, `client.${format}`, url), ["49"]);
+    });
+
+    slow(`the traced files of a .${format} program are enough for a node in a thread with PostgreSQL`, async () => {
+      await using server = await PostgresServer.start();
+      assert.equal(await runTraced(await traced, `postgres.${format}`, server.url), ["49"]);
+    });
+  }
 
   test.after(removeAll);
 }

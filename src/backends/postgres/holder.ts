@@ -5,7 +5,7 @@
 
 import type { Client } from "../../features/client.ts";
 import { startOnThisThread } from "../../join/embedded-node.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions, ModuleMeta, Shape } from "../../join/node-interface.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-interface.ts";
 import { createClient } from "../../join/takeover/client.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/async/abort.ts";
@@ -47,7 +47,7 @@ export interface HolderOptions {
 
 /** @param tables the tables of the program's thread, which the node uses if it has no thread of its own */
 export const shapeOf = (tables: Tables): Shape<HolderOptions> => ({
-  threadFile: { name: "conclave-postgres-thread", beside: (import.meta as ModuleMeta).url },
+  threadFile: "backends/postgres/conclave-postgres-thread.ts",
   obstacle: tables.driver.isCopyable ? undefined : "its pool has a function of the program, or another driver",
   start: (given, loopback, onTurn) => startHolder(tables, given, loopback, onTurn),
 });

@@ -6,7 +6,7 @@ import type { NodeEvent } from "../../server/index.ts";
 import { toDiskError } from "../../storage/index.ts";
 import { startEmbeddedNode, startOnThisThread } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
-import type { ModuleMeta, Shape } from "../node-interface.ts";
+import type { Shape } from "../node-interface.ts";
 import { hostingOf, NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
 import { warnOfFailures } from "../warnings.ts";
@@ -32,7 +32,7 @@ interface OfferOptions {
  * processes can start and end while the main thread of the node's process is blocked.
  */
 export const ONE_HOST: Shape<OfferOptions> = {
-  threadFile: { name: "conclave-host-thread", beside: (import.meta as ModuleMeta).url },
+  threadFile: "join/one-host/conclave-host-thread.ts",
   async start(given, loopback, onTurn) {
     const { dataDir, secret, onOffer } = given.options;
     const hooks = { ...given.hooks, processes: new FolderProcesses(dataDir) };

@@ -1,6 +1,5 @@
 /** Starts a node in a worker thread, and represents it on the program's thread. `serve.ts` is the other side. */
 
-import { fileURLToPath } from "node:url";
 import type { Worker } from "node:worker_threads";
 import type { NodeStatus } from "../../client.ts";
 import { portOf } from "../../platform/config/index.ts";
@@ -12,21 +11,18 @@ import { ownPorts, thisProcess } from "../../platform/runtime/network/network.ts
 import { tracing } from "../../platform/runtime/process/tracing.ts";
 import { warningOutput } from "../../platform/runtime/process/warning.ts";
 import { Bridge, decodeError } from "../../platform/runtime/thread/bridge.ts";
+import { findThreadFile } from "../../platform/runtime/thread/files.ts";
 import { SharedJson } from "../../platform/runtime/thread/shared-json.ts";
 import { ThreadSockets } from "../../platform/runtime/thread/sockets.ts";
 import { checkThread, startThread } from "../../platform/runtime/thread/start.ts";
 import { listSecurityFiles } from "../../platform/security/create-security.ts";
 import { VERSION } from "../../server/version.ts";
 import { harmless } from "../../transport/mailbox/index.ts";
-import type { EmbeddedNode, EmbeddedNodeOptions, ModuleMeta, Shape } from "../node-interface.ts";
+import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../node-interface.ts";
 import { leaveAtExit } from "./exit.ts";
 import type { ProgramFunctions, ThreadData, ThreadFunctions } from "./protocol.ts";
 
-type ThreadFile = Shape["threadFile"];
 type ThreadOfShape = Omit<Shape, "start">;
-
-/** The thread's entry file for nodes with `peers`, `config` or `discover`. */
-export const THREAD_FILE: ThreadFile = { name: "conclave-thread", beside: (import.meta as ModuleMeta).url };
 
 /**
  * The options that bind the node to the program's thread. The node uses them synchronously, and they can't be copied.
@@ -54,7 +50,7 @@ export const noThread = (obstacle: string): ConclaveError =>
 export async function requireThread(shape: ThreadOfShape, options: BoundOptions): Promise<void> {
   try {
     checkObstacles(shape, options);
-    await checkThread(pathOf(shape.threadFile));
+    await checkThread(findThreadFile(shape.threadFile));
   } catch (error) {
     throw noThread(messageOf(error));
   }
@@ -77,7 +73,7 @@ export async function startInThread(
   try {
     checkObstacles(shape, options);
     const status = new SharedJson<NodeStatus>();
-    const worker = await startThread(pathOf(shape.threadFile), {
+    const worker = await startThread(findThreadFile(shape.threadFile), {
       version: VERSION,
       options: { ...passed, ...Object.fromEntries(functions.map((name) => [name, undefined])) },
       functions,
@@ -94,17 +90,6 @@ export async function startInThread(
   } catch (error) {
     return { obstacle: messageOf(error) };
   }
-}
-
-/**
- * Returns the path of the thread's file. It avoids `new URL("./file", import.meta.url)`, because bundlers would copy
- * that file without its imports, or fail.
- */
-function pathOf({ name, beside }: ThreadFile): string {
-  const url = beside ?? ""; // CommonJS bundles have no `import.meta.url`.
-  const [, folder, extension] = /^(file:.*\/)[^/]*(\.[jt]s)(\?.*)?$/.exec(url) ?? [];
-  if (folder === undefined) throw new Error("Conclave is not loaded from its files, as in a bundle or from JSR");
-  return fileURLToPath(`${folder}${name}${extension}`);
 }
 
 async function startNodeIn(

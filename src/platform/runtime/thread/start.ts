@@ -5,6 +5,7 @@ import { stat } from "node:fs/promises";
 import process from "node:process";
 import { Worker } from "node:worker_threads";
 import { isPermitted } from "../process/permissions.ts";
+import { isCommonJsBuild } from "./files.ts";
 
 /**
  * Whether nodes use a thread by default. Tests turn this off, because another thread would not use their virtual time.
@@ -25,12 +26,14 @@ const IS_DENO = "Deno" in globalThis;
  */
 export async function checkThread(file: string): Promise<void> {
   if (IS_DENO && cluster.isWorker) throw new Error("on Deno, a thread fails in a worker of node:cluster");
+  // Jest runs the program with its own built-in classes and timers, which a thread would not share.
+  if (isCommonJsBuild()) throw new Error("Conclave is loaded as CommonJS, as in Jest");
   // A thread with other flags would escape the permission model, and a thread with the same flags is not permitted to
   // flush files synchronously.
   if (!IS_DENO && process.permission !== undefined) throw new Error("Node runs with its permission model");
   if (!isPermitted({ name: "read", path: file })) throw new Error(`Deno needs --allow-read for ${file}`);
   // Check that the file exists, because Deno would print an error if the thread failed to load it.
-  await stat(file).catch(() => Promise.reject(new Error(`${file} is missing, as in a bundle or in Jest`)));
+  await stat(file).catch(() => Promise.reject(new Error(`${file} is missing, as in a bundle`)));
 }
 
 /** @throws Error as `checkThread` */
