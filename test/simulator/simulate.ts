@@ -107,6 +107,7 @@ class Simulation {
       report,
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
       checkDamaged: (...args) => this.#cluster.payloadChecker.checkDamaged(...args),
+      getZeroQuotaRejections: () => this.#cluster.payloadChecker.zeroQuotaRejections,
       fastestClock,
       timeline,
       isUpgrade,

@@ -108,6 +108,8 @@ export interface WorkloadContext {
   schedule(delayMs: number, act: () => void): void;
   /** See `PayloadChecker.checkDamaged`. */
   checkDamaged(name: string, contents: readonly Uint8Array[], isLost: boolean): void;
+  /** See `PayloadChecker.zeroQuotaRejections`. */
+  getZeroQuotaRejections(): number;
   /** Increments a counter of the coverage. */
   readonly count: Count;
   /** The rate of the fastest clock that a node can have; 1 is accurate. */

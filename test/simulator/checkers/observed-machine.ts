@@ -43,6 +43,8 @@ export interface StateObserver {
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
   /** Called after a command has added payloads. @param growth that of all payloads, minus the freed memory */
   payloadsAdded(index: number, bytes: number, growth: number): void;
+  /** Called when a quota has rejected a command. */
+  rejected(): void;
   /** Called when the state is larger than the quota allows. */
   exceeded(detail: string): void;
   /** Returns true if the fault `double-apply` is due, so that the next command is applied twice. */
@@ -75,7 +77,9 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
     try {
       return machine.apply(command, withPayloadCount(context));
     } catch (error) {
-      if (error instanceof OverQuota) observer.applied(context.index, command, NO_RESULT);
+      if (!(error instanceof OverQuota)) throw error;
+      observer.applied(context.index, command, NO_RESULT);
+      observer.rejected();
       throw error;
     }
   };

@@ -52,6 +52,9 @@ class HostPayloads {
 }
 
 export class PayloadChecker {
+  /** How often a node has rejected a command while failed snapshots had lowered the disk quota to 0. */
+  zeroQuotaRejections = 0;
+  #hasAnySnapshotFailed = false;
   readonly #hosts: ReadonlyMap<string, Host>;
   readonly #raftChecker: RaftChecker;
   readonly #limits: Limits;
@@ -98,6 +101,15 @@ export class PayloadChecker {
     if (growth > HISTORY_SHARE * baseBytes + MAX_TIMER_BYTES && diskBytes > QUOTA_WITH_RESERVES * baseBytes) {
       this.#report("payloads-bounded", `${host.id} grows to ${diskBytes} bytes, with a disk quota of ${quotaBytes}`);
     }
+  }
+
+  handleFailedSnapshot(host: Host): void {
+    host.hasFailedSnapshot = true;
+    this.#hasAnySnapshotFailed = true;
+  }
+
+  handleRejected(host: Host): void {
+    if (this.#hasAnySnapshotFailed && host.node?.status().diskQuotaBytes === 0) this.zeroQuotaRejections++;
   }
 
   handleDamage(host: Host, damage: Damage): void {

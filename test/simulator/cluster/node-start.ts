@@ -178,6 +178,7 @@ export class NodeStarter {
         raftChecker.commandApplied(id, index, command, result);
       },
       payloadsAdded: (index, bytes, growth) => payloadChecker.handleAdded(host, machine, index, bytes, growth),
+      rejected: () => payloadChecker.handleRejected(host),
       exceeded: (detail) => this.#context.report("quota-respected", `the state of ${id} has ${detail}`),
       shouldApplyTwice: () => host.appliesTwice,
       diverged: () => {
@@ -235,7 +236,7 @@ export class NodeStarter {
     const { onEvent, raftChecker } = this.#options;
     onEvent(id, event);
     if (event.type === "snapshot-installed") host.pendingRestores.push(event.index);
-    if (event.type === "snapshot-failed") host.hasFailedSnapshot = true;
+    if (event.type === "snapshot-failed") this.#options.payloadChecker.handleFailedSnapshot(host);
     this.#options.eventChecker.check(id, event);
     if (event.type === "diverged") host.dataState = "diverged";
     if (event.type === "leader-elected") {

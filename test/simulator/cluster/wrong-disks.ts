@@ -52,6 +52,7 @@ const NO_OBSERVER: StateObserver = {
   applied: () => {},
   payloadsAdded: () => {},
   exceeded: () => {},
+  rejected: () => {},
   shouldApplyTwice: () => false,
   diverged: () => {},
   restored: () => {},

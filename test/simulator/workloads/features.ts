@@ -2,7 +2,7 @@
 
 import { MAX_CLOCK_DRIFT } from "../../../src/client/lease.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { invalidArgument } from "../../../src/platform/errors.ts";
+import { hasCode, invalidArgument } from "../../../src/platform/errors.ts";
 import type { FixedProfile } from "../faults/profiles.ts";
 import type { Worker, WorkerGroup, Workload, WorkloadContext } from "../workload.ts";
 import { createAdversaryWorkload } from "./adversary/workload.ts";
@@ -172,7 +172,11 @@ export function featuresWorkload(context: WorkloadContext): Workload {
   const work = async (worker: Worker): Promise<void> => {
     const isNew = !started.has(worker.client);
     started.add(worker.client);
+    const rejectionsBefore = context.getZeroQuotaRejections();
     const ignoreExpected = (error: unknown): void => {
+      // Failed snapshots lower the disk quota to 0 in any run. `queue-backlogs` checks that workers continue then.
+      const wasQuotaZero = context.getZeroQuotaRejections() > rejectionsBefore;
+      if (wasQuotaZero && hasCode(error, "QUOTA_EXCEEDED") && error.details["quota"] === "disk") return;
       if (!isExpected(error)) throw error;
     };
     if (isNew) await Promise.all(workloads.map(async (workload) => workload.start?.(worker)?.catch(ignoreExpected)));
