@@ -15,17 +15,12 @@ import type {
   StreamReadRaw,
 } from "bullmq";
 import type { Client } from "../../features/client.ts";
+import { BRIEF_REASON_LENGTH } from "../../features/queue/bounds.ts";
 import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { ClaimedJob } from "../../features/queue/machine/primitives/claim.ts";
 import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
-import {
-  type Ack,
-  BRIEF_REASON_LENGTH,
-  type Failure,
-  type OfTakenJob,
-  type Report,
-} from "../../features/queue/records.ts";
+import type { Ack, Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";

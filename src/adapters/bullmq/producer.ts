@@ -2,16 +2,12 @@
 
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
 import type { CallOptions } from "../../client/options.ts";
+import { MAX_GROWN_FLOW_SIZE, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
 import { isJobId, MAX_BULK_SIZE } from "../../features/queue/machine/arguments.ts";
 import type { Added, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
 import type { SweepRequest } from "../../features/queue/machine/primitives/sweep.ts";
-import {
-  byteLengthOf,
-  MAX_GROWN_FLOW_SIZE,
-  MAX_LINE_LENGTH,
-  MAX_PROGRESS_BYTES,
-} from "../../features/queue/records.ts";
+import { byteLengthOf } from "../../features/queue/records.ts";
 import { LOG_IS_FULL } from "../../features/queue/worker/log.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";

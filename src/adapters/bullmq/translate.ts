@@ -4,6 +4,7 @@
  */
 
 import type { KeepJobs as BullKeepJobs, JobJson, JobsOptions, ParentKeys } from "bullmq";
+import { MAX_STACKS_LENGTH, STACK_SEPARATOR } from "../../features/queue/bounds.ts";
 import { toStack } from "../../features/queue/caller/reader.ts";
 import { decodeJson, encodeJsonData, readData } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
@@ -13,11 +14,9 @@ import {
   type Backoff,
   DEFAULT_ATTEMPTS,
   type KeepJobs,
-  MAX_STACKS_LENGTH,
   type OfJob,
   type OnFailure,
   type ParentLink,
-  STACK_SEPARATOR,
   withoutUndefined,
 } from "../../features/queue/records.ts";
 import { shorten } from "../../platform/errors.ts";

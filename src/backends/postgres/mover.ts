@@ -3,13 +3,13 @@
 import { abortedError } from "../../client/errors.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
+import { MAX_BYTES, MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/bounds.ts";
 import { checkForOutbox, toNewJob } from "../../features/queue/caller/push.ts";
 import { decodeData } from "../../features/queue/data.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
 import type { Descendant } from "../../features/queue/machine/producers.ts";
 import type { OutboxJob } from "../../features/queue/machine/receipts.ts";
 import { ROW_OPTIONS, type RowOptions } from "../../features/queue/options.ts";
-import { MAX_BYTES, MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/records.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { hasCode, messageOf, shorten } from "../../platform/errors.ts";

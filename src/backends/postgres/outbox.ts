@@ -4,9 +4,9 @@
  * example, positions can repeat.
  */
 
+import { MAX_DATA_BYTES } from "../../features/queue/bounds.ts";
 import type { Outbox } from "../../features/queue/context.ts";
 import type { NewJob, PushTarget } from "../../features/queue/machine/producers.ts";
-import { MAX_DATA_BYTES } from "../../features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../platform/errors.ts";

@@ -18,6 +18,7 @@ import { checkOptions } from "../../platform/options.ts";
 import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
+import { MAX_BYTES, MAX_ITEMS } from "./bounds.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./caller/reader.ts";
 import { subscribe } from "./caller/subscription.ts";
@@ -59,7 +60,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { type JobLimits, MAX_BYTES, MAX_ITEMS, type QueueLimits, type TakeOptions } from "./records.ts";
+import type { JobLimits, QueueLimits, TakeOptions } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";

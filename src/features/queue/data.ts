@@ -9,7 +9,8 @@ import { isDamagedPayload } from "../../platform/codec/payload.ts";
 import { toJsonOrBytes } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, messageOf } from "../../platform/errors.ts";
-import { type JobData, MAX_DATA_BYTES, MAX_TEXT_LENGTH, type Stored } from "./records.ts";
+import { MAX_DATA_BYTES, MAX_TEXT_LENGTH } from "./bounds.ts";
+import type { JobData, Stored } from "./records.ts";
 
 /** `JSON.parse` accepts any depth, but `JSON.stringify` and other recursive functions overflow the stack. */
 const MAX_DEPTH = 500;

@@ -2,8 +2,8 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { MAX_PRIORITY } from "../../../src/features/queue/bounds.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
-import { MAX_PRIORITY } from "../../../src/features/queue/records.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TestQueues } from "./test-queues.ts";

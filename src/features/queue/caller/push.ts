@@ -10,6 +10,7 @@ import { sleep } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { delayOf } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
+import { MAX_BYTES, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_ITEMS, TOO_DEEP } from "../bounds.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
 import { MAX_BULK_SIZE, QUEUE_ARGS } from "../machine/arguments.ts";
@@ -30,18 +31,7 @@ import {
   toId,
   toSentOptions,
 } from "../options.ts";
-import {
-  byteLengthOf,
-  depthOf,
-  MAX_BYTES,
-  MAX_FLOW_DEPTH,
-  MAX_FLOW_SIZE,
-  MAX_ITEMS,
-  type SentOptions,
-  type SimilarJob,
-  TOO_DEEP,
-  withoutUndefined,
-} from "../records.ts";
+import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
 
 /**
  * The maximum total size of the jobs in one command. It fits the smallest allowed message limit. A larger job is sent

@@ -6,13 +6,14 @@ import { ConclaveError, invalidArgument, shorten } from "../../../platform/error
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { rejectOnAbort } from "../../shared/waiting.ts";
+import { STACK_SEPARATOR } from "../bounds.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { damagedError, decodeData, readData, resultNotStored } from "../data.ts";
 import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
-import { type FailureCause, type JobState, STACK_SEPARATOR, type WaitingFor } from "../records.ts";
+import type { FailureCause, JobState, WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */

@@ -21,11 +21,6 @@ import {
 import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../../shared/checks.ts";
 import { PAGE } from "../../shared/named-page.ts";
 import {
-  EARLIER,
-  JOB_STATES,
-  type JobData,
-  jobIdOf,
-  type KeepJobs,
   MAX_BYTES,
   MAX_DATA_BYTES,
   MAX_FLOW_SIZE,
@@ -36,6 +31,13 @@ import {
   MAX_PRIORITY,
   MAX_STACKS_LENGTH,
   MAX_TEXT_LENGTH,
+} from "../bounds.ts";
+import {
+  EARLIER,
+  JOB_STATES,
+  type JobData,
+  jobIdOf,
+  type KeepJobs,
   ON_FAILURE,
   SCHEDULED,
   type SimilarJob,

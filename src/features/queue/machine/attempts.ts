@@ -6,11 +6,11 @@
 
 import { encodeText } from "../../../platform/codec/bytes.ts";
 import { joinNames } from "../../shared/checks.ts";
+import { BRIEF_REASON_LENGTH, MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "../bounds.ts";
 import {
   type Ack,
   type AssignedJob,
   type AttemptOptions,
-  BRIEF_REASON_LENGTH,
   createdAtOf,
   type Dated,
   type Failure,
@@ -20,8 +20,6 @@ import {
   type JobState,
   jobIdOf,
   type KeepJobs,
-  MAX_PROGRESS_BYTES,
-  MAX_TEXT_LENGTH,
   needsConfirmation,
   type OfJob,
   type OfTakenJob,

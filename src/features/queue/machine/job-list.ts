@@ -3,7 +3,8 @@
  */
 
 import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
-import { groupOf, MAX_PRIORITY, type OpenJob, type StoredOptions } from "../records.ts";
+import { MAX_PRIORITY } from "../bounds.ts";
+import { groupOf, type OpenJob, type StoredOptions } from "../records.ts";
 
 /** The fields by which lists sort jobs. */
 export interface SortKey extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind" | "deduplicationId"> {

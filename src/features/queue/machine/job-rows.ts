@@ -7,8 +7,8 @@ import { shallowSizeOf, sizeOf, sizeOfText } from "../../../machine/size.ts";
 import { type RowFormat, writingRows } from "../../../machine/typed/tables.ts";
 import { type PayloadHandle, payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { readState, writeValue } from "../../../platform/codec/value-codec.ts";
+import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import {
-  BRIEF_REASON_LENGTH,
   type FinishedJob,
   isKeptAsData,
   type JobData,

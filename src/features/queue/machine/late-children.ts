@@ -2,17 +2,8 @@
 
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { invalid } from "../../shared/checks.ts";
-import {
-  type Children,
-  depthOf,
-  MAX_FLOW_DEPTH,
-  MAX_GROWN_FLOW_SIZE,
-  type OfJob,
-  type OpenJob,
-  type Report,
-  type StoredJob,
-  TOO_DEEP,
-} from "../records.ts";
+import { MAX_FLOW_DEPTH, MAX_GROWN_FLOW_SIZE, TOO_DEEP } from "../bounds.ts";
+import { type Children, depthOf, type OfJob, type OpenJob, type Report, type StoredJob } from "../records.ts";
 import { findReported, giveBack, withUncountedStart } from "./attempts.ts";
 import { newChildren, outcomeOf, withMoreChildren } from "./children.ts";
 import type { Parent } from "./flows.ts";

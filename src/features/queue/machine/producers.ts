@@ -2,20 +2,17 @@
 
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { full, invalid } from "../../shared/checks.ts";
+import { MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_PROGRESS_BYTES, TOO_DEEP } from "../bounds.ts";
 import {
   type ChildLink,
   depthOf,
   type JobData,
-  MAX_FLOW_DEPTH,
-  MAX_FLOW_SIZE,
-  MAX_PROGRESS_BYTES,
   type OfJob,
   type OpenJob,
   type ParentLink,
   type SentOptions,
   type SimilarJob,
   type StoredOptions,
-  TOO_DEEP,
 } from "../records.ts";
 import { newChildren } from "./children.ts";
 import { type DeduplicationOptions, deduplicate, type Pushed } from "./deduplication.ts";

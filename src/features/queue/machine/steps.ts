@@ -1,6 +1,7 @@
 /** The steps that several commands share. Each builds the next version of a job, and passes it to `transition`. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
+import { MAX_DATA_BYTES } from "../bounds.ts";
 import {
   type Ack,
   byteLengthOf,
@@ -12,7 +13,6 @@ import {
   type JobData,
   type JobRecord,
   type JobResult,
-  MAX_DATA_BYTES,
   type OfJob,
   type OpenJob,
   type Stored,

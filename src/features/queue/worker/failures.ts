@@ -3,10 +3,11 @@
 import { messageOf } from "../../../platform/errors.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { describeThrown, formatStack } from "../../../platform/stack.ts";
+import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import { warnOfQueue } from "../context.ts";
 import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toBackoff } from "../options.ts";
-import { type Backoff, BRIEF_REASON_LENGTH } from "../records.ts";
+import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";

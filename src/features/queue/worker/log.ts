@@ -3,7 +3,7 @@
 import { waitAtMost } from "../../../client/lease.ts";
 import { messageOf, shorten } from "../../../platform/errors.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { MAX_LINE_LENGTH } from "../records.ts";
+import { MAX_LINE_LENGTH } from "../bounds.ts";
 
 /** The warnings about a log. Each follows the words `Job "id"`. */
 export const LOG_IS_FULL =

@@ -17,6 +17,7 @@ import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import type { Timer } from "../../../platform/runtime/environment.ts";
 import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
+import { MAX_PROGRESS_BYTES } from "../bounds.ts";
 import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
@@ -27,7 +28,6 @@ import {
   type AssignedJob,
   getAllowedAttempts,
   type JobState,
-  MAX_PROGRESS_BYTES,
   type OfTaker,
   type PendingSchedule,
   type Report,

@@ -4,12 +4,12 @@
  */
 
 import { full, invalid, joinNames } from "../../../shared/checks.ts";
+import { MAX_ITEMS } from "../../bounds.ts";
 import {
   type Children,
   type Dated,
   dueAtOf,
   type JobData,
-  MAX_ITEMS,
   type OfJob,
   type OnFailure,
   type OpenJob,

@@ -12,10 +12,10 @@ import { Bridge, encodeError } from "../../../../platform/runtime/thread/bridge.
 import { trackExitOwner } from "../../../../platform/runtime/thread/exit-owner.ts";
 import { describeThrown, formatStack } from "../../../../platform/stack.ts";
 import { requireDelay, toWhen } from "../../../../platform/when.ts";
+import { MAX_PROGRESS_BYTES } from "../../bounds.ts";
 import { decodeData, encodeData, encodeResult } from "../../data.ts";
 import type { ChildJob } from "../../options.ts";
 import { DELAY_OPTIONS } from "../../options.ts";
-import { MAX_PROGRESS_BYTES } from "../../records.ts";
 import { toChildResult, toChildValue } from "../child-results.ts";
 import { type AckOptions, DISPOSED, type Job } from "../job.ts";
 import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";

@@ -1,0 +1,34 @@
+/** The largest sizes of queues, jobs and flows. Clients and the machine both check them. */
+
+import { MIN_PAYLOAD_BYTES } from "../../platform/codec/payload.ts";
+
+/**
+ * The highest bounds of a queue, which are also its defaults, so that only the quotas limit it. A Map of V8 has at most
+ * 16 million entries.
+ */
+export const MAX_ITEMS = 10_000_000;
+export const MAX_BYTES = Number.MAX_SAFE_INTEGER;
+/** The largest size of a job's data, and of its result. */
+export const MAX_DATA_BYTES = 1024 * 1024;
+export const MAX_PROGRESS_BYTES = 64 * 1024;
+/** The longest line in the log of a job, and the longest `metadata`, in UTF-16 code units. */
+export const MAX_LINE_LENGTH = 16 * 1024;
+export const MAX_METADATA_LENGTH = 16 * 1024;
+/** A worker can report the stacks of several attempts. They are joined by `STACK_SEPARATOR`, up to this length. */
+export const MAX_STACKS_LENGTH = 32 * 1024;
+export const STACK_SEPARATOR = "\n\f\n";
+/** An error message up to this length, without a stack, can be stored even if the memory quota is used up. */
+export const BRIEF_REASON_LENGTH = 80;
+/** JSON up to this length is stored as a string, and longer JSON as bytes, which become a payload. See `JobData`. */
+export const MAX_TEXT_LENGTH = MIN_PAYLOAD_BYTES - 1;
+/** The maximum number of jobs in a flow, and in all flows of one command together. */
+export const MAX_FLOW_SIZE = 1_000;
+/** The maximum number of jobs in a flow that has grown, because children were added to jobs that exist. */
+export const MAX_GROWN_FLOW_SIZE = 10_000;
+/**
+ * The maximum depth of a flow. Commands walk a flow recursively, so its depth must not overflow the stack of any node.
+ */
+export const MAX_FLOW_DEPTH = 100;
+export const TOO_DEEP = `A flow can have at most ${MAX_FLOW_DEPTH} levels. Let a job add the next flow when it runs.`;
+/** The highest priority number, which is the same as in BullMQ. */
+export const MAX_PRIORITY = 2 ** 21;
