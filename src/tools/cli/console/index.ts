@@ -6,10 +6,9 @@
 export type { ConsoleCommand, ConsoleContext } from "./command.ts";
 export { splitLine } from "./command.ts";
 export { CLIENT_COMMANDS, helpText, runCommand } from "./commands.ts";
-export { describeEvent, LOG_LEVELS, type LogLevel, type ProcessEvent } from "./events.ts";
+export { describeEvent, type ProcessEvent } from "./events.ts";
 export {
   formatLog,
-  LOG_FORMATS,
   type LogEntry,
   type LogOptions,
   logEntry,
@@ -20,11 +19,8 @@ export {
 export { Pipe } from "./pipe.ts";
 export { type Repl, startRepl } from "./repl.ts";
 export {
-  byteSize,
   colourOf,
   colours,
-  describeMissingPayloads,
-  errorColours,
   errorText,
   jsonText,
   leaderText,
