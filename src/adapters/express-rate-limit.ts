@@ -14,6 +14,7 @@ import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import { RATE_LIMITS } from "../features/key-value/spaces.ts";
 import { type Window, Windows } from "../features/rate-limit/windows.ts";
+import { nameCallers } from "../platform/caller.ts";
 import { checkOptions } from "../platform/options.ts";
 import { standardClock } from "../platform/runtime/clock.ts";
 
@@ -41,6 +42,10 @@ export class RateLimitStore {
   readonly prefix: string;
   readonly #windows: Windows;
   #windowMs = 60_000;
+
+  static {
+    nameCallers(RateLimitStore.prototype);
+  }
 
   /** @param options.prefix stores with the same prefix share their counters. Default "express-rate-limit" */
   constructor(client: Client | EtcdClient, options: { readonly prefix?: string } = {}) {

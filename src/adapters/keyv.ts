@@ -17,6 +17,7 @@ import { MAX_TRANSACTION_LENGTH } from "../features/key-value/payloads.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
 import { FIRST_PAGE_LIMIT, nextPageLimit } from "../features/shared/watch-state.ts";
+import { nameCallers } from "../platform/caller.ts";
 import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 
@@ -50,6 +51,10 @@ class KeyvStore {
   /** The number of Keyv instances that use this store: each of them adds a listener. */
   #instanceCount = 0;
   #hasSeveralNamespaces = false;
+
+  static {
+    nameCallers(KeyvStore.prototype);
+  }
 
   /** @internal Use `keyvStore`. */
   constructor(client: Client | EtcdClient, options: KeyvStoreOptions = {}) {

@@ -1,5 +1,6 @@
 /** Async iterators whose `return` takes effect at once, even while `next` waits. */
 
+import { withCaller } from "../platform/caller.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import { linkAbort } from "../platform/runtime/async/abort.ts";
 
@@ -31,7 +32,7 @@ export function closableIterator<T>(
       } catch (error) {
         if (controller.signal.reason === RETURNED) return { done: true, value: undefined };
         controller.abort(error);
-        throw error;
+        throw error === signal?.reason ? error : withCaller(error);
       }
     },
     return: () => {

@@ -18,6 +18,7 @@ import {
   WATCH_OPTIONS,
   type WatchOptions,
 } from "../client/options.ts";
+import { nameCallers } from "../platform/caller.ts";
 import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { Backend } from "./backend.ts";
@@ -74,6 +75,10 @@ export abstract class BaseClient implements KeyValueStore {
   readonly #locks: Locks;
   readonly #registry: SpaceClientOptions;
   readonly #reloads: Reloads | undefined;
+
+  static {
+    nameCallers(BaseClient.prototype);
+  }
 
   /** @internal */
   constructor({ environment, store, locks, leases, runs, space }: Backend, reloads?: Reloads) {
@@ -272,7 +277,7 @@ export abstract class BaseClient implements KeyValueStore {
    */
   counter(key: string, ...rest: []): Counter {
     checkNoOptions("counter", rest);
-    return counter(this, key);
+    return nameCallers(counter(this, key));
   }
 
   /**
@@ -290,7 +295,7 @@ export abstract class BaseClient implements KeyValueStore {
    */
   settings<T = Readonly<Record<string, unknown>>>(prefix: string, ...rest: []): Settings<T> {
     checkNoOptions("settings", rest);
-    return settings(this, this.#environment, prefix);
+    return nameCallers(settings(this, this.#environment, prefix));
   }
 
   /**
@@ -450,7 +455,7 @@ export abstract class BaseClient implements KeyValueStore {
    */
   rateLimiter(name: string, limit: RateLimit): RateLimiter {
     checkOptions("rateLimiter", limit, RATE_LIMIT_OPTIONS);
-    return rateLimiter(this.space(RATE_LIMITS), name, limit);
+    return nameCallers(rateLimiter(this.space(RATE_LIMITS), name, limit));
   }
 
   /**

@@ -1,6 +1,7 @@
 /** Bootstraps a cluster whose nodes run within programs. */
 
 import { machineOf } from "../features/machines.ts";
+import { nameCaller } from "../platform/caller.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../platform/options.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
@@ -62,7 +63,7 @@ const BOOTSTRAP_REPLICAS_OPTIONS: OptionTypes<BootstrapReplicasOptions> = {
 export async function bootstrap(
   options: Omit<JoinOptions, "joinUrls" | "forceNewCluster"> | BootstrapReplicasOptions,
 ): Promise<void> {
-  if (isReplica<BootstrapReplicasOptions>(options)) return void (await bootstrapReplicas(options));
+  if (isReplica<BootstrapReplicasOptions>(options)) return void (await nameCaller(bootstrapReplicas(options)));
   checkOptions<JoinOptions>("bootstrap", options, JOIN_OPTIONS);
   if ("joinUrls" in options && options.joinUrls !== undefined) {
     const message = 'bootstrap starts a new cluster, and "joinUrls" names an existing one. To join it, call only join.';
@@ -73,7 +74,7 @@ export async function bootstrap(
   }
   const { id, environment = realEnvironment } = options;
   const { cluster, nodes } = await configOf(options);
-  await bootstrapNode({
+  const bootstrapping = bootstrapNode({
     environment,
     cluster,
     id,
@@ -84,6 +85,7 @@ export async function bootstrap(
     clockOffsetMs: options.clockOffsetMs,
     onEvent: harmless(options.onEvent ?? (() => {})),
   });
+  await nameCaller(bootstrapping);
 }
 
 /** Returns the id of the replica that leads the new cluster. */

@@ -2,6 +2,7 @@
 
 import { type Client, connect as connectToAddresses } from "../client.ts";
 import { CONNECT_OPTIONS, type ConnectOptions } from "../features/options.ts";
+import { nameCaller } from "../platform/caller.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
@@ -61,5 +62,5 @@ export async function connect(options: ConnectOptions | ScriptOptions): Promise<
   if (storage !== undefined) checkStorage("connect", storage);
   if (isNextBuild()) return joinNothing().client;
   const bound = bindCallbacks(rest);
-  return withoutContext(() => storage?.connect(bound) ?? connectToOneHost(dataDir as string, bound));
+  return nameCaller(withoutContext(() => storage?.connect(bound) ?? connectToOneHost(dataDir as string, bound)));
 }

@@ -3,6 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { type Client, connect, type NodeStatus } from "../client.ts";
+import { nameCaller, nameCallers } from "../platform/caller.ts";
 import type { Config } from "../platform/config/index.ts";
 import type { ConclaveError } from "../platform/errors.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
@@ -63,10 +64,11 @@ export function join(
 ): Promise<ClusterNode> {
   if (isNextBuild()) return Promise.resolve(joinNothing());
   const bound = bindCallbacks(options);
-  return withoutContext(() => {
+  const joining = withoutContext(() => {
     if (hasStorage(bound)) return joinStorage(bound);
     return isOneHost(bound) ? joinOneHost(bound) : joinWithHooks(bound, {});
   });
+  return nameCaller(joining);
 }
 
 /** @internal */
@@ -142,7 +144,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     const last = node.status();
     return isStopped ? { ...last, role: "stopped", leader: null } : last;
   };
-  return {
+  return nameCallers({
     id,
     client,
     get isLeader() {
@@ -153,7 +155,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     handleRequest: node.handleRequest ?? (() => false),
     close: closeOnce,
     [Symbol.asyncDispose]: closeOnce,
-  };
+  });
 }
 
 function connectTo(

@@ -5,7 +5,7 @@
  * @param name must be the same in every copy. The name of the class is not used, because a minifier changes it
  */
 export function brandClass(type: { readonly prototype: object }, name: string): void {
-  const brand = Symbol.for(`conclave.${name}`);
+  const brand = brandOf(name);
   Object.defineProperty(type.prototype, brand, { value: true });
   Object.defineProperty(type, Symbol.hasInstance, {
     value(this: unknown, value: unknown): boolean {
@@ -15,3 +15,9 @@ export function brandClass(type: { readonly prototype: object }, name: string): 
     },
   });
 }
+
+const brandOf = (name: string): symbol => Symbol.for(`conclave.${name}`);
+
+/** Like `instanceof`, for code that can't import the class. */
+export const hasBrand = (value: unknown, name: string): boolean =>
+  typeof value === "object" && value !== null && brandOf(name) in value;

@@ -7,6 +7,7 @@ import type { ConnectOptions } from "../../client/options.ts";
 import { BaseClient } from "../../features/base-client.ts";
 import type { Client } from "../../features/client.ts";
 import { schedules } from "../../features/schedule/machine.ts";
+import { nameCallers } from "../../platform/caller.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
@@ -74,6 +75,10 @@ const DEFAULT_MAX_CALLS = 10_000;
 export class EtcdClient extends BaseClient {
   readonly #gateway: Gateway;
   #closing: Promise<void> | null = null;
+
+  static {
+    nameCallers(EtcdClient.prototype);
+  }
 
   /** @internal Use `connect`. */
   constructor({ nodes, prefix = "", user, tls, ...options }: EtcdOptions) {

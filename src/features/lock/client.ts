@@ -6,6 +6,7 @@ import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
 import type { Leases } from "../../client/leases.ts";
 import { CALL_OPTIONS, type CallOptions, LEASE_OPTIONS } from "../../client/options.ts";
+import { keepIdentity, nameCaller } from "../../platform/caller.ts";
 import { encodeProgramValue } from "../../platform/codec/program-values.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { type OptionTypes, rejectInvalid } from "../../platform/options.ts";
@@ -188,7 +189,7 @@ export class Locks {
       throw new ConclaveError("LOST", `This process no longer leads the election "${name}".`);
     };
     const proclaim: Leadership["proclaim"] = (value, callOptions) =>
-      rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? update(value, callOptions);
+      nameCaller(rejectInvalid("proclaim", callOptions, CALL_OPTIONS) ?? update(value, callOptions));
     return Object.assign(new AcquiredLock(held, name), { proclaim });
   }
 
@@ -228,7 +229,7 @@ export class Locks {
         // After the leadership was lost, another process might run the function, so this result does not count.
         if (lease.isHeld) return result;
       } catch (error) {
-        if (lease.isHeld && options.signal?.aborted !== true) throw error;
+        if (lease.isHeld && options.signal?.aborted !== true) throw keepIdentity(error);
         warnOfLateError(this.#environment, what, error, signal);
       } finally {
         await lease.release();

@@ -6,6 +6,7 @@
 
 import { abortedError } from "../../client/errors.ts";
 import type { LeaseHandle } from "../../client/lease.ts";
+import { keepIdentity } from "../../platform/caller.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -81,7 +82,7 @@ export async function runOnce(
         await run({ signal, fencingToken: token });
       } catch (error) {
         if (signal.aborted) warnOfLateError(environment, `The job "${name}"`, error, signal);
-        throw error;
+        throw keepIdentity(error);
       }
       signal.throwIfAborted();
       // Replaces the claim with a mark, but only if the claim still exists. If the transaction is retried after it has

@@ -12,6 +12,7 @@ import {
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
+import { nameCallers } from "../../platform/caller.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
@@ -78,6 +79,10 @@ export class WorkQueue<T> implements Queue<T> {
   readonly #options: TakeOptions & Required<Pick<QueueOptions, "defaultJobOptions">>;
   readonly #pusher: Pusher;
   readonly #reader: JobReader<T>;
+
+  static {
+    nameCallers(WorkQueue.prototype);
+  }
 
   constructor(client: QueueClientOptions, name: string, options: QueueOptions) {
     checkOptions("queue", options, QUEUE_OPTIONS);

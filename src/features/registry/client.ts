@@ -4,6 +4,7 @@
 
 import { closableIterator } from "../../client/closable-iterator.ts";
 import { CALL_OPTIONS, type CallOptions, type Lease, type ReadOptions } from "../../client/options.ts";
+import { nameCallers } from "../../platform/caller.ts";
 import { encodeProgramValue } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
@@ -96,6 +97,10 @@ class ActiveRegistration implements Registration {
   /** The lease with which the instance's key was most recently written. */
   #lease: Lease | null = null;
   #token = 0;
+
+  static {
+    nameCallers(ActiveRegistration.prototype);
+  }
 
   constructor(client: SpaceClientOptions, service: string, options: RegisterOptions) {
     const { random } = client.environment;

@@ -11,12 +11,15 @@ interface PublicParameters {
   readonly objects: ReadonlyMap<string, boolean>;
   /** Names such as `Queue.work(run)` and `Queue.work(onError)`: parameters and options that may be functions. */
   readonly callbacks: ReadonlySet<string>;
+  /** Names such as `Queue.push`: functions that return a promise or an asynchronous iterator. */
+  readonly asynchronous: ReadonlySet<string>;
 }
 
 /** Starts at the exports of all entry points, and follows members, results and type arguments. */
 export function findParameters(): PublicParameters {
   return withCompiler(SOURCES_CONFIG, ({ program, checker }) => {
     const found = new Map<string, boolean>();
+    const asynchronous = new Set<string>();
     const callbacks = new Set<string>();
     const visited = new Set<unknown>();
 
@@ -53,6 +56,8 @@ export function findParameters(): PublicParameters {
         for (const signature of checker.getSignaturesOfType(type, kind)) {
           const result = checker.getReturnTypeOfSignature(signature);
           const returnsPromise = result !== undefined && nameOf(result) === "Promise";
+          if (result !== undefined && partsOf(result).some((one) => /^(Promise|Async\w+)$/.test(nameOf(one) ?? "")))
+            asynchronous.add(location);
           for (const parameter of signature.getParameters()) {
             for (const { name } of listCallbacks(parameter)) callbacks.add(`${location}(${name})`);
             if (typesOf(parameter).some(isPlainObject)) found.set(`${location}(${parameter.name})`, returnsPromise);
@@ -81,6 +86,6 @@ export function findParameters(): PublicParameters {
         visit(isValue ? checker.getTypeOfSymbol(symbol) : checker.getDeclaredTypeOfSymbol(symbol), name);
       }
     }
-    return { objects: found, callbacks };
+    return { objects: found, callbacks, asynchronous };
   });
 }

@@ -7,6 +7,7 @@ import { type CallStart, Calls } from "../../../client/call.ts";
 import { abortedError, closedError, toConclaveError } from "../../../client/errors.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import type { CallOptions } from "../../../client/options.ts";
+import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
 import { convertValue } from "../../../platform/codec/program-values.ts";
 import { decodeValue, encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../../platform/errors.ts";
@@ -111,8 +112,7 @@ export class ActorCalls implements CallOwner {
     const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
     const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
     // A method might not await its call, and an unhandled rejection would crash the process.
-    if (from !== null) result.catch(() => {});
-    return asIterable(result);
+    return asIterable(from === null ? nameCaller(result) : nameCallerIfAwaited(result));
   }
 
   async #call(

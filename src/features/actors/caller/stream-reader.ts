@@ -4,6 +4,7 @@
  */
 
 import { abortedError, toConclaveError } from "../../../client/errors.ts";
+import { nameCaller } from "../../../platform/caller.ts";
 import { decodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import { isRetryable } from "../../../platform/retry.ts";
@@ -193,7 +194,7 @@ function iterate(this: Promise<unknown>): AsyncIterableIterator<unknown> {
   });
   opened.catch(() => {});
   return {
-    next: () => opened.then((reader) => reader.next()),
+    next: () => nameCaller(opened.then((reader) => reader.next())),
     return: () =>
       opened.then(
         (reader) => reader.return(),

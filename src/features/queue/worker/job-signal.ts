@@ -1,5 +1,6 @@
 /** `job.signal`, which is aborted only if the job is interrupted. Threads use this file too. */
 
+import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { exposeSignal } from "../../../platform/runtime/async/abort.ts";
 
@@ -73,9 +74,8 @@ export class JobSignal {
     this.check();
   }
 
-  /** Returns the promise of a call. If the job is interrupted, the call can't cause an unhandled rejection. */
+  /** Names the caller in a call's error. If the job is interrupted, the call can't cause an unhandled rejection. */
   guard<R>(call: Promise<R>): Promise<R> {
-    if (this.#reason !== null) call.catch(() => {});
-    return call;
+    return this.#reason === null ? nameCaller(call) : nameCallerIfAwaited(call);
   }
 }

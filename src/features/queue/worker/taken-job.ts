@@ -8,6 +8,7 @@
 
 import { abortedError } from "../../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
+import { nameCaller } from "../../../platform/caller.ts";
 import { type DamagedPayload, isDamagedPayload } from "../../../platform/codec/payload.ts";
 import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
@@ -179,11 +180,11 @@ export class TakenJob<T> implements Job<T> {
   }
 
   async getChildrenValues<R>(): Promise<R[]> {
-    return (await this.fetchChildren()).map(toChildValue<R>);
+    return (await nameCaller(this.fetchChildren())).map(toChildValue<R>);
   }
 
   async getChildren<R>(): Promise<ChildResult<R>[]> {
-    return (await this.fetchChildren()).map(toChildResult<R>);
+    return (await nameCaller(this.fetchChildren())).map(toChildResult<R>);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

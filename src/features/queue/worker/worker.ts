@@ -3,6 +3,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { waitAtMost } from "../../../client/lease.ts";
+import { nameCallers } from "../../../platform/caller.ts";
 import { hasCode, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
@@ -76,6 +77,10 @@ export class FunctionWorker<T> implements QueueWorker {
   #unfinishedSlots = 0;
   #pause: Resolvers<void> | null = null;
   #isClosing = false;
+
+  static {
+    nameCallers(FunctionWorker.prototype);
+  }
 
   constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
     checkOptions("queue.work", options, WORK_OPTIONS);

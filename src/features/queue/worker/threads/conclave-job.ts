@@ -3,6 +3,7 @@
 import { type MessagePort, parentPort } from "node:worker_threads";
 import { abortedError } from "../../../../client/errors.ts";
 import type { CallOptions } from "../../../../client/options.ts";
+import { nameCaller } from "../../../../platform/caller.ts";
 import { invalidArgument } from "../../../../platform/errors.ts";
 import { isAborted } from "../../../../platform/runtime/async/abort.ts";
 import { standardClock as clock } from "../../../../platform/runtime/clock.ts";
@@ -134,6 +135,7 @@ function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof
     progress.flush();
     return bridge.ask("waitForChildren", fencingToken, mapChildren(children, encodeChild));
   };
+  const fetchChildren = () => nameCaller(bridge.ask("children", fencingToken));
   const log = new LogSender({
     clock,
     store: (line) => bridge.ask("log", fencingToken, line).then(() => false), // The main thread warns of a full log.
@@ -151,8 +153,8 @@ function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof
     waitForChildren: (children) => signal.guard(end(() => waitForChildren(children))),
     extend: (options) => signal.guard(call("extend", options)),
     updateData: (data, options) => signal.guard(updateData(data, options)),
-    getChildrenValues: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildValue<R>),
-    getChildren: async <R>() => (await bridge.ask("children", fencingToken)).map(toChildResult<R>),
+    getChildrenValues: async <R>() => (await fetchChildren()).map(toChildValue<R>),
+    getChildren: async <R>() => (await fetchChildren()).map(toChildResult<R>),
     [Symbol.asyncDispose]: async () =>
       hasEnded || signal.check() !== null ? undefined : job.nack({ reason: DISPOSED }),
   };
