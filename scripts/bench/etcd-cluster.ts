@@ -7,7 +7,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import type { TlsFiles } from "../../src/index.ts";
 import { HttpClient } from "../../src/platform/runtime/network/http.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "./ports.ts";
 
 /** Why tests with etcd are skipped, or null. */
 export const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? null : "this host has no etcd";

@@ -12,7 +12,7 @@ import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import pg from "pg";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "./ports.ts";
 
 const HOST = "127.0.0.1";
 const DEBIAN = "/usr/lib/postgresql";

@@ -6,8 +6,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { type Change, join } from "../../src/index.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("adapters: processes with cron jobs");

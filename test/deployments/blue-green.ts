@@ -3,8 +3,8 @@
 import { mkdtempSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { connect } from "../../src/index.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { MAX_START_MS, type Running, untilMembers } from "../end-to-end/cluster.ts";
 import { afterTest } from "../support/suite.ts";
 import { start } from "./guide.ts";

@@ -4,7 +4,7 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { createProject, PROJECT } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
 import { binOf } from "./guide.ts";

@@ -5,7 +5,7 @@
 import { cpSync, existsSync, rmSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { createProject } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
 import { deploy, OPTIONS } from "./blue-green.ts";

@@ -5,8 +5,8 @@
 import { mkdirSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { createSecret } from "../../src/index.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import type { Running } from "../end-to-end/cluster.ts";
 import { hasTerminal } from "../end-to-end/terminal.ts";
 import { PROJECT } from "../package/packed.ts";

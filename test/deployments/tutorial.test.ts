@@ -7,7 +7,7 @@ import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import manifest from "../../package.json" with { type: "json" };
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { POLL_MS, type Running } from "../end-to-end/cluster.ts";
 import { createProject, NPM_OPTIONS, PROJECT, pack } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";

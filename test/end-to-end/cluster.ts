@@ -6,8 +6,8 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { type Client, connect, type MemberView } from "../../src/client.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 
 export const PROJECT = path.join(import.meta.dirname, "..", "..");
 const runtimeArguments = "Deno" in globalThis ? ["run", "--allow-all"] : [];

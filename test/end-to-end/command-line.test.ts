@@ -3,7 +3,7 @@
 import { createServer } from "node:net";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { suite } from "../support/suite.ts";
 import { Cluster, JSON_LOG, type LogLine, Running, scriptCommand } from "./cluster.ts";
 

@@ -3,7 +3,7 @@
 // @long
 
 import * as assert from "uvu/assert";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { suite } from "../support/suite.ts";
 import { type Cluster, LONG_TIMEOUTS, type LogLine, leaderOf, untilMembers, withCluster } from "./cluster.ts";
 import { CALLS, checkUnderLoad, type RecordedLoad } from "./recorded-load.ts";

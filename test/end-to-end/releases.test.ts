@@ -4,8 +4,8 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import type { Client } from "../../src/client.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { suite } from "../support/suite.ts";
 import { Cluster, type Command, command, scriptCommand } from "./cluster.ts";
 import { CALLS, checkUnderLoad } from "./recorded-load.ts";

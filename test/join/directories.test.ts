@@ -1,10 +1,10 @@
 /** Tests of the directories that a node runs in its own process. */
 
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { closeAll, startDirectories } from "../../src/join/directories.ts";
 import { parseConfig } from "../../src/platform/config/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { codeOf } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 

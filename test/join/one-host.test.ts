@@ -9,6 +9,7 @@ import { type AddressInfo, createServer } from "node:net";
 import * as path from "node:path";
 import { setImmediate } from "node:timers/promises";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import {
   type ClusterNode,
   ConclaveError,
@@ -24,7 +25,6 @@ import { findOwner, lockFolder } from "../../src/platform/runtime/disk/data-lock
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";
 import { IS_WINDOWS, NO_SIGNALS } from "../support/platform.ts";

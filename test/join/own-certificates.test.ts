@@ -5,6 +5,7 @@ import { copyFileSync, mkdtempSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { connect as connectTls } from "node:tls";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import {
   type ClusterNode,
   connect,
@@ -14,7 +15,6 @@ import {
   join,
   type TlsFiles,
 } from "../../src/index.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../support/authority.ts";
 import { codeOf } from "../support/network.ts";
 import { codeAfterRejection } from "../support/secure-cluster.ts";

@@ -20,7 +20,7 @@ import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import { format } from "node:util";
 import * as assert from "uvu/assert";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { findDeadLinks, HTML } from "../support/links.ts";
 import { suite } from "../support/suite.ts";

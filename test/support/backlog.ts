@@ -3,8 +3,8 @@
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { type ClusterNode, join, saveBackup } from "../../src/index.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 
 export interface Backlog {
   readonly folder: string;

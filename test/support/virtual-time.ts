@@ -7,6 +7,7 @@
  * `Date`, `performance.now`, `AbortSignal.timeout` and `fetch` are virtual too. Real I/O fails the test.
  */
 
+import { freePorts } from "../../scripts/bench/ports.ts";
 import { loadCroner } from "../../src/features/schedule/cron.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
 import { disk } from "../../src/platform/runtime/disk/disk.ts";
@@ -16,7 +17,6 @@ import { MemoryNetwork } from "../../src/platform/runtime/network/memory-network
 import { network } from "../../src/platform/runtime/network/network.ts";
 import { resolver } from "../../src/platform/runtime/network/resolver.ts";
 import { hostClock } from "../../src/platform/runtime/process/host-clock.ts";
-import { freePorts } from "../../src/tools/cli/processes/ports.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { Scheduler } from "../simulator/engine/scheduler.ts";
 

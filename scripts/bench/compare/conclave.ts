@@ -5,9 +5,9 @@ import { once } from "node:events";
 import { rm } from "node:fs/promises";
 import * as path from "node:path";
 import { type Client, connect, createSecret } from "../../../src/index.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { TIMEOUT_MS } from "../comparison.ts";
 import { failed } from "../failure.ts";
+import { freePorts } from "../ports.ts";
 import { clientOf } from "../redis/conclave.ts";
 import type { LocksAndJobs, Servers, Store } from "./works.ts";
 

@@ -6,7 +6,7 @@ import * as path from "node:path";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { createSecret, join, type StorageOptions } from "../../../src/index.ts";
 import { fail } from "../../../src/tools/cli/processes/command.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../ports.ts";
 import type { PostgresServer } from "../postgres-server.ts";
 import { loadPackage } from "./packages.ts";
 

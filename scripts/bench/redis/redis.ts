@@ -9,9 +9,9 @@ import { Queue, Worker } from "bullmq";
 import { Redis, type RedisOptions } from "ioredis";
 // @ts-expect-error: The package has types, but its exports do not name them.
 import UntypedRedlock from "redlock";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { versionOf } from "../comparison.ts";
 import { sleep } from "../leader-changes.ts";
+import { freePorts } from "../ports.ts";
 import { type Failure, LOCK_TTL_MS, QUEUE, type System, type SystemClient } from "./system.ts";
 
 interface Redlock {

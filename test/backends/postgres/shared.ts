@@ -1,11 +1,11 @@
 /** The shared suite with a real PostgreSQL, and four replicas in this process that reach only the database. */
 
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { type Client, type ClusterNode, connect, join } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { skipStalls } from "../../support/steady-clock.ts";
 import { afterTest, type Suite } from "../../support/suite.ts";
 import type { Setup, Store } from "../feature.ts";

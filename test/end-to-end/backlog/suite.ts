@@ -3,8 +3,8 @@
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { saveBackup } from "../../../src/index.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import type { Suite } from "../../support/suite.ts";
 import { POLL_MS, untilMembers } from "../cluster.ts";
 import { Backlog, JOB_BYTES, JOBS, LONG, type OnProgress } from "./backlog.ts";

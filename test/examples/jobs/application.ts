@@ -5,7 +5,7 @@ import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import * as assert from "uvu/assert";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { command, POLL_MS, PROJECT, Running } from "../../end-to-end/cluster.ts";
 
 export const EXAMPLE = path.join(PROJECT, "scripts", "examples", "jobs");

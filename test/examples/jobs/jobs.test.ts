@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
 import * as assert from "uvu/assert";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { command, POLL_MS, Running } from "../../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
 import { afterTest, suite } from "../../support/suite.ts";

@@ -7,8 +7,8 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { createInterface } from "node:readline";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { join } from "../../../src/index.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("queue: killed workers");

@@ -4,9 +4,9 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { connect } from "../../../src/client.ts";
 import { defineActor, join } from "../../../src/index.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
 

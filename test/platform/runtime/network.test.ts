@@ -8,6 +8,7 @@ import * as path from "node:path";
 import { PassThrough } from "node:stream";
 import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
 import type { ListenOptions, Network, Page } from "../../../src/platform/runtime/environment.ts";
@@ -16,7 +17,6 @@ import { network as ws } from "../../../src/platform/runtime/network/network.ts"
 import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { createSecret } from "../../../src/platform/security/secret.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import {
   closed,

@@ -7,6 +7,7 @@ import { connect as connectTcp, type NetConnectOpts } from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { connect, type JoinOptions, join } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
@@ -15,7 +16,6 @@ import { WITHOUT_SECRETS } from "../../../src/platform/security/authenticator.ts
 import type { SecurityOptions } from "../../../src/platform/security/create-security.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
 import { codeOf, Events } from "../../support/network.ts";
 import { SECRET, secretFor } from "../../support/secure-cluster.ts";

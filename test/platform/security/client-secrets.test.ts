@@ -1,6 +1,7 @@
 /** Processes with a secret of their own that try to do more than it allows, with messages that no client of Conclave sends. */
 
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
 import { defineChanges } from "../../../src/machine/index.ts";
@@ -11,7 +12,6 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { logIndex, term } from "../../../src/raft/index.ts";
 import { startDirectory } from "../../../src/server/directory/index.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import {
   DIRECTORY_ACTOR,
   type DirectoryMessage,

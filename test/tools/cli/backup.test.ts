@@ -6,13 +6,13 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, wr
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { freePorts } from "../../../scripts/bench/ports.ts";
 import { testRestore } from "../../../src/backup.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { bootstrap, type ClusterNode, type JoinOptions, join, saveBackup } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { verifyBackup } from "../../../src/storage/index.ts";
 import { addBackup, checkContinues, listBackups } from "../../../src/tools/cli/backup-folder.ts";
-import { freePorts } from "../../../src/tools/cli/processes/ports.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { testClusterWithHooks } from "../../../src/tools/testing/test-cluster.ts";
 import { Running, scriptCommand } from "../../end-to-end/cluster.ts";
