@@ -37,10 +37,12 @@ const MAX_TRANSACTION_TEXT = 100_000;
 
 type ErrorListener = (error: ConclaveError) => void;
 
+export type { KeyvStore };
+
 /**
- * A store for Keyv, as `keyvStore` returns it. Values are strings, because Keyv serializes them. The
- * cluster deletes a value when it expires. When the cluster's memory quota has no room, it also evicts the values that
- * were written longest ago. etcd evicts nothing.
+ * A store for Keyv, as `keyvStore` returns it. Values are strings, because Keyv serializes them. The cluster deletes a
+ * value when it expires. When the cluster's memory quota has no room, it also evicts the values that were written
+ * longest ago. etcd evicts nothing.
  */
 class KeyvStore {
   readonly opts: Readonly<Record<string, unknown>>;

@@ -8,7 +8,7 @@ import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import Keyv from "keyv";
 import * as assert from "uvu/assert";
-import { keyvStore } from "../../src/adapters/keyv.ts";
+import { type KeyvStore, keyvStore } from "../../src/adapters/keyv.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { createProject, npmInstall, removeAll, SKIP_REASON } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
@@ -57,7 +57,7 @@ function expect(actual: unknown) {
   };
 }
 
-type Tests = (runner: Runner, keyv: typeof Keyv, store: () => ReturnType<typeof keyvStore>) => void;
+type Tests = (runner: Runner, keyv: typeof Keyv, store: () => KeyvStore) => void;
 
 const test = suite("adapters: Keyv's own tests");
 const TITLE = "the store passes the package @keyv/test-suite";

@@ -182,7 +182,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
 const NOT_OPTIONS = [
   // Conclave calls these functions, or uses them only internally.
   /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|\w*Machines?)\./,
-  /^(Client|ClusterAdmin|etcd\.EtcdClient|ConclaveError)\(/,
+  /^(Client|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
   // Implementations of interfaces, results of other functions.
