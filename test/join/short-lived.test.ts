@@ -31,7 +31,7 @@ for (const [name, create] of Object.entries(SHAPES)) {
   for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
     const prng = new Prng(seed);
     const title = `${name}: nothing has two holders, and what a dead process held becomes free: seed ${seed}`;
-    const isQuick = seed === FIRST_SEED && name.startsWith("one host");
+    const isQuick = seed === FIRST_SEED && name === "one host";
     (isQuick ? test.virtual : test.virtual.slow)(title, (host) => simulate(create(host, prng), prng), LIMIT);
   }
 }

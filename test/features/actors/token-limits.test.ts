@@ -140,21 +140,24 @@ for (const source of ["arguments", "copies of the state"]) {
   }
 }
 
-test("the items that a user does not read count toward the memory of its streams, until the streams end", () =>
-  withObservedHost(room, async ({ call, connectUser }) => {
-    const eve = await connectUser("eve");
-    for (let i = 0; i < 60; i++)
-      await eve
-        .actor(room, "1")
-        .download(5_000 + 200 * i)
-        [Symbol.asyncIterator]()
-        .next();
-    await sleep(20_000);
-    assert.is(downloads, Math.ceil((1.5 * TOKEN_LIMITS.streamBytes.subject) / 500_000));
-    assert.is(describe(await call("eve", "follow")), "BUSY");
-    await eve.close();
-    await sleep(15_000);
-    assert.is(describe(await call("eve", "follow")), "stream");
-  }));
+test.virtual.slow(
+  "the items that a user does not read count toward the memory of its streams, until the streams end",
+  () =>
+    withObservedHost(room, async ({ call, connectUser }) => {
+      const eve = await connectUser("eve");
+      for (let i = 0; i < 60; i++)
+        await eve
+          .actor(room, "1")
+          .download(5_000 + 200 * i)
+          [Symbol.asyncIterator]()
+          .next();
+      await sleep(20_000);
+      assert.is(downloads, Math.ceil((1.5 * TOKEN_LIMITS.streamBytes.subject) / 500_000));
+      assert.is(describe(await call("eve", "follow")), "BUSY");
+      await eve.close();
+      await sleep(15_000);
+      assert.is(describe(await call("eve", "follow")), "stream");
+    }),
+);
 
 test.run();

@@ -283,7 +283,7 @@ test("a user's calls can't fill the queue of a room that others call", () =>
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 255);
   }));
 
-test("a user's small calls with large answers get only a part of the host's time", () =>
+test.virtual.slow("a user's small calls with large answers get only a part of the host's time", () =>
   withRooms(async ({ server, user }) => {
     await server.actor(room, "1").say("x".repeat(500_000));
     const [eve, ann] = [await user("eve", "room/1"), await user("ann", "room/1")];
@@ -298,6 +298,7 @@ test("a user's small calls with large answers get only a part of the host's time
     await ann.actor(room, "1", { timeoutMs: 100 }).read();
     assert.ok(answers > 5 && answers < 20, `${answers} answers`);
     await Promise.all(reads);
-  }));
+  }),
+);
 
 test.run();
