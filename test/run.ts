@@ -91,6 +91,7 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
   console.log(`${failed > 0 ? "✘" : "✔"} ${file}: ${counts.filter(Boolean).join(", ")} (${times})`);
   if (failed > 0) {
     console.log(output);
+    if (!hasExited && total + skipped === 0) console.log("  The file has run no test. Does it end with `test.run()`?");
     if (earlierFiles.length > 0) console.log(`  Its process had already run: ${earlierFiles.join(" ")}\n`);
     return;
   }
