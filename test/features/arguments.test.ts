@@ -183,7 +183,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  ...["take.client", "take.first", "take.count"],
+  ...["take.client", "take.first", "take.count", "take.maxAttempts"],
   "release.slots.0.kept",
   "keepCall.call.root",
   ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
