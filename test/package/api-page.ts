@@ -61,6 +61,11 @@ const rankOf = ({ flags }: Named): number => (flags & SymbolFlags.Class ? 1 : fl
 const nodesOf = (symbol: Named): Node[] => symbol.declarations.flatMap((handle) => handle.resolve() ?? []);
 const isOurs = (symbol: Named): boolean => symbol.declarations.some(({ path }) => !path.includes("/node_modules/"));
 
+/** The compiler mixes the members of a class with those of its base class. */
+function byPlace({ declarations: [a] }: Named, { declarations: [b] }: Named): number {
+  return a === undefined || b === undefined ? 0 : a.path.localeCompare(b.path, "en") || a.index - b.index;
+}
+
 function childrenOf(node: Node): Node[] {
   const children: Node[] = [];
   node.forEachChild((child) => void children.push(child));
@@ -104,6 +109,7 @@ class Printer {
       .getPropertiesOfType(type)
       .filter((member) => isOurs(member) && isPublic(this.#checker, member))
       .filter((member) => !nodesOf(member).some((one) => inherited.has(one)))
+      .sort(byPlace)
       .flatMap((member) => this.#printDeclarations(member));
     const special = printAll(SyntaxKind.Constructor, SyntaxKind.IndexSignature, SyntaxKind.CallSignature);
     const lines = [...special.map(asStatement), ...members].map((line) => `  ${line}\n`);
