@@ -40,7 +40,7 @@ test("a secret that may only read gets jobs with their errors, and waits for the
     assert.is(await outcomeOf(reader.retry(bad)), "FORBIDDEN");
   }));
 
-test("the attempts and the backoff of a producer's job override those of the worker", () =>
+test("a producer chooses the attempts and the backoff of its job, but can't exceed the worker's maxAttempts", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const mail = (await start("n1")).client.queue("mail", { maxAttempts: 3 });
     const producer = (await connect({ secret: PRODUCER })).queue("mail");
@@ -48,9 +48,9 @@ test("the attempts and the backoff of a producer's job override those of the wor
     const ids = await Promise.all([producer.push(0, { attempts: 9, backoff: 0 }), producer.push(0, { attempts: 2 })]);
     const getAttempts = () => Promise.all(ids.map(async (id) => (await mail.getJob(id))?.attemptsMade));
     await sleep(500);
-    assert.equal(await getAttempts(), [9, 1]);
+    assert.equal(await getAttempts(), [3, 1]);
     await sleep(10_000);
-    assert.equal(await getAttempts(), [9, 2]);
+    assert.equal(await getAttempts(), [3, 2]);
   }));
 
 test.slow("a producer can raise the bounds of a queue", () =>
