@@ -44,12 +44,14 @@ function findTagsOfOtherRuntimes(): Tag[] {
 }
 
 const without = [...values.without.map((word) => parseTag(word, "--without")), ...findTagsOfOtherRuntimes()];
-const doesMoreInFull = (file: TestFile): boolean => file.hasSlowTests || file.hasShortenedTests;
+if (!values.full) without.push("slow");
+/** Returns true if `npm test` omits or shortens tests of the file that are not added as slow. */
+const needsAllTests = (file: TestFile): boolean => file.hasShortenedTests || file.tags.has("slow");
 const files = findTestFiles()
   .filter((name) => positionals.length === 0 || positionals.some((pattern) => name.includes(pattern)))
   .map(readTestFile)
   .filter((file) => !without.some((tag) => file.tags.has(tag)))
-  .filter((file) => !values["slow-only"] || doesMoreInFull(file))
+  .filter((file) => !values["slow-only"] || file.hasSlowTests || needsAllTests(file))
   .sort((a, b) => Number(b.tags.has("long")) - Number(a.tags.has("long")) || a.name.localeCompare(b.name));
 
 /** The test files share this folder, so that the package is not built for each of them. */
@@ -73,7 +75,7 @@ function selectTests(file: TestFile): TestKind[] {
   // A test in virtual time uses no sockets, disks or timers of its runtime, so a sample is enough on Deno and Bun.
   if (!values.full) return RUNTIME === "node" || file.tags.has("every-runtime") ? ["real", "virtual"] : ["real"];
   const slow: TestKind[] = without.includes("full-tier") ? ["slow"] : ["slow", "full"];
-  return values["slow-only"] && !file.hasShortenedTests ? slow : ["real", "virtual", ...slow];
+  return values["slow-only"] && !needsAllTests(file) ? slow : ["real", "virtual", ...slow];
 }
 
 const results: Result[] = [];

@@ -1,6 +1,6 @@
 /** Projects install the package from a git URL with each package manager, by the commands of the guide. */
 
-// @full-tier @node-only @long
+// @slow @full-tier @node-only @long
 
 import { spawnSync } from "node:child_process";
 import { cpSync, existsSync, readFileSync } from "node:fs";

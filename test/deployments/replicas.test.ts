@@ -1,6 +1,6 @@
 /** Identical replicas and fixed peers: the packed package, a host for each process, a key, and lookups in the DNS. */
 
-// @full-tier @node-only @alone
+// @slow @full-tier @node-only @alone
 // @own-process: it runs itself again in namespaces.
 
 import { existsSync } from "node:fs";

@@ -1,6 +1,6 @@
 /** Connections between hosts that lose all packets without an error, while clients make calls. */
 
-// @full-tier @node-only @alone
+// @slow @full-tier @node-only @alone
 
 import * as assert from "uvu/assert";
 import { leaderOf } from "../end-to-end/cluster.ts";

@@ -5,7 +5,7 @@ import { warnOfFailures } from "../../src/join/warnings.ts";
 import { suite } from "../support/suite.ts";
 import { type Blocks, type Program, Programs, room } from "./simulated-programs.ts";
 
-// @deno-in-full @bun-in-full @long
+// @slow @deno-in-full @bun-in-full @long
 // @own-process: each warning is emitted only once.
 
 const test = suite("join: default timeouts");

@@ -3,6 +3,7 @@
  * `CONCLAVE_TEST_SEED=100 SEEDS=50` runs the seeds from 100 to 149.
  */
 
+// @slow
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";

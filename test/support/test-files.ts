@@ -10,6 +10,8 @@ import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 
 const TAGS = [
+  /** All tests of the file count as slow, so that `npm test` does not even load it. */
+  "slow",
   /** The file's slow tests take so long that only `.ci/run --full` runs them. */
   "full-tier",
   /** The file never runs on Deno or Bun, because it does not depend on the runtime, or because it starts Node. */

@@ -1,6 +1,6 @@
 /** The shared suite with a real etcd cluster of three members. */
 
-// @full-tier
+// @slow @full-tier
 
 import { EtcdCluster, NO_ETCD } from "../../../scripts/bench/etcd-cluster.ts";
 import { connect } from "../../../src/backends/etcd/index.ts";

@@ -1,5 +1,6 @@
 /** PgBouncer while the transactions of the program use all sessions of their pool. */
 
+// @slow
 // @own-process: it listens for process warnings.
 
 import { readFileSync } from "node:fs";

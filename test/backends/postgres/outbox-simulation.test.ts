@@ -2,6 +2,7 @@
  * The outbox in virtual time, under random faults. `CONCLAVE_TEST_SEED=100 SEEDS=500` runs the seeds from 100 to 599.
  */
 
+// @slow
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";

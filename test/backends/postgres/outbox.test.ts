@@ -1,5 +1,6 @@
 /** `push` with `transaction`, on a real PostgreSQL. Faults are in `outbox-simulation.test.ts`. */
 
+// @slow
 // @own-process: it listens for process warnings.
 
 import { readFileSync } from "node:fs";

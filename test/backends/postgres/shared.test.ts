@@ -1,6 +1,6 @@
 /** The shared suite with a real PostgreSQL. */
 
-// @long
+// @slow @long
 
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";

@@ -1,6 +1,6 @@
 /** A node without any option on a small file system. `SMALL_DISKS="64:3000"` selects the MB and the bytes of a job. */
 
-// @full-tier @node-only @long
+// @slow @full-tier @node-only @long
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, statfsSync } from "node:fs";

@@ -1,5 +1,7 @@
 /** The limits that a host applies to one user, and to all users together. The program's own calls are exempt. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import type { ActorAnswer } from "../../../src/features/actors/messages.ts";
 import { defineActor } from "../../../src/index.ts";

@@ -2,7 +2,7 @@
  * Any mix of the queue's commands keeps its rules. The simulator's feature `queue-commands` does the same with faults.
  */
 
-// @deno-in-full @bun-in-full
+// @slow @deno-in-full @bun-in-full
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";

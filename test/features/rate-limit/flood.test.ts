@@ -1,5 +1,7 @@
 /** Rate limiters with too many keys, and with keys of any type, in a cluster with the smallest quota. */
 
+// @slow
+
 import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import * as assert from "uvu/assert";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";

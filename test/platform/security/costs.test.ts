@@ -1,5 +1,7 @@
 /** A message costs a node little before its rights are known, and the messages of one user can't occupy a node. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import { defineActor } from "../../../src/index.ts";

@@ -1,5 +1,6 @@
 /** Clients with a valid secret that try to fill the memory of a node. */
 
+// @slow
 // @own-process: it measures the heap.
 
 import { Socket } from "node:net";

@@ -1,6 +1,6 @@
 /** `scripts/simulate.ts` as a user runs it, and its output after a violation. */
 
-// @full-tier @node-only @long
+// @slow @full-tier @node-only @long
 
 import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";

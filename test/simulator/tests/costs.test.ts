@@ -3,7 +3,7 @@
  * computer. Benchmarks measure the speed; these tests detect unnoticed increases.
  */
 
-// @node-only
+// @slow @node-only
 
 import * as assert from "uvu/assert";
 import { Client } from "../../../src/features/client.ts";

@@ -1,6 +1,6 @@
 /** State machines apply commands wrongly: the nodes have to detect that, and the wrong node has to stop. */
 
-// @full-tier @node-only
+// @slow @full-tier @node-only
 
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";

@@ -1,6 +1,6 @@
 /** The invariants that are checked during the faults, and the faults that last long. */
 
-// @full-tier @node-only
+// @slow @full-tier @node-only
 
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";

@@ -1,6 +1,6 @@
 /** The share of actors and queues in the default run. `seeds.test.ts` also measures it in whole simulations. */
 
-// @node-only
+// @slow @node-only
 
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";

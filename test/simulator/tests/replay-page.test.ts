@@ -1,4 +1,4 @@
-// @deno-in-full @bun-in-full
+// @slow @deno-in-full @bun-in-full
 
 import { request } from "node:http";
 import * as process from "node:process";

@@ -1,6 +1,6 @@
 /** `shrink` reduces a failing run to the faults and events that it needs. */
 
-// @full-tier @node-only
+// @slow @full-tier @node-only
 
 import * as assert from "uvu/assert";
 import { suite } from "../../support/suite.ts";

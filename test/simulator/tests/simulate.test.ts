@@ -1,6 +1,6 @@
 /** The same seed gives the same run, event by event. test/simulator/tests/command.test.ts compares the runtimes. */
 
-// @full-tier @node-only
+// @slow @full-tier @node-only
 
 import { createHash } from "node:crypto";
 import { setTimeout } from "node:timers/promises";

@@ -1,6 +1,6 @@
 /** The simulator detects the mistakes of a `StateMachine`, with a workload of its own. */
 
-// @node-only
+// @slow @node-only
 
 import * as assert from "uvu/assert";
 import { machineOf } from "../../../src/features/machines.ts";
