@@ -358,8 +358,15 @@ export const PAUSE_OPTIONS: OptionTypes<PauseOptions> = { ...GROUP_OPTIONS, dura
 export const JOB_LIMITS: OptionTypes<JobLimits> = { concurrency: "number or null?", rateLimit: "object or null?" };
 export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JOB_LIMITS };
 
-/** Converts an id to well-formed text, so that 7 and "7" are the same id, as they are in BullMQ. */
-export const toId = (id: string | number): string => String(id).toWellFormed();
+/**
+ * Converts an id to well-formed text, so that 7 and "7" are the same id, as they are in BullMQ.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export function toId(id: string | number): string {
+  if (typeof id === "string" || typeof id === "number") return String(id).toWellFormed();
+  throw invalidArgument(`An id must be a string or a number, not ${id === null ? id : typeof id}. For a job, pass \`job.id\`.`);
+}
 
 /**
  * Converts the `group` filter of a call for the machine, where "" selects the jobs without a group.

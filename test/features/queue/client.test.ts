@@ -138,6 +138,14 @@ test("a job that is ready costs one entry to take, and is returned if its client
     );
   }));
 
+test("a call that gets a job in place of its id is rejected", () =>
+  withClients(async ([a]) => {
+    const queue = a.queue("work");
+    const job = (await queue.getJob(await queue.push("data"))) as never;
+    const calls = [queue.cancel(job), queue.retry(job), queue.remove(job), queue.getJob(undefined as never)];
+    assert.equal(await Promise.all(calls.map(codeOf)), Array(4).fill("INVALID_ARGUMENT"));
+  }));
+
 test("a client can stop waiting for a job", () =>
   withClients(async ([a]) => {
     const queue = a.queue("work");
