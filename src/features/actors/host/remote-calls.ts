@@ -223,9 +223,12 @@ function withoutClaims(call: ActorCall, user: string): ActorCall {
   return { ...call, lane, root: idOf({ lane, number: call.number }), place, chain: [], timer: null };
 }
 
+/** Returns the answer for a user, who gets only the code of an error that might reveal details of the program. */
 export function withoutInternals(answer: ActorAnswer, { name, method }: ActorCall): ActorAnswer {
   if (answer.type !== "failed" || answer.error.isPublic) return answer;
   const code = isErrorCode(answer.error.code) ? answer.error.code : "ACTOR_FAILED";
+  // Only the program can correct such a mistake of its method, and no other process learns the reason.
+  if (code === "INVALID_ARGUMENT") warn("actor-invalid-argument", `${name}.${method} has failed: ${answer.error.message}`);
   const message = `${name}.${method}: ${ERROR_CODES[code]}`;
   return { type: "failed", error: { ...answer.error, code, message, details: {} } };
 }
