@@ -166,9 +166,14 @@ export function suggestName(
   names: readonly string[],
   advice = `The known names are ${names.join(", ")}.`,
 ): string {
+  if (word === "maxAttempts" && names.includes("attempts")) return MAX_ATTEMPTS_ADVICE;
   const nearest = names.find((name) => name === NAMES_OF_BULL.get(word)) ?? nearestName(word, names);
   return nearest === null ? advice : `Did you mean "${nearest}"?`;
 }
+
+const MAX_ATTEMPTS_ADVICE =
+  'A job has the option "attempts", and gets one more if its worker dies. For a strict maximum, pass "maxAttempts" ' +
+  "to `client.queue` in the processes of the workers.";
 
 /** Our names for options of Bull and BullMQ. `timeoutMs` is more like `timeout`, but only limits the call itself. */
 const NAMES_OF_BULL = new Map([

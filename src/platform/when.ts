@@ -101,8 +101,9 @@ export function requireDelay<Options extends When>(
     const delayMs = delayOf(owner, when, nowMs);
     if (delayMs !== undefined) return [delayMs, others];
   }
-  const ms = typeof when === "number" ? when : "…";
+  const isNumber = typeof when === "number";
+  const [delay, time] = [isNumber && when < MIN_TIME_MS ? when : "…", isNumber && when >= MIN_TIME_MS ? when : "…"];
   throw invalidArgument(
-    `The time of ${owner} must be { delayMs: ${ms} } for a delay, or { at: ${ms} } for a time of day.`,
+    `The time of ${owner} must be { delayMs: ${delay} } for a delay, or { at: ${time} } for a time of day.`,
   );
 }

@@ -76,7 +76,7 @@ export class Runner<T> {
       const resultError = await this.#acknowledge(job, returned);
       void this.#reportCompleted(job);
       if (resultError === undefined) return;
-      const text = `The result of a job is missing, although the job is completed. ${resultError}`;
+      const text = `The result of job "${job.id}" is missing, although the job is completed. ${resultError}`;
       if (!failures.hasOnError) failures.warn("job-result-missing", text);
       void failures.report(resultNotStored(job.id, resultError), job);
     } catch (error) {

@@ -536,7 +536,7 @@ for (const [line, message] of [
   ["txn then ptu a 1", 'Unknown operation "ptu". Did you mean "put"?'],
   ["mem", 'Unknown command "mem". Did you mean "members"?'],
   ["put k", "Usage: put KEY VALUE [--ttl-ms N]"],
-  ["put k v w", "Usage: put KEY VALUE [--ttl-ms N]"],
+  ["put k v w", "Usage: put KEY VALUE [--ttl-ms N]. Put a text with spaces in quotes."],
   ["get", GET_USAGE],
   ["get k --stale --lease", "Use either --stale or --lease, not both."],
   ["list a --lease --stale", "Use either --stale or --lease, not both."],
