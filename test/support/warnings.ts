@@ -7,10 +7,13 @@ import { afterTest } from "./suite.ts";
  * Collects the warnings about a queue until the end of the test, and prints none. Each test needs a queue name of its
  * own, because warnings are rate-limited for each queue.
  */
-export function collectWarnings(queue: string): string[] {
+export const collectWarnings = (queue: string): string[] => collectWarningsStartingWith(`Queue "${queue}": `);
+
+/** Collects the warnings that start with a text until the end of the test, and prints none. */
+export function collectWarningsStartingWith(start: string): string[] {
   const { emit } = warningOutput;
   const texts: string[] = [];
-  warningOutput.emit = (text) => void (text.startsWith(`Queue "${queue}": `) && texts.push(text));
+  warningOutput.emit = (text) => void (text.startsWith(start) && texts.push(text));
   afterTest(() => Object.assign(warningOutput, { emit }));
   return texts;
 }

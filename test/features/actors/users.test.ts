@@ -13,6 +13,7 @@ import { eventually } from "../../support/network.ts";
 import { outcomeOf, type SecureCluster, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 
 const test = virtualSuite("actors: users with tokens");
 
@@ -32,6 +33,7 @@ const room = defineActor({
       state.closedBy = String(caller);
     },
     closeLater: ({ schedule }) => void schedule({ delayMs: 0 }, "close"),
+    closeWrongly: ({ schedule }) => void schedule(5 as never, "close"),
     closeOther: (context, id: string): Promise<void> => context.actor(room, id).close(),
     fail: () => Promise.reject(new Error("password of the database")),
     failInOther: (context, id: string): Promise<void> => context.actor(room, id).fail(),
@@ -220,6 +222,14 @@ test("a user gets the text of a rejection, and of no other error", () =>
       assert.match(String(await textOf(call(server.actor(room, "1")))), /^ACTOR_FAILED .*password/);
       assert.match(String(await textOf(call(own))), /^ACTOR_FAILED (?!.*password)/);
     }
+  }));
+
+test("the host warns of a method's wrong argument, whose reason a user does not get", () =>
+  withRooms(async ({ user }) => {
+    const warnings = collectWarningsStartingWith("room/1.closeWrongly");
+    const own = (await user("ann", "room/")).actor(room, "1");
+    assert.not.match(await own.closeWrongly().then(String, String), "delayMs");
+    assert.match(warnings.join(), "delayMs");
   }));
 
 test("a host ignores calls with invalid fields, and answers the next one", () =>
