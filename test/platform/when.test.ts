@@ -90,7 +90,7 @@ test.virtual("a bare number, and a time or delay that is the other kind, are rej
   await using cluster = await testCluster({ nodes: 1, actors: [alarm] });
   const now = cluster.now();
   const mistakes = [
-    ["alone", HOUR, /\{ delayMs: 3600000 \} for a delay, or \{ at: 3600000 \}/],
+    ["alone", HOUR, /\{ delayMs: 3600000 \} for a delay, or \{ at: … \}/],
     ["alone", {}, /for a delay, or \{ at/],
     ["amongOptions", HOUR, /must be an object \{.* at, delayMs/],
     ["amongOptions", new Date(now), /must be an object \{.* at, delayMs.*not a date/],

@@ -89,7 +89,7 @@ export function parseArguments(command: Omit<ConsoleCommand, "run">, given: read
     options.set(word, value);
   }
   const [min, max] = command.words;
-  const hint = words.length > max && max > 1 ? ". Put a text with spaces in quotes." : "";
+  const hint = words.length > max && /VALUE|TEXT/.test(usage) ? ". Put a text with spaces in quotes." : "";
   if (words.length < min || words.length > max) throw invalidArgument(`Usage: ${usage}${hint}`);
   return { words, options };
 }
