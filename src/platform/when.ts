@@ -9,12 +9,14 @@ import { MAX_TIME_MS } from "./limits.ts";
 import { checkOptions, type OptionTypes } from "./options.ts";
 import { formatTime } from "./runtime/clock.ts";
 
-/** A time of day: a `Date`, or milliseconds since 1970. A time before 1990 is rejected, because it is a likely mistake. */
+/**
+ * A time of day: a `Date`, or milliseconds since 1970. A time before 1990 is rejected, because it is a likely mistake.
+ */
 export type Time = DateObject | number;
 
 /**
- * Says when something happens: `{ at }` or `{ delayMs }`. A function that needs nothing else also accepts a `Date`, which
- * is short for `{ at: date }`.
+ * Says when something happens: `{ at }` or `{ delayMs }`. A function that needs nothing else also accepts a `Date`,
+ * which is short for `{ at: date }`.
  */
 export interface When {
   /** The time of day, by the clock of this process. A time in the past means now. */

@@ -15,7 +15,9 @@ import { suite } from "../support/suite.ts";
 const { ConclaveError, Rejection } = conclave;
 const test = suite("the callers of rejected calls");
 
-/** Takes a call that has already started, so that this function is not in the stack of an error that it throws at once. */
+/**
+ * Takes a call that has already started, so that this function is not in the stack of an error that it throws at once.
+ */
 async function checkOut(call: unknown): Promise<void> {
   await call;
 }

@@ -365,7 +365,9 @@ export const QUEUE_LIMITS: OptionTypes<QueueLimits> = { ...JOB_LIMITS, group: JO
  */
 export function toId(id: string | number): string {
   if (typeof id === "string" || typeof id === "number") return String(id).toWellFormed();
-  throw invalidArgument(`An id must be a string or a number, not ${id === null ? id : typeof id}. For a job, pass \`job.id\`.`);
+  throw invalidArgument(
+    `An id must be a string or a number, not ${id === null ? id : typeof id}. For a job, pass \`job.id\`.`,
+  );
 }
 
 /**

@@ -129,7 +129,9 @@ export interface TakeOptions {
 /** The number of attempts if neither the job nor its taker sets one. */
 export const DEFAULT_ATTEMPTS = 5;
 
-/** Returns the lower of the job's option `attempts` and the taker's option `maxAttempts`, of which both can be unset. */
+/**
+ * Returns the lower of the job's option `attempts` and the taker's option `maxAttempts`, of which both can be unset.
+ */
 export function getAllowedAttempts(attempts: number | undefined, maxAttempts: number | undefined): number {
   return Math.min(attempts ?? maxAttempts ?? DEFAULT_ATTEMPTS, maxAttempts ?? Number.POSITIVE_INFINITY);
 }

@@ -228,7 +228,8 @@ export function withoutInternals(answer: ActorAnswer, { name, method }: ActorCal
   if (answer.type !== "failed" || answer.error.isPublic) return answer;
   const code = isErrorCode(answer.error.code) ? answer.error.code : "ACTOR_FAILED";
   // Only the program can correct such a mistake of its method, and no other process learns the reason.
-  if (code === "INVALID_ARGUMENT") warn("actor-invalid-argument", `${name}.${method} has failed: ${answer.error.message}`);
+  if (code === "INVALID_ARGUMENT")
+    warn("actor-invalid-argument", `${name}.${method} has failed: ${answer.error.message}`);
   const message = `${name}.${method}: ${ERROR_CODES[code]}`;
   return { type: "failed", error: { ...answer.error, code, message, details: {} } };
 }
