@@ -287,10 +287,10 @@ for (const args of [[], ["--fresh"]]) {
   );
 }
 
-/** Returns the names of all data files, without locks, and those that running nodes create at any time. */
+/** Returns the names of all data files, except locks and the files that the running n2 and n3 create at any time. */
 const filesIn = (folder: string): string[] =>
   readdirSync(folder, { recursive: true, encoding: "utf8" })
-    .filter((file) => !/^(lock|observed)|\.new$/.test(path.basename(file)))
+    .filter((file) => !/^(lock|observed)|\.new$/.test(path.basename(file)) && !/^n[23].snapshot-/.test(file))
     .sort();
 
 async function runToEnd(script: string, args: readonly string[], input = ""): Promise<Running> {
