@@ -306,7 +306,7 @@ export class ByteReader {
   #at = 0;
 
   constructor(bytes: Uint8Array) {
-    // A slice of a `Buffer` would be encoded as one, so replicas would differ by where their bytes came from.
+    // A slice of a `Buffer` would be encoded as one, so nodes would differ by where their bytes came from.
     this.#bytes = asPlainBytes(bytes);
   }
 
