@@ -1,6 +1,7 @@
 /** Every function that takes a time or a delay takes it in the same way, as the guide "Values" says. */
 
 import * as assert from "uvu/assert";
+import { type QueueClientOptions, queuesByClient } from "../../src/features/queue/context.ts";
 import { createSecret, defineActor, hasCode, type When } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { suite } from "../support/suite.ts";
@@ -83,6 +84,33 @@ test.virtual("a time in the past means now, and an infinite delay means never", 
       await cluster.advanceTime(1_000);
       assert.is(await check(), isDue, kind);
     }
+  }
+});
+
+test.virtual("the jobs of one call that have the same `at` start in their order", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue<number>("a");
+  const at = cluster.now() + HOUR;
+  // Each reading of this clock is later than the previous one, as while a call encodes many jobs.
+  const { clock } = (queuesByClient.get(cluster.client) as QueueClientOptions).environment;
+  const [timeMs, jobs] = [clock.timeMs.bind(clock), [1, 2, 3].map((data) => ({ data, at }))];
+  let readings = 0;
+  const whileSlow = (call: () => Promise<unknown>): Promise<unknown> => {
+    clock.timeMs = () => timeMs() + 100 * readings++;
+    const calling = call();
+    clock.timeMs = timeMs;
+    return calling;
+  };
+  for (const call of [() => queue.pushBulk(jobs), () => queue.push(0, { children: jobs })]) {
+    await whileSlow(call);
+    await cluster.advanceTime(HOUR);
+    const taken = [await queue.take(), await queue.take(), await queue.take()];
+    assert.equal(
+      taken.map(({ data }) => data),
+      [1, 2, 3],
+    );
+    for (const job of taken) await job.ack();
+    for (const job of jobs) job.at += HOUR;
   }
 });
 

@@ -190,9 +190,10 @@ export class Mover {
   async #movePage({ rows, hasMore }: OutboxPage, round: number, signal: AbortSignal): Promise<void> {
     const result: PageResult = { receipts: [], marks: [], stopped: new Set() };
     const checked: CheckedRow[] = [];
+    const nowMs = this.#clock.timeMs(); // Rows with the same `at` get the same delay, and so keep their order.
     for (const row of rows) {
       try {
-        checked.push({ row, job: toOutboxJob(row, this.#clock.timeMs()) });
+        checked.push({ row, job: toOutboxJob(row, nowMs) });
       } catch (error) {
         this.#report(row, "rejected", error, result);
       }

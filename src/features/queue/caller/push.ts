@@ -72,7 +72,7 @@ export class Pusher {
 
   async push(data: unknown, options: PushOptions): Promise<string> {
     checkOptions("queue.push", options, PUSH_OPTIONS);
-    const job = this.#toNewJob("queue.push", data, options);
+    const job = this.#toNewJob("queue.push", data, options, this.#readTimeMs());
     if (options.transaction !== undefined) {
       await this.#addToOutbox(options.transaction, options, [options], [[job]]);
       return job.id;
@@ -109,9 +109,9 @@ export class Pusher {
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`
    */
-  toDescendants(children: readonly ChildJob[], parent: Inherited): Descendant[] {
+  toDescendants(children: readonly ChildJob[], parent: Inherited, nowMs = this.#readTimeMs()): Descendant[] {
     const descendants: Descendant[] = [];
-    this.#addChildren(descendants, children, -1, parent, "children");
+    this.#addChildren(descendants, children, -1, parent, "children", nowMs);
     if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
     checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
     return descendants;
@@ -180,9 +180,10 @@ export class Pusher {
   /** Checks and encodes all jobs, and splits them into batches. Yields to the event loop between batches. */
   async #toBatches(jobs: readonly BulkJob<unknown>[]): Promise<NewJob[][]> {
     const batches: NewJob[][] = [];
+    const nowMs = this.#readTimeMs();
     let [bytes, count] = [Number.POSITIVE_INFINITY, 0];
     for (const [i, given] of jobs.entries()) {
-      const [job, jobBytes] = this.#toBulkJob(given, i);
+      const [job, jobBytes] = this.#toBulkJob(given, i, nowMs);
       const jobCount = 1 + (job.descendants?.length ?? 0);
       [bytes, count] = [bytes + jobBytes, count + jobCount];
       if (bytes > MAX_BULK_BYTES || count > MAX_BULK_SIZE) {
@@ -194,16 +195,16 @@ export class Pusher {
     return batches;
   }
 
-  #toBulkJob(given: BulkJob<unknown>, index: number): readonly [NewJob, bytes: number] {
+  #toBulkJob(given: BulkJob<unknown>, index: number, nowMs: number): readonly [NewJob, bytes: number] {
     return describeInvalid(`jobs[${index}] of queue.pushBulk`, () => {
       checkOptions("a job", given, BULK_JOB);
-      const job = this.#toNewJob("a job", given.data, given);
+      const job = this.#toNewJob("a job", given.data, given, nowMs);
       validateJob(this.#target, job);
       return [job, encodeValue(job).byteLength];
     });
   }
 
-  #toNewJob(owner: string, data: unknown, options: NewJobOptions): NewJob {
+  #toNewJob(owner: string, data: unknown, options: NewJobOptions, nowMs: number): NewJob {
     const { deduplication, children = [] } = options;
     if (options.id !== undefined && deduplication?.replace === true) {
       throw invalidArgument("A job with an `id` can't use `replace` of `deduplication`. Leave `id` out.");
@@ -211,8 +212,8 @@ export class Pusher {
     if (children.length > 0 && deduplication?.replace === true) {
       throw invalidArgument("A job with `children` can't replace another. Leave `replace` of `deduplication` out.");
     }
-    const job = this.#toJob(owner, data, options, this.#defaults);
-    return children.length === 0 ? job : { ...job, descendants: this.toDescendants(children, job) };
+    const job = this.#toJob(owner, data, options, this.#defaults, nowMs);
+    return children.length === 0 ? job : { ...job, descendants: this.toDescendants(children, job, nowMs) };
   }
 
   /**
@@ -226,6 +227,7 @@ export class Pusher {
     parent: number,
     { group, priority }: Inherited,
     path: string,
+    nowMs: number,
   ): void {
     for (const [i, child] of children.entries()) {
       if (all.length === MAX_FLOW_SIZE - 1) {
@@ -239,12 +241,12 @@ export class Pusher {
         // With another priority, a parent could wait for the children of all later flows in its queue.
         const inherited = { group, priority: of.#target.queue === this.#target.queue ? (priority ?? 0) : undefined };
         const defaults = { ...of.#defaults, ...withoutUndefined(inherited) } as JobOptions;
-        const job = this.#toJob("a child", child.data, child, defaults);
+        const job = this.#toJob("a child", child.data, child, defaults, nowMs);
         validateJob(of.#target, job);
         all.push({ ...job, ...of.#target, parent, isOptional: child.optional === true });
         return of;
       });
-      pusher.#addChildren(all, child.children ?? [], all.length - 1, all.at(-1) ?? {}, `${path}[${i}].children`);
+      pusher.#addChildren(all, child.children ?? [], all.length - 1, all.at(-1) ?? {}, `${path}[${i}].children`, nowMs);
     }
   }
 
@@ -258,14 +260,19 @@ export class Pusher {
     throw invalidArgument("Its `queue` must be a name, or a queue that `client.queue` has returned.");
   }
 
+  /** Each call reads the time once, so that its jobs with the same `at` get the same delay, and keep their order. */
+  #readTimeMs(): number {
+    return this.#client.environment.clock.timeMs();
+  }
+
   /** Builds a job without its descendants. */
-  #toJob(owner: string, data: unknown, options: NewJobOptions, defaults: JobOptions): NewJob {
+  #toJob(owner: string, data: unknown, options: NewJobOptions, defaults: JobOptions, nowMs: number): NewJob {
     if (options.at !== undefined && (options.children ?? []).length > 0) {
       throw invalidArgument("A job with `children` can't have `at`. Its `delayMs` starts when they have completed.");
     }
-    const { clock, random } = this.#client.environment;
+    const { random } = this.#client.environment;
     const id = options.id === undefined ? random.id().slice(-ID_LENGTH) : toId(options.id);
-    const delayMs = delayOf(owner, options, clock.timeMs()) ?? 0;
+    const delayMs = delayOf(owner, options, nowMs) ?? 0;
     return toNewJob(owner, { id, data: encodeJobData(data), delayMs }, options, defaults);
   }
 }
