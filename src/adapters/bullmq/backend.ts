@@ -23,6 +23,7 @@ import type { JobRecordView } from "../../features/queue/machine/primitives/read
 import type { Ack, Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
+import { nameCallers } from "../../platform/caller.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
@@ -31,6 +32,8 @@ import type { Machine, Options } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { EventStream } from "./events.ts";
 import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
+import { Getters } from "./getters.ts";
+import { Producer } from "./producer.ts";
 import { Schedulers } from "./schedulers.ts";
 import { cut, type Retention, toDelayMs, toFailure, toJobJson, toKeepJobs, toQueueName } from "./translate.ts";
 
@@ -75,6 +78,10 @@ export class Backend extends Schedulers implements IQueueBackend {
   /** The ids of the jobs that this worker has taken after they had stalled, until BullMQ asks for them. */
   readonly #stalled: string[] = [];
   #events: EventStream | undefined;
+
+  static {
+    for (const layer of [Getters, Producer, Schedulers, Backend]) nameCallers(layer.prototype);
+  }
 
   constructor(client: Client, name: string, options: Options, isWorker: boolean) {
     super(client, name, options, isWorker);

@@ -408,6 +408,30 @@ test.slow("a sandboxed processor reports progress and logs, in a process and in 
   }
 });
 
+test("the stack of a call that the cluster rejects names the function that has awaited it", async () => {
+  await using system = await start();
+  const { queue, flows, hooks } = system;
+  const job = await queue.add("a", {});
+  const failLater = () =>
+    new Promise((_, reject) => setImmediate(() => reject(new ConclaveError("FORBIDDEN", "Not allowed."))));
+  hooks.get = () => failLater;
+  async function checkOut(call: Promise<unknown>): Promise<void> {
+    await call;
+  }
+  const calls = {
+    add: () => queue.add("b", {}),
+    addBulk: () => queue.addBulk([{ name: "b", data: {} }]),
+    flow: () => flows.add({ queueName: "work", name: "b" }),
+    getJobCounts: () => queue.getJobCounts(),
+    upsertJobScheduler: () => queue.upsertJobScheduler("a", { every: 1_000 }),
+    updateData: () => job.updateData({}),
+    extendLock: () => job.extendLock("token", 1_000),
+  };
+  for (const [name, call] of Object.entries(calls)) {
+    assert.match(await checkOut(call()).catch(({ stack }) => stack), /Not allowed.*checkOut/s, name);
+  }
+});
+
 test.slow("a flow can have at most 10,000 jobs", async () => {
   await using system = await start();
   const { queue, flows, work } = system;
