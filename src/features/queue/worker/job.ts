@@ -72,8 +72,8 @@ export interface Job<T> {
   /**
    * Completes the job.
    *
-   * @throws ConclaveError `LOST` if the job was taken away; the reason of `signal` after `maxRunMs`, and from one second
-   * after a cancellation
+   * @throws ConclaveError `LOST` if the job was taken away; `TIMEOUT` after `maxRunMs`; `ABORTED` from one second after
+   * a cancellation
    */
   ack(options?: AckOptions): Promise<void>;
   /**
