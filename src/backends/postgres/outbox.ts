@@ -5,8 +5,8 @@
  */
 
 import { MAX_DATA_BYTES } from "../../features/queue/bounds.ts";
-import type { Outbox } from "../../features/queue/context.ts";
-import type { NewJob, PushTarget } from "../../features/queue/machine/producers.ts";
+import type { JobRow, Outbox } from "../../features/queue/context.ts";
+import type { PushTarget } from "../../features/queue/machine/producers.ts";
 import { MAX_NAME_LENGTH } from "../../features/shared/checks.ts";
 import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../platform/errors.ts";
@@ -74,7 +74,7 @@ export class OutboxTable implements Outbox {
     this.#connection = connection;
   }
 
-  async add(transaction: unknown, { queue, ...shared }: PushTarget, jobs: readonly NewJob[]): Promise<void> {
+  async add(transaction: unknown, { queue, ...shared }: PushTarget, jobs: readonly JobRow[]): Promise<void> {
     const execute = executeIn(transaction);
     const rows = jobs.map(({ id, data, descendants, ...others }) => {
       const options = { ...others, descendants: descendants && encodeBase64(encodeValue(descendants)) };

@@ -17,8 +17,11 @@ import type { OpenJobs } from "./worker/open-jobs.ts";
  */
 export interface Outbox {
   /** Inserts jobs. @throws ConclaveError `INVALID_ARGUMENT`, `DATABASE_REJECTED`; the errors of the driver */
-  add(transaction: object, target: PushTarget & Pick<NewJob, "traceparent">, jobs: readonly NewJob[]): Promise<void>;
+  add(transaction: object, target: PushTarget & Pick<NewJob, "traceparent">, jobs: readonly JobRow[]): Promise<void>;
 }
+
+/** A job for the outbox. It has either `at` or `delayMs`, as a row of plain SQL does. */
+export type JobRow = Omit<NewJob, "delayMs"> & { readonly at?: number; readonly delayMs?: number };
 
 export interface QueueClientOptions {
   /** Set only if the cluster keeps its state in PostgreSQL. */

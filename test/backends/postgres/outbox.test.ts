@@ -317,6 +317,16 @@ slow("the options of a job and the defaults of its queue apply, and a delay coun
   assert.equal([name, priority, state, await waitingIn(queue)], ["mail", 5, "delayed", ["a", "d", "due"]]);
 });
 
+slow("a job whose `at` is decades away enters its queue, although such a `delayMs` would be a mistake", async () => {
+  const { client, transact, whenLeft } = await start();
+  const queue = client.queue("mails");
+  const at = new Date(Date.now() + 50 * 365 * 24 * 3_600_000);
+  await transact((transaction) => queue.push("late", { transaction, id: 7, at }));
+  await whenLeft("");
+  const dueAt = (await queue.getJob(7))?.dueAt ?? 0;
+  assert.ok(Math.abs(dueAt - at.getTime()) < 60_000);
+});
+
 slow("the jobs of a flow keep the trace context of their push, and the priority of the parent", async () => {
   const { client, transact } = await start();
   const queue = client.queue("mails");

@@ -8,10 +8,10 @@ import { ConclaveError, checkSize, invalidArgument, messageOf } from "../../../p
 import { checkOptions } from "../../../platform/options.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
-import { delayOf } from "../../../platform/when.ts";
+import { delayOf, toTimeMs } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { MAX_BYTES, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_ITEMS, TOO_DEEP } from "../bounds.ts";
-import type { QueueClientOptions } from "../context.ts";
+import type { JobRow, QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
 import { MAX_BULK_SIZE, QUEUE_ARGS } from "../machine/arguments.ts";
 import type { Pushed } from "../machine/deduplication.ts";
@@ -165,6 +165,8 @@ export class Pusher {
       throw invalidArgument("With `transaction`, duplicates are found only after the commit. Leave `onDuplicate` out.");
     }
     for (const job of batches.flat()) checkForOutbox(this.#target, job);
+    let index = 0;
+    const rows = batches.map((batch) => batch.map((job) => toRow(job, given[index++])));
     const trace: TraceContexts["conclave.command"] = {
       machine: "queues",
       name: "push",
@@ -172,7 +174,7 @@ export class Pusher {
       attempts: 1,
     };
     await tracing.command.trace(trace, async () => {
-      for (const batch of batches)
+      for (const batch of rows)
         await outbox.add(transaction, { ...this.#target, traceparent: trace.traceparent }, batch);
     });
   }
@@ -275,6 +277,13 @@ export class Pusher {
     const delayMs = delayOf(owner, options, nowMs) ?? 0;
     return toNewJob(owner, { id, data: encodeJobData(data), delayMs }, options, defaults);
   }
+}
+
+/** Keeps `at`, because the outbox would take the delay until a time that is decades away for a mistake. */
+function toRow(job: NewJob, { at }: NewJobOptions = {}): JobRow {
+  if (at === undefined) return job;
+  const { delayMs: _delayMs, ...others } = job;
+  return { ...others, at: toTimeMs("`at`", at) };
 }
 
 /** Compacts a batch: consecutive jobs with equal options become one entry, see `BulkEntry.similar`. */
