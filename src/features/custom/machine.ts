@@ -79,7 +79,7 @@ export const customMachineOf = (create: () => StateMachine): AnyMachine => ({
 });
 
 function toResult(method: string, value: unknown): Uint8Array {
-  // Replicas compare their results, and a machine might return a `Buffer` only before it was restored.
+  // Nodes compare their results, and a machine might return a `Buffer` only before it was restored.
   const result = asPlainBytes(requireBytes(method, value));
   if (result.byteLength <= MAX_RESULT_BYTES) return result;
   throw new RangeError(`${method}() has returned ${result.byteLength} bytes. The limit is ${MAX_RESULT_BYTES} bytes`);
