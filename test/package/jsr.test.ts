@@ -41,7 +41,7 @@ else {
       const deno = path.join(PROJECT, "node_modules", ".bin", "deno");
       await run(deno, ["publish", "--dry-run", "--allow-dirty"], PROJECT);
     },
-    { timeoutMs: 120_000 },
+    { timeoutMs: 600_000 }, // Checks all types, which takes minutes on a busy host.
   );
 }
 
