@@ -30,8 +30,8 @@ export const WHEN = { at: TIME, delayMs: "number?" } as const satisfies OptionTy
 
 /** The start of 1990. Delays of up to 20 years, and all times in seconds, are smaller. */
 const MIN_TIME_MS = 631_152_000_000;
-/** As a time, a number in this range is between 2001 and 2200. A larger delay is a way to say "never". */
-const [MIN_TIME_LIKE_MS, MAX_TIME_LIKE_MS] = [1e12, 7_258_118_400_000];
+/** As a time, a number in this range is between 2020 and 2065. Delays of 50 or 100 years, which mean "never", are not. */
+const [MIN_TIME_LIKE_MS, MAX_TIME_LIKE_MS] = [1.6e12, 3e12];
 
 /**
  * Returns a time in milliseconds since 1970.
@@ -59,7 +59,7 @@ export function checkDuration(name: string, ms: number, remedy = "Subtract the c
   if (Number.isNaN(ms)) throw invalidArgument(`${name} must not be NaN.`);
   if (ms <= MIN_TIME_LIKE_MS || ms >= MAX_TIME_LIKE_MS) return;
   throw invalidArgument(
-    `${name} is ${ms}, which is over 30 years, and looks like the time ${formatTime(ms)}. ${remedy}`,
+    `${name} is ${ms}, which is over 50 years, and looks like the time ${formatTime(ms)}. ${remedy}`,
   );
 }
 

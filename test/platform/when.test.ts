@@ -145,6 +145,7 @@ test.virtual("other options reject a time in place of a duration, and a duration
   await assertRejected("pause", () => queue.pause({ durationMs: now }), /looks like the time/);
   await assertRejected("accessToken", () => cluster.client.accessToken({ expiresInMs: now }), /looks like the time/);
   await assertRejected("advanceTime", () => cluster.advanceTime(now), /looks like the time/);
+  await queue.push(0, { delayMs: 100 * 365 * 24 * HOUR }); // A way to say "never".
   await assertRejected("children", () => queue.push(0, { at: now, children: [{ data: 0 }] }), /can't have `at`/);
 });
 
