@@ -82,6 +82,7 @@ export const createQueueScheduleWorkload: CreateFeatureWorkload = (context) => {
 
   /** Runs jobs that take longer than the interval of their schedule, until the schedule has ended. */
   const runBounded = async ({ client, prng, sleep }: Worker): Promise<void> => {
+    if (log.latestTimeMs === 0) return; // The log has no time yet, from which `startAt` could follow.
     const name = `bounded ${++created}`;
     const queue = client.queue(name);
     scheduled.add(name);
