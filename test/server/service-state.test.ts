@@ -6,7 +6,7 @@ import { ALLOWED } from "../../src/server/node-state.ts";
 import { nextServiceState, type ServiceEvent, type ServiceState } from "../../src/server/service-state.ts";
 import { suite } from "../support/suite.ts";
 
-const test = suite("node: states of a node");
+const test = suite("node: service states");
 
 const STATES = ["replaying", "serving", "stuck", "restoring", "stopping", "stopped"] as const;
 

@@ -165,24 +165,21 @@ test.virtual.slow(
   },
 );
 
-test.virtual.slow(
-  "a fast queue does not begin so many flows that a slow queue has no room to finish them",
-  async () => {
-    await using cluster = await testCluster(SMALL);
-    const options = { visibilityTimeoutMs: 5_000, defaultJobOptions: { attempts: 1 } };
-    const open = (name: string) => cluster.client.queue(name, options);
-    const [parents, fast, slow] = [open("parents"), open("fast"), open("slow")];
-    const children = [fast, fast, slow].map((queue) => ({ queue, data: null, attempts: 1 }));
-    const ids = await parents.pushBulk(Array.from({ length: 30 }, () => ({ data: null, children })));
-    const result = "x".repeat(SMALL.config.diskQuotaBytes / 40);
-    const returned = Promise.withResolvers<void>();
-    await using _fast = fast.work(() => result, { concurrency: 4, onError: () => returned.resolve() });
-    await returned.promise;
-    await using _slow = slow.work(() => result);
-    await using _parents = parents.work(async (job) => (await job.getChildrenValues()).length);
-    assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(30).fill(3));
-  },
-);
+test.virtual.slow("a fast queue begins only the flows that a slow queue has room to finish", async () => {
+  await using cluster = await testCluster(SMALL);
+  const options = { visibilityTimeoutMs: 5_000, defaultJobOptions: { attempts: 1 } };
+  const open = (name: string) => cluster.client.queue(name, options);
+  const [parents, fast, slow] = [open("parents"), open("fast"), open("slow")];
+  const children = [fast, fast, slow].map((queue) => ({ queue, data: null, attempts: 1 }));
+  const ids = await parents.pushBulk(Array.from({ length: 30 }, () => ({ data: null, children })));
+  const result = "x".repeat(SMALL.config.diskQuotaBytes / 40);
+  const returned = Promise.withResolvers<void>();
+  await using _fast = fast.work(() => result, { concurrency: 4, onError: () => returned.resolve() });
+  await returned.promise;
+  await using _slow = slow.work(() => result);
+  await using _parents = parents.work(async (job) => (await job.getChildrenValues()).length);
+  assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(30).fill(3));
+});
 
 test("`onCompleted` is called once for each completed job, also after its own `ack`, and its errors become warnings", async () => {
   await using cluster = await testCluster({ nodes: 1 });

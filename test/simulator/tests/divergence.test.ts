@@ -24,7 +24,7 @@ test.slow("diverged nodes stop, and are replaced, while other faults occur", asy
   assert.ok(faults > 2 && divergences > 2 && replacements > 2 && comparisons > 50, JSON.stringify(sums));
 });
 
-test("the replicated state checker knows which nodes have diverged, and ignores their results", () => {
+test("the state checker knows which nodes have diverged, and ignores their results", () => {
   const violations: string[] = [];
   const states = new StateChecker((invariant) => void violations.push(invariant));
   const [command, wrongResult] = [new Uint8Array([1]), new Uint8Array([2])];
