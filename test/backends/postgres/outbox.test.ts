@@ -320,7 +320,7 @@ slow("the options of a job and the defaults of its queue apply, and a delay coun
 slow("a job whose `at` is decades away enters its queue, although such a `delayMs` would be a mistake", async () => {
   const { client, transact, whenLeft } = await start();
   const queue = client.queue("mails");
-  const at = new Date(Date.now() + 50 * 365 * 24 * 3_600_000);
+  const at = new Date(Date.now() + 60 * 365 * 24 * 3_600_000);
   await transact((transaction) => queue.push("late", { transaction, id: 7, at }));
   await whenLeft("");
   const dueAt = (await queue.getJob(7))?.dueAt ?? 0;
