@@ -37,16 +37,24 @@ const toDeclaration = (file: string, specifier: string): string =>
 
 const IMPORT = /(?:[\s}*]from|^import|\bimport\()\s*"([^"\s]+)"/gm;
 
-const STATIC_IMPORT = /^import .*"(\..+)";$/gm;
+const STATIC_IMPORT = /^(?:import|export) .*"(\..+)";$/gm;
 
-/** The most code that each of these files loads at once. All that `join` loads has over a million characters. */
-const MAX_LOADED_LENGTHS = {
-  "client.js": 40_000,
-  "index.js": 200_000,
-  "chunks/client.js": 840_000,
-  "chunks/start.js": 250_000,
-  "chunks/directory.js": 400_000,
-  "chunks/session.js": 1_400_000,
+/** The comment with which the bundler begins the code of a source file. */
+const SOURCE_COMMENT = /^\/\/ src\/(\S+)$/gm;
+
+const NODE_SOURCES = /^(raft\/(?!types)|server\/(?!directory|ui\/page)|storage\/(?!files))/;
+const MACHINE_SOURCES = /^features\/[^/]+\/machine\.ts$/;
+const CLIENT_SOURCES = /^client\//;
+const LINK_SOURCES = /^transport\/link\/link\.ts$/;
+
+/** The source files that each of these files of the package must not load at once. */
+const NOT_LOADED = {
+  "client.js": [NODE_SOURCES, MACHINE_SOURCES, CLIENT_SOURCES, LINK_SOURCES],
+  "index.js": [NODE_SOURCES, MACHINE_SOURCES, CLIENT_SOURCES, LINK_SOURCES],
+  "chunks/start.js": [NODE_SOURCES, MACHINE_SOURCES, CLIENT_SOURCES, LINK_SOURCES],
+  "chunks/directory.js": [NODE_SOURCES, MACHINE_SOURCES, CLIENT_SOURCES],
+  "chunks/client.js": [NODE_SOURCES, MACHINE_SOURCES],
+  "chunks/session.js": [NODE_SOURCES],
 };
 
 const test = suite("package: contents");
@@ -138,19 +146,24 @@ if (SKIP_REASON !== null) {
 
   slow("importing the package loads neither the client nor the node, and a client loads no node", async () => {
     const dist = path.join((await installed).package, "dist");
-    const loadedWith = (entry: string): string => {
+    const sourcesOf = (entry: string): string[] => {
       const files = new Set([path.join(dist, entry)]);
       for (const file of files) {
         for (const [, imported = ""] of readFileSync(file, "utf8").matchAll(STATIC_IMPORT)) {
-          // The limits are for the code of Conclave.
-          if (imported !== "./ws.js") files.add(path.join(file, "..", imported));
+          files.add(path.join(file, "..", imported));
         }
       }
-      return [...files].map((file) => readFileSync(file, "utf8")).join("");
+      const code = [...files].map((file) => readFileSync(file, "utf8")).join("\n");
+      return [...code.matchAll(SOURCE_COMMENT)].map(([, source = ""]) => source);
     };
-    for (const [entry, maxLength] of Object.entries(MAX_LOADED_LENGTHS)) {
-      const { length } = loadedWith(entry);
-      assert.ok(length < maxLength, `${entry} loads ${length} characters`);
+    const all = sourcesOf("chunks/join.js");
+    for (const [entry, patterns] of Object.entries(NOT_LOADED)) {
+      const sources = sourcesOf(entry);
+      for (const pattern of patterns) {
+        const matches = (source: string): boolean => pattern.test(source);
+        assert.ok(all.some(matches), `join loads ${pattern}`);
+        assert.equal(sources.filter(matches), [], `${entry} does not load ${pattern}`);
+      }
     }
   });
 
