@@ -84,13 +84,19 @@ export function checkPrimitive(value: unknown, position: ValuePosition | null): 
 /** `Object.getPrototypeOf` takes five times as long as `instanceof`, so the checks below try `instanceof` first. */
 const prototypeOf: (value: object) => unknown = Object.getPrototypeOf;
 
-// Additional properties of an array, Map, Set or Date are ignored. Arrays and objects can be from another realm, as
-// those that Node's own modules create are under Jest. Only the prototype of all arrays is an array itself.
+/** Under Jest, the values that Node's own modules create, such as the dates of `fs.stat`, are from another realm. */
+const isOfOtherRealm = (value: object, type: "Date" | "Map" | "Set"): boolean =>
+  !(value instanceof Object) &&
+  Object.prototype.toString.call(value) === `[object ${type}]` &&
+  (value as object).constructor?.name === type;
+
+// Additional properties of an array, Map, Set or Date are ignored. Arrays and objects can be from another realm too.
+// Only the prototype of all arrays is an array itself.
 export const isArray = (value: object): value is unknown[] => Array.isArray(value) && Array.isArray(prototypeOf(value));
 export const isMap = (value: object): value is Map<unknown, unknown> =>
-  value instanceof Map && prototypeOf(value) === Map.prototype;
+  value instanceof Map ? prototypeOf(value) === Map.prototype : isOfOtherRealm(value, "Map");
 export const isSet = (value: object): value is Set<unknown> =>
-  value instanceof Set && prototypeOf(value) === Set.prototype;
+  value instanceof Set ? prototypeOf(value) === Set.prototype : isOfOtherRealm(value, "Set");
 export function isPlainObject(value: object): value is PlainObject {
   const prototype = prototypeOf(value);
   if (prototype === Object.prototype || prototype === null) return true;
@@ -197,14 +203,15 @@ export const viewTypeIndex = (view: ArrayBufferView): number =>
 /** `Date` for code that must not name it, because it could read the real clock that way. */
 export type DateObject = Date;
 
-/** Unlike `isDate`, also accepts subclasses, and the dates of other realms. */
+/** Unlike `isDate`, also accepts subclasses. */
 export const isDateObject = (value: unknown): value is Date =>
   typeof value === "object" && typeof (value as Date | null)?.getTime === "function";
 
 export const dateAt = (time: number): Date => new Date(time);
 /** The original `Date`. Fake timers in tests replace the global one, but their dates still have this constructor. */
 const realDate = dateAt(0).constructor;
-export const isDate = (value: object): value is Date => value instanceof realDate && value.constructor === realDate;
+export const isDate = (value: object): value is Date =>
+  value instanceof realDate ? value.constructor === realDate : isOfOtherRealm(value, "Date");
 const isBuffer = (value: object): value is ArrayBuffer =>
   value instanceof ArrayBuffer && prototypeOf(value) === ArrayBuffer.prototype;
 export const isLeaf = (value: object): value is Leaf =>

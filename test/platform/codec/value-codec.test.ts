@@ -3,6 +3,7 @@
  * bytes at little cost.
  */
 
+import { runInNewContext } from "node:vm";
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
@@ -33,6 +34,15 @@ const errorOf = (value: unknown): string => {
   }
   return "none";
 };
+
+test("values of another realm, as under Jest, are encoded like those of this realm", () => {
+  const foreign = runInNewContext("({ list: [new Date(5)], map: new Map([[1, new Set([2])]]) })");
+  assert.is(hexOf(foreign), hexOf({ list: [new Date(5)], map: new Map([[1, new Set([2])]]) }));
+  assert.is(
+    errorOf(runInNewContext("[new (class Day extends Date {})()]")),
+    "[0]: a class instance (Day) can't be stored",
+  );
+});
 
 test("plain values are decoded as they were encoded", () =>
   fc.assert(
