@@ -2,17 +2,20 @@
 
 // @node-only
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { spawnSync } from "node:child_process";
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import * as module from "node:module";
+import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { suite } from "../../support/suite.ts";
+import { afterTest, suite } from "../../support/suite.ts";
 import { applyEdits } from "./mutant.ts";
 import { DETECTED_MUTANTS, MUTANTS } from "./mutants.ts";
 
 const test = suite("simulation: mutants");
 
-const SRC = path.join(import.meta.dirname, "..", "..", "..", "src");
+const PROJECT = path.join(import.meta.dirname, "..", "..", "..");
+const SRC = path.join(PROJECT, "src");
 const readSource = (file: string): string => readFileSync(path.join(SRC, file), "utf8");
 
 test("there are at least 20 mutants with different names", () => {
@@ -52,7 +55,27 @@ else {
   });
 }
 
-const REFERENCE = path.join(import.meta.dirname, "../../../src/guides/reference/mutants.md");
+// A mutant with an unknown name would throw a ReferenceError, instead of breaking its rule.
+test.slow("every mutant uses only names that are in scope", () => {
+  const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-mutants-"));
+  afterTest(() => rmSync(folder, { recursive: true }));
+  for (const name of ["src", "package.json", "tsconfig.json"]) {
+    cpSync(path.join(PROJECT, name), path.join(folder, name), { recursive: true });
+  }
+  symlinkSync(path.join(PROJECT, "node_modules"), path.join(folder, "node_modules"), "junction");
+  for (const mutant of MUTANTS) {
+    for (const { file } of mutant.edits) {
+      writeFileSync(path.join(folder, "src", `${file}.${mutant.name}.ts`), applyEdits(mutant, file, readSource(file)));
+    }
+  }
+  const tsc = path.join(PROJECT, "node_modules", "typescript", "bin", "tsc");
+  const { stdout } = spawnSync(process.execPath, [tsc, "--pretty", "false"], { cwd: folder, encoding: "utf8" });
+  // Other errors are expected, because mutants leave variables unused and code unreachable.
+  assert.match(stdout, "is declared but its value is never read");
+  assert.equal(stdout.match(/^.*Cannot find name.*$/gm), null);
+});
+
+const REFERENCE = path.join(SRC, "guides", "reference", "mutants.md");
 
 function describeMutants(): string {
   const rows = DETECTED_MUTANTS.map(({ name, rule, profile }) => `| \`${name}\` | ${rule} | ${profile} |`);

@@ -133,7 +133,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
       {
         file: "server/snapshots/snapshot-writer.ts",
         find: "const info = await store.write({",
-        replace: "await wal.compact(index);\n      const info = await store.write({",
+        replace: "await this.#context.wal.compact(index);\n      const info = await store.write({",
       },
     ],
   },
