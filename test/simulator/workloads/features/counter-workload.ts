@@ -1,25 +1,55 @@
-/** Clients that add to a shared counter, and reset counters of their own. */
+/** Clients that add to two shared counters, in a key and in a `StateMachine`, and reset counters of their own. */
 
+import { customMachineOf } from "../../../../src/features/custom/machine.ts";
+import type { StateMachine } from "../../../../src/features/custom/state-machine.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
-import type { CreateFeatureWorkload } from "./feature.ts";
+import { type CreateFeatureWorkload, type FeatureContext, textOf } from "./feature.ts";
 
 const SHARED = "counters/shared";
 const MAX_AMOUNT = 5;
 
-export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
+/** A counter as a `StateMachine`. A command is one byte with the amount, and each result is the sum as text. */
+export class Sum implements StateMachine {
+  #sum = 0;
+
+  apply([amount = 0]: Uint8Array): Uint8Array {
+    this.#sum += amount;
+    return this.query();
+  }
+
+  query(): Uint8Array {
+    return new TextEncoder().encode(`${this.#sum}`);
+  }
+
+  snapshot(): Uint8Array {
+    return this.query();
+  }
+
+  restore(snapshot: Uint8Array): void {
+    this.#sum = Number(textOf(snapshot));
+  }
+}
+
+/** Adds to a counter, and returns its value. With 0, it only reads. */
+type Add = (client: Worker["client"], by: number) => Promise<number>;
+
+const addToKey: Add = (client, by) => (by === 0 ? client.counter(SHARED).get() : client.counter(SHARED).add(by));
+
+export const addToSum: Add = async (client, by) =>
+  Number(textOf(await (by === 0 ? client.query(new Uint8Array()) : client.command(Uint8Array.of(by)))));
+
+/** Returns a function that adds to a shared counter, and checks that each addition takes effect exactly once. */
+function checkAdditions({ report }: FeatureContext, add: Add): (worker: Worker, by: number) => Promise<void> {
   /** The highest value that a call has returned. */
   let returned = 0;
   /** The sum of the additions that have succeeded, and the sum of all additions that might have taken effect. */
   let [acknowledged, possible] = [0, 0];
-  let created = 0;
-
-  /** Adds to the shared counter. With 0, reads it. */
-  const add = async ({ client }: Worker, by: number): Promise<void> => {
+  return async ({ client }, by) => {
     const min = Math.max(returned, acknowledged) + by;
     possible += by;
     try {
-      const value = await (by === 0 ? client.counter(SHARED).get() : client.counter(SHARED).add(by));
+      const value = await add(client, by);
       if (value < min || value > possible) report("linearizable", `a counter is ${value}, not ${min} to ${possible}`);
       returned = Math.max(returned, value);
       acknowledged += by;
@@ -28,6 +58,12 @@ export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
       throw error;
     }
   };
+}
+
+export const createCounterWorkload: CreateFeatureWorkload = (context) => {
+  const { report } = context;
+  const shared = [addToKey, addToSum].map((add) => checkAdditions(context, add));
+  let created = 0;
 
   const reset = async ({ client, prng }: Worker): Promise<void> => {
     const prefix = `counters/${++created}/`;
@@ -43,7 +79,13 @@ export const createCounterWorkload: CreateFeatureWorkload = ({ report }) => {
   };
 
   return {
-    work: (worker) => (worker.prng.chance(0.2) ? reset(worker) : add(worker, worker.prng.below(MAX_AMOUNT))),
-    finish: (worker) => add(worker, 0),
+    machines: [customMachineOf(() => new Sum())],
+    work: (worker) => {
+      const { prng } = worker;
+      return prng.chance(0.2) ? reset(worker) : prng.pick(shared)(worker, prng.below(MAX_AMOUNT));
+    },
+    finish: async (worker) => {
+      for (const add of shared) await add(worker, 0);
+    },
   };
 };

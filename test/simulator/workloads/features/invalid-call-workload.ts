@@ -4,6 +4,7 @@ import { type Client, defineActor } from "../../../../src/client.ts";
 import { join } from "../../../../src/join/index.ts";
 import { type ErrorCode, hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
+import { Sum } from "./counter-workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
 
 const KEY = "invalid";
@@ -27,6 +28,7 @@ const CALLS: readonly (readonly [ErrorCode, (client: Client, worker: Worker) => 
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).push(null, { priority: -1 })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "61 * * * *" })],
   ["INVALID_ARGUMENT", () => defineActor({ name: "", state: () => ({}), methods: {} })],
+  ["INVALID_ARGUMENT", () => join(untyped({ machine: () => new Sum() }))],
   ["BUSY", (client) => client.queue(KEY, { maxBytes: 1 }).push(KEY)],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [NODE, NODE], allowedOrigins: ["http://a"] })],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [{ ...NODE, ulr: "" }] })],

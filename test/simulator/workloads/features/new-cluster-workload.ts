@@ -1,19 +1,29 @@
 /**
- * Programs that start a separate cluster of one node and a directory service. Checks that its data survives a restart.
+ * Programs that start a separate cluster of one node and a directory service. Checks that its data survives a restart,
+ * also if its `StateMachine` fails to write snapshots.
  */
 
 import { bootstrap, join } from "../../../../src/join/index.ts";
+import { hasCode } from "../../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import { ActorSystem } from "../../../../src/transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../../../src/transport/protocol/directory.ts";
 import { createNodeSecurity } from "../../cluster/secrets.ts";
 import { getUrl } from "../../cluster/settings.ts";
 import type { Worker } from "../../workload.ts";
+import { addToSum, Sum } from "./counter-workload.ts";
 import type { CreateFeatureWorkload } from "./feature.ts";
 
 const FIRST_PORT = 8_000;
 const FIRST_VALUE_LENGTH = 300_000;
 const CLAIM_TIMEOUT_MS = 500;
+
+/** Has two mistakes: its method `snapshot` is asynchronous, and fails. */
+class SumWithoutSnapshots extends Sum {
+  override snapshot(): never {
+    return Promise.reject(new Error("no snapshot")) as never;
+  }
+}
 
 export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
   let port = FIRST_PORT;
@@ -26,6 +36,7 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
   const getOptions = ({ process }: Worker) => ({
     id: "own",
     dataDir: "/data",
+    machine: () => new Sum(),
     config: {
       cluster: `own-${port}`,
       nodes: [{ id: "own", url: getUrl(process.name, port++) }],
@@ -57,6 +68,16 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
     }
   };
 
+  /** A backup needs a snapshot, so it has to fail with the error of the machine. */
+  const failToBackUp = async (client: Worker["client"]): Promise<void> => {
+    try {
+      await client.cluster.backup()[Symbol.asyncIterator]().next();
+      report("backup-exact", "a backup starts although the state machine has written no snapshot");
+    } catch (error) {
+      if (!hasCode(error, "MACHINE_FAILED")) throw error;
+    }
+  };
+
   const restart = async (worker: Worker): Promise<void> => {
     const value = `${port}`.padEnd(port === FIRST_PORT ? FIRST_VALUE_LENGTH : 0);
     const first = getOptions(worker);
@@ -66,10 +87,11 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
       try {
         await act(node.client);
         const [entry, { waiting }] = [await node.client.get("key"), await node.client.queue("queue").getJobCounts()];
-        if (entry?.value !== value || waiting !== 1) {
+        const sum = await addToSum(node.client, 0);
+        if (entry?.value !== value || waiting !== 1 || sum !== 1) {
           report(
             "backup-exact",
-            `a cluster of one node has the value ${entry?.value.slice(0, 10)} and ${waiting} jobs`,
+            `a cluster of one node has the value ${entry?.value.slice(0, 10)}, ${waiting} jobs and the sum ${sum}`,
           );
         }
         if (!node.isLeader) report("status-exact", "the only node of a cluster answers, but does not lead");
@@ -77,7 +99,11 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
         await node.close();
       }
     };
-    await use(first, (client) => Promise.all([client.put("key", value), client.queue("queue").push(null)]));
+    await use(first, (client) =>
+      Promise.all([client.put("key", value), client.queue("queue").push(null), addToSum(client, 1)]),
+    );
+    const faulty = { ...first, machine: () => new SumWithoutSnapshots(), onEvent: () => {} };
+    if (worker.prng.chance(0.5)) await use(faulty, failToBackUp);
     await use(first, () => claimLeadership(first));
   };
 

@@ -194,7 +194,9 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
         await checkValue(`${value}`, "a new cluster was forced");
       } else {
         cluster.disks.clear();
-        const options = forbidding("restore-skipped", "although none has data");
+        // As in Kubernetes, the nodes can also have each other's URLs for joining.
+        const joinUrls = left === DISASTERS ? [] : Object.values(cluster.peers);
+        const options = { ...forbidding("restore-skipped", "although none has data"), joinUrls };
         const restorer = prng.pick(ids);
         for (const id of ids) await cluster.start(id, options, id === restorer || prng.chance(0.5) ? backup : null);
         await checkValue(saved, "a restore");
