@@ -38,6 +38,42 @@ test("no ordered job starts during a drain, and the drain ends without its clien
   assert.is(machine.command("continueDrain", { queue: "q", id }), null);
 });
 
+/** Each returns a step that moves the job "old" to a place that a drain has already passed. */
+const MOVES: Readonly<Record<string, (machine: TestQueues) => () => unknown>> = {
+  "gets a higher priority": (machine) => {
+    machine.pushWithPriority("old", 2);
+    return () => machine.command("changePriority", { queue: "q", id: "old", priority: 0 });
+  },
+  "gets a delay": (machine) => {
+    machine.pushWithPriority("old", 2);
+    return () => machine.command("changeDelay", { queue: "q", id: "old", delayMs: 60_000 });
+  },
+  "no longer waits for an earlier job": (machine) => {
+    for (const id of ["earlier", "old"]) machine.pushWith(id, { ordered: true });
+    const earlier = machine.takeReady("t");
+    return () => machine.ack(earlier);
+  },
+};
+
+for (const [change, prepare] of Object.entries(MOVES)) {
+  test(`a drain removes a job that ${change} during the drain`, () => {
+    const machine = new TestQueues(BATCH_SIZE);
+    const move = prepare(machine);
+    // The first command only skips the jobs of another group, in its search for the job "delayed".
+    for (const id of IDS) machine.pushWith(`other ${id}`, { group: "other", delayMs: 60_000 });
+    machine.pushWith("delayed", { delayMs: 120_000 });
+    const { id } = machine.command("drain", { queue: "q", states: OPEN, group: "" });
+    machine.command("remove", { queue: "q", id: "delayed" });
+    // The second command ends among these new jobs, and has removed nothing either.
+    for (const id of IDS) machine.pushWithPriority(id, 1);
+    machine.command("continueDrain", { queue: "q", id });
+    move();
+    machine.advance(0);
+    assert.equal(machine.command("continueDrain", { queue: "q", id }), { id, removed: 1, isDone: true });
+    assert.equal(machine.ids("waiting"), IDS);
+  });
+}
+
 test("jobs start while finished jobs are drained, and stay when they finish", () => {
   const machine = new TestQueues(BATCH_SIZE);
   for (const id of IDS) machine.push(id);

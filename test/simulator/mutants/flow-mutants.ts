@@ -171,7 +171,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      { file: "features/queue/machine/drain.ts", find: "if (isSelected && isOld)", replace: "if (isOld)" },
+      { file: "features/queue/machine/drain.ts", find: "isSelected && isOld ?", replace: "isOld ?" },
       { file: "features/queue/machine/queries.ts", find: "if (isByGroup && !isSelected) return;", replace: "" },
     ],
   },

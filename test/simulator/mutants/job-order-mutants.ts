@@ -55,7 +55,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     rule: "Jobs that are added during a drain stay.",
     ...GROUPS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/drain.ts", find: "if (isSelected && isOld)", replace: "if (isSelected)" }],
+    edits: [{ file: "features/queue/machine/drain.ts", find: "isSelected && isOld ?", replace: "isSelected ?" }],
   },
   {
     name: "job-starts-under-old-limits",

@@ -34,7 +34,7 @@ export const drainCommands = {
     if (state.drains.countOf(queue) >= MAX_DRAINS) throw full("calls of drain", { drains: MAX_DRAINS });
     const lastSerial = context.fencingToken();
     const selection = { lastSerial, group, states: DRAINED_STATES.filter((one) => given.includes(one)) };
-    const start = { index: 0, cursor: null, removed: 0, removedBefore: 0, isDone: false };
+    const start = { index: 0, cursor: null, removed: 0, mustRepeat: false, isDone: false };
     return answer(state, queue, { id: `${lastSerial}`, ...selection, ...start }, context);
   },
 
@@ -74,18 +74,20 @@ function save(state: State, queue: string, drain: DrainRow, context: Context): v
 /** Removes jobs up to the limits of one command. Returns the next row of the drain. */
 function removeBatch(state: State, queue: string, drain: DrainRow, context: Context): DrainRow {
   const { states, group, lastSerial } = drain;
-  let { index, cursor, removed, removedBefore } = drain;
+  let { index, cursor, removed, mustRepeat } = drain;
   for (let visits = 0; ; [index, cursor] = [index + 1, null]) {
     if (index === states.length) {
-      // Repeats until a pass removes nothing, because a job can move into a list that the pass has already visited.
-      if (removed === removedBefore) return { ...drain, removed, isDone: true };
-      [index, removedBefore] = [0, removed];
+      if (!mustRepeat) return { ...drain, removed, isDone: true };
+      [index, mustRepeat] = [0, false];
     }
     for (const [job, isSelected] of jobsAfter(state, { queue, state: states[index] as JobState, cursor, group })) {
       const isOld = (isFinished(job) ? positionOf(job) : job.serial) <= lastSerial;
-      if (isSelected && isOld) removed += removeWithDescendants(state, queue, job, context, true);
+      const count = isSelected && isOld ? removeWithDescendants(state, queue, job, context, true) : 0;
+      removed += count;
+      // A removal can move other jobs, such as a parent. For the moves of other commands, see `putOpenJob`.
+      mustRepeat ||= count > 0;
       const isFull = ++visits >= state.batchSize || state.isBatchFull;
-      if (isFull) return { ...drain, index, cursor: cursorOf(job), removed, removedBefore };
+      if (isFull) return { ...drain, index, cursor: cursorOf(job), removed, mustRepeat };
     }
   }
 }

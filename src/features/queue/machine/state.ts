@@ -144,8 +144,8 @@ export interface DrainRow extends Row {
   readonly index: number;
   readonly cursor: Cursor | null;
   readonly removed: number;
-  /** The value of `removed` when the drain most recently began with the first state. */
-  readonly removedBefore: number;
+  /** True if the drain needs another pass through its states, because a job might have moved behind the cursor. */
+  readonly mustRepeat: boolean;
   readonly isDone: boolean;
 }
 

@@ -85,7 +85,7 @@ function store(queue: QueueState, before: StoredJob | null, after: StoredJob | n
   const wasOpen = before !== null && !isFinished(before);
   if (after !== null && !isFinished(after)) {
     if (!wasOpen) state.history.freeId(name, after.id, before !== null, context);
-    state.jobs.put(name, after);
+    putOpenJob(queue, after);
   } else if (wasOpen) {
     state.jobs.delete(name, before.id);
     releaseLaterJobs(queue, before, context);
@@ -94,12 +94,23 @@ function store(queue: QueueState, before: StoredJob | null, after: StoredJob | n
   else if (before !== null) state.history.delete(name, before, context);
 }
 
+/** Stores a job that might have moved in its lists. Each drain that has to remove the job makes another pass. */
+function putOpenJob({ state, name, drains }: QueueState, job: OpenJob): void {
+  state.jobs.put(name, job);
+  if (drains === 0) return;
+  for (const drain of [...state.drains.valuesOf(name)]) {
+    const { lastSerial, states, group = groupOf(job) } = drain;
+    const isSelected = job.serial <= lastSerial && states.includes(stateOfAny(job)) && group === groupOf(job);
+    if (isSelected && !drain.mustRepeat) state.drains.put(name, { ...drain, mustRepeat: true });
+  }
+}
+
 /** Lets the jobs start that have waited for the end of a job: the next of its ordered group, and of its identity. */
 function releaseLaterJobs(queue: QueueState, ended: OpenJob, context: Context): void {
   const { name, state } = queue;
   for (const next of queue.firstJobsOf(ended)) {
     if (next.isBehind === undefined || queue.hasEarlierJob(next)) continue;
-    state.jobs.put(name, { ...next, isBehind: undefined });
+    putOpenJob(queue, { ...next, isBehind: undefined });
     updateGroup(queue, groupRow(queue, groupOf(next)), context);
   }
   const schedule = ended.options.schedule === undefined ? undefined : state.schedules.get(name, ended.options.schedule);
