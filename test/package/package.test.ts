@@ -43,7 +43,7 @@ const STATIC_IMPORT = /^(?:import|export) .*"(\..+)";$/gm;
 const SOURCE_COMMENT = /^\/\/ src\/(\S+)$/gm;
 
 const NODE_SOURCES = /^(raft\/(?!types)|server\/(?!directory|ui\/page)|storage\/(?!files))/;
-const MACHINE_SOURCES = /^features\/[^/]+\/machine\.ts$/;
+const MACHINE_SOURCES = /^features\/[^/]+\/(machine\/)?machine\.ts$/;
 const CLIENT_SOURCES = /^client\//;
 const LINK_SOURCES = /^transport\/link\/link\.ts$/;
 
