@@ -26,7 +26,7 @@ import { type ApplyTracer, CommandRunner } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
 import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
-import type { ChangeListener, RawMachine, SupportedMachine } from "./machine.ts";
+import type { ChangeListener, IdleWorkers, RawMachine, SupportedMachine } from "./machine.ts";
 import { newDiskQuota, StateQuota } from "./quota.ts";
 import {
   checkProtocolVersion,
@@ -104,6 +104,11 @@ export class ReplicatedState {
    */
   setTracer(tracer: ApplyTracer): void {
     this.#runner.tracer = tracer;
+  }
+
+  /** Passes the idle workers of this node to all later commands and queries. */
+  setIdleWorkers(idleWorkers: IdleWorkers): void {
+    this.#runner.idleWorkers = idleWorkers;
   }
 
   /** Sets the listener that receives the topic of every change. */
@@ -315,6 +320,7 @@ export class ReplicatedState {
       elapsedMs,
       nowMs: elapsedMs + ageMs,
       revokedSecrets: this.#revokedSecrets,
+      idleWorkers: this.#runner.idleWorkers,
       holes,
     };
     return this.#machine.query(query, time);

@@ -94,10 +94,8 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     take: {
       queue: "q",
       taker: "t",
-      client: "c",
       first: 0,
       count: 2,
-      wait: true,
       visibilityTimeoutMs: 100,
       maxAttempts: 1,
     },
@@ -155,7 +153,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     deduplication: job,
     add: { queue: "q", jobs: [{ ...entry, ...ENTRY_OPTIONS }] },
     claim: { queue: "q", taker: "c", labels: ["l"], visibilityTimeoutMs: 100, processedBy: "w", rateLimit, at: 1 },
-    awaitJob: { queue: "q", taker: "w", client: "c" },
+    available: { queue: "q" },
     throttle: { queue: "q", durationMs: 1 },
     changeLimits: { queue: "q", limits: {} },
     announce: { queue: "q", text: "text" },
@@ -183,7 +181,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  ...["take.client", "take.first", "take.count", "take.maxAttempts"],
+  ...["take.first", "take.count", "take.maxAttempts"],
   "release.slots.0.kept",
   "keepCall.call.root",
   ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
@@ -286,7 +284,6 @@ test("the job of a schedule with the longest id can be acknowledged", () => {
   const { jobs } = machine.command("take", {
     queue: "q",
     taker: "t",
-    wait: false,
     visibilityTimeoutMs: 100,
     maxAttempts: 1,
   });

@@ -24,6 +24,8 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   readonly #machines: Machines;
   readonly #timers = new Map<string, { readonly id: string; readonly data: Uint8Array; readonly atMs: number }>();
   readonly #attached = new Map<string, { readonly lease: string; readonly data: Uint8Array }>();
+  /** Called for each queue that a command reports to the idle workers. */
+  protected onQueueChange: (queue: string) => void = () => {};
   #index = 1;
   nowMs = 0;
   quota = UNLIMITED;
@@ -159,6 +161,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       timers,
       quota: this.quota,
       attachments,
+      idleWorkers: { handleChange: (queue) => this.onQueueChange(queue), handleTake: () => {} },
     };
   }
 }

@@ -101,7 +101,7 @@ export const INVARIANTS = {
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
   "groups-fair":
     "A group with a job that may start waits for at most one turn of each other group. While memory is short, a child gives its turn to the oldest flow.",
-  "jobs-start": "If a job may start, a worker that asks gets a job, and one of the workers that wait is notified.",
+  "jobs-start": "If a job may start, a worker that asks gets a job, and so does a live worker that waits.",
   "flows-exact":
     "Jobs change their states as the guides say. A flow is added as a whole, and a parent runs after its children, with their results.",
   "flows-first":

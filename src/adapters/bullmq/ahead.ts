@@ -31,6 +31,10 @@ export class JobsAhead {
     this.#countBusy = countBusy;
   }
 
+  get freeSlots(): number {
+    return this.#slots - this.#countBusy();
+  }
+
   /** Says that the next token is a new one, even if a worker that was paused numbers its tokens from 0 again. */
   expectNewToken(): void {
     this.#lastNumber = -1;

@@ -4,17 +4,14 @@
  */
 
 import type { RateLimiterOptions } from "bullmq";
-import type { LeaseHandle } from "../../client/lease.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { Claimed, ClaimedJob, ClaimRequest } from "../../features/queue/machine/primitives/claim.ts";
 import { type JobRateLimit, type OfTakenJob, takerOf } from "../../features/queue/records.ts";
 import { toContinuation } from "../../features/queue/repetition.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
 import { RETURNED_MS, WAITS_FOR_COPY } from "../../features/queue/worker/take.ts";
-import { NO_MEMORY, WAITING_TTL_MS } from "../../features/queue/worker/taker.ts";
-import { joinNames } from "../../features/shared/checks.ts";
-import { translateRejection, translateRejections } from "../../features/shared/rejections.ts";
-import { nextChange } from "../../features/shared/watch-state.ts";
+import { NO_MEMORY } from "../../features/queue/worker/taker.ts";
+import { translateRejection } from "../../features/shared/rejections.ts";
 import { isDamagedPayload } from "../../platform/codec/payload.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
@@ -38,18 +35,16 @@ interface Request {
   reject(error: unknown): void;
 }
 
-/**
- * A taker that waits in the cluster. It stays there across BullMQ's calls, so that an idle worker sends no commands.
- */
-interface Watch {
+/** A wait at the leader. It stays open across BullMQ's calls, so that an idle worker sends no messages. */
+interface Wait {
   readonly taker: string;
   readonly ended: AbortController;
   /**
    * True while BullMQ waits. It stops without a sign, for example after `pause(true)` or a `getNextJob` without a job.
    */
   isAwaited?: boolean;
-  /** Set when a job is available. The next request then goes out in the name of this taker. */
-  lease?: LeaseHandle;
+  /** Set when jobs are available: the most to take. The next request then goes out in the name of this taker. */
+  share?: number;
   error?: unknown;
 }
 
@@ -82,7 +77,7 @@ export class Fetcher {
   readonly #ahead: JobsAhead;
   /** The number of requests without an answer. */
   #open = 0;
-  #watch: Watch | null = null;
+  #wait: Wait | null = null;
   /** Aborted by `interrupt`, and then replaced. */
   #interrupted = new AbortController();
 
@@ -121,20 +116,20 @@ export class Fetcher {
   /** Returns true when a job is probably available, and false after the time or at an interruption. */
   async wait(timeoutMs: number): Promise<boolean> {
     const { clock } = this.#link.queues.environment;
-    this.#watch ??= this.#startWatch();
-    const watch = this.#watch;
-    const { signal } = watch.ended;
-    watch.isAwaited = true;
+    this.#wait ??= this.#startWait();
+    const wait = this.#wait;
+    const { signal } = wait.ended;
+    wait.isAwaited = true;
     for (const untilMs = clock.nowMs() + timeoutMs; !signal.aborted && clock.nowMs() < untilMs; ) {
       await sleep(clock, isDateReplaced() ? FAKE_TIME_INTERVAL_MS : untilMs - clock.nowMs(), signal);
       if (!signal.aborted && isDateReplaced()) await this.#endFakeDelays();
     }
-    watch.isAwaited = false;
-    const hasJob = watch.lease !== undefined && watch === this.#watch;
+    wait.isAwaited = false;
+    const hasJob = wait.share !== undefined && wait === this.#wait;
     if (hasJob) this.#ahead.expectNewToken();
-    if (watch.error === undefined) return hasJob;
-    if (watch === this.#watch) this.#watch = null;
-    throw watch.error;
+    if (wait.error === undefined) return hasJob;
+    if (wait === this.#wait) this.#wait = null;
+    throw wait.error;
   }
 
   /**
@@ -146,37 +141,29 @@ export class Fetcher {
     this.#ahead.expectNewToken();
     this.#interrupted.abort();
     this.#interrupted = new AbortController();
-    this.#watch?.ended.abort();
-    void this.#watch?.lease?.release();
-    this.#watch = null;
+    this.#wait?.ended.abort();
+    if (this.#wait?.share !== undefined) this.#link.queues.waits.decline(this.#wait.taker);
+    this.#wait = null;
   }
 
-  #startWatch(): Watch {
+  #startWait(): Wait {
     const { queue, queues } = this.#link;
-    const { environment, leases, machine, openJobs } = queues;
-    const watch: Watch = { taker: environment.random.id(), ended: new AbortController() };
-    const { taker, ended } = watch;
-    const options = { ttlMs: Math.min(leases.defaultTtlMs, WAITING_TTL_MS), signal: ended.signal, wait: true };
-    const waiting = leases.acquire(options, async (lease, signal) => {
-      const revision = await translateRejections(
-        machine().awaitJob({ queue, taker, client: openJobs.clientId }, { lease, signal }),
-      );
-      if (revision !== null) await nextChange(machine(), joinNames(queue, taker), revision, signal);
-    });
-    waiting.then(
-      ({ lease }) => {
-        // Without an answer to its notification, the cluster would skip all workers of this client.
-        if (watch === this.#watch && !watch.isAwaited) this.#watch = null;
-        if (watch === this.#watch) watch.lease = lease;
-        else void lease.release();
+    const { environment, waits } = queues;
+    const wait: Wait = { taker: environment.random.id(), ended: new AbortController() };
+    const { taker, ended } = wait;
+    waits.wait({ queue, taker, count: Math.max(1, this.#ahead.freeSlots) }, ended.signal).then(
+      (share) => {
+        if (wait === this.#wait && !wait.isAwaited) this.#wait = null;
+        if (wait === this.#wait) wait.share = share;
+        else waits.decline(taker);
         ended.abort();
       },
       (error: unknown) => {
-        if (!ended.signal.aborted) watch.error = error;
+        if (!ended.signal.aborted) wait.error = error;
         ended.abort();
       },
     );
-    return watch;
+    return wait;
   }
 
   /** Answers requests, with as many commands as the size of the jobs requires. */
@@ -188,9 +175,10 @@ export class Fetcher {
       while (requests.length > 0) {
         const labels = requests.map(({ label }) => label);
         const filling = signal.aborted ? undefined : requests.findLast(({ fillsSlots }) => fillsSlots);
-        const ahead =
-          filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, MAX_TAKE_COUNT - labels.length);
-        const { jobs, hasMore, throttledMs } = await this.#claim([...labels, ...ahead], signal);
+        const { taker, share } = this.#nextTaker();
+        const room = Math.min(share, MAX_TAKE_COUNT) - labels.length;
+        const ahead = filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, room);
+        const { jobs, hasMore, throttledMs } = await this.#claim(taker, [...labels, ...ahead], signal);
         // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
         await new Promise<void>(this.#link.defer);
         for (const [i, request] of requests.splice(0, jobs.length).entries())
@@ -205,21 +193,28 @@ export class Fetcher {
     }
   }
 
-  async #claim(labels: readonly string[], signal: AbortSignal): Promise<Claimed> {
+  /** Returns the id for the next command, and the most jobs that it should take. Uses up a notification. */
+  #nextTaker(): { readonly taker: string; readonly share: number } {
+    const wait = this.#wait;
+    if (wait?.share === undefined)
+      return { taker: this.#link.queues.environment.random.id(), share: Number.POSITIVE_INFINITY };
+    this.#wait = null;
+    return { taker: wait.taker, share: wait.share };
+  }
+
+  async #claim(taker: string, labels: readonly string[], signal: AbortSignal): Promise<Claimed> {
     const { queue, queues } = this.#link;
     const { lockDuration, limiter, name } = this.#options;
-    const watch = this.#watch?.lease === undefined ? null : this.#watch;
-    if (watch !== null) this.#watch = null;
     const request: ClaimRequest = {
       queue,
-      taker: watch?.taker ?? queues.environment.random.id(),
+      taker,
       labels,
       visibilityTimeoutMs: toLockMs(lockDuration),
       processedBy: name ? String(name) : undefined,
       rateLimit: limiter ? toRateLimit(limiter) : undefined,
     };
     try {
-      const claimed = await this.#link.insist(async (machine) => {
+      return await this.#link.insist(async (machine) => {
         try {
           return await machine.claim({ ...request, at: programTimeMs() });
         } catch (error) {
@@ -234,12 +229,9 @@ export class Fetcher {
             });
         }
       }, signal);
-      watch?.lease?.forget();
-      return claimed;
     } catch (error) {
-      void watch?.lease?.release();
       // A request without an answer can have got jobs.
-      for (const i of labels.keys()) void queues.openJobs.leave({ queue, taker: takerOf(request.taker, i) });
+      for (const i of labels.keys()) void queues.openJobs.leave({ queue, taker: takerOf(taker, i) });
       throw error;
     }
   }

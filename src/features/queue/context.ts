@@ -1,7 +1,7 @@
 /** The parts of a client that the code in `caller` and `worker` uses. */
 
-import type { Leases } from "../../client/leases.ts";
 import type { ClientOf } from "../../client/machine-client.ts";
+import type { Waits } from "../../client/waits.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Reloads } from "../reloads.ts";
@@ -29,7 +29,7 @@ export interface QueueClientOptions {
   /** Set only if processes share a node. */
   readonly reloads?: Reloads | undefined;
   readonly environment: ClientEnvironment;
-  readonly leases: Pick<Leases, "acquire" | "defaultTtlMs">;
+  readonly waits: Pick<Waits, "wait" | "decline">;
   readonly openJobs: OpenJobs;
   readonly callOrder: CallOrder;
   readonly jobWatches: JobWatches;

@@ -98,8 +98,6 @@ export type QueueChange =
     }
   /** On the topic with the queue's name. */
   | { readonly type: "notice"; readonly notice: Notice }
-  /** On the topic of a taker that waits (see `OfTaker`): a job can be taken. */
-  | { readonly type: "available" }
   /** On `CANCEL_TOPIC`: the attempt with this fencing token has to stop. */
   | { readonly type: "cancel"; readonly token: number };
 

@@ -26,6 +26,7 @@ export class CommandEffects implements CommandContext {
   readonly caller: string | null;
   readonly revokedSecrets: ReadonlySet<string> | undefined;
   readonly traceparent: string | undefined;
+  readonly idleWorkers: ApplyContext["idleWorkers"];
   readonly loggedAt: number;
   readonly elapsedMs: number;
   readonly revision: number;
@@ -59,6 +60,7 @@ export class CommandEffects implements CommandContext {
     this.caller = context.caller;
     this.revokedSecrets = context.revokedSecrets;
     this.traceparent = context.traceparent;
+    this.idleWorkers = context.idleWorkers;
     this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;
     this.serial = serial;

@@ -1,7 +1,7 @@
 /** The contexts that commands and queries receive. */
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
-import type { TimerOptions } from "../machine.ts";
+import type { ApplyContext, QueryTime, TimerOptions } from "../machine.ts";
 import type { MachineWarning } from "../warnings.ts";
 
 /** The third argument of every command: time, changes, timers and leases. It is the same on every node. */
@@ -32,6 +32,8 @@ export interface CommandContext<Change = unknown> {
   emit(change: Change, topic?: string): void;
   /** Lets the leader report a problem that no caller learns of, if the command succeeds. The state does not change. */
   warn(warning: MachineWarning): void;
+  /** See `IdleWorkers`. A report does no harm if the command fails afterwards. */
+  readonly idleWorkers: ApplyContext["idleWorkers"];
   /**
    * Runs a command of this machine once, after `delayMs`. Replaces a timer with the same id. Changes of the leader,
    * restarts and downtime do not extend the delay. If the timer's command throws, it is not repeated.
@@ -83,6 +85,8 @@ export interface CommandContext<Change = unknown> {
 export interface QueryContext {
   /** The present time on the scale of `elapsedMs`. Use it only for display, because it differs between nodes. */
   readonly nowMs: number;
+  /** See `IdleWorkers`. */
+  readonly idleWorkers: QueryTime["idleWorkers"];
   /** The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** The revision of the latest change. Subscribe from `revision + 1` to receive all later changes. */

@@ -40,15 +40,18 @@ async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
   const calls: string[] = [];
   const queues = queuesByClient.get(client) as QueueClientOptions;
   const hooks = new Map<string, Hook>();
-  const methods = Object.entries(queues.machine()).map(([name, call]) => [
-    name,
-    (...args: never[]) => {
-      const [hook, send] = [hooks.get(name), () => (call as (...args: never[]) => Promise<unknown>)(...args)];
-      calls.push(name);
-      return hook === undefined ? send() : hook(send);
-    },
-  ]);
+  const methods = Object.entries({ ...queues.machine(), wait: queues.waits.wait.bind(queues.waits) }).map(
+    ([name, call]) => [
+      name,
+      (...args: never[]) => {
+        const [hook, send] = [hooks.get(name), () => (call as (...args: never[]) => Promise<unknown>)(...args)];
+        calls.push(name);
+        return hook === undefined ? send() : hook(send);
+      },
+    ],
+  );
   queues.machine = () => Object.fromEntries(methods);
+  queues.waits.wait = Object.fromEntries(methods).wait;
   const backend = createBackend(client);
   const opened: { close(force: boolean): Promise<void> }[] = [];
   const open = <T extends (typeof opened)[number]>(one: T): T => opened[opened.push(one) - 1] as T;
@@ -75,11 +78,11 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   const waited = Promise.withResolvers<void>();
   let waits = 0;
   backend.waitForJob = (seconds) => {
-    if (calls.includes("changes") && ++waits === 20) waited.resolve();
+    if (calls.includes("wait") && ++waits === 20) waited.resolve();
     return waitForJob(seconds);
   };
   await waited.promise;
-  assert.equal(calls, ["claim", "awaitJob", "changes"]);
+  assert.equal(calls, ["claim", "wait"]);
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
 
@@ -87,7 +90,7 @@ test("a worker that has stopped waiting does not keep the other workers of its p
   await using system = await start();
   const { queue, work, calls } = system;
   const waiting = (count: number) =>
-    eventually("the wait", () => calls.filter((name) => name === "changes").length === count);
+    eventually("the wait", () => calls.filter((name) => name === "wait").length === count);
   const manual = work(null, { drainDelay: 0.001 });
   for (const token of ["finds none", "waits in vain"]) await manual.getNextJob(token);
   await waiting(1);
@@ -183,7 +186,7 @@ test("a worker pauses after a wait that fails for good, instead of reporting the
   const { work, hooks } = system;
   const backend = work(null).getBackend();
   const refusal = Promise.withResolvers<void>();
-  hooks.set("awaitJob", async () => {
+  hooks.set("wait", async () => {
     refusal.resolve();
     throw new ConclaveError("FORBIDDEN", "The secret was revoked.");
   });

@@ -4,7 +4,6 @@
 
 import * as assert from "uvu/assert";
 import type { AssignedJob, JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
-import { joinNames } from "../../../src/features/shared/checks.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
@@ -24,11 +23,6 @@ class Groups extends TestQueues {
 
   setGroupLimits(group: string, limits: JobLimits): void {
     this.command("setGroupLimits", { queue: "q", group, limits });
-  }
-
-  /** Returns how often a taker was notified. */
-  notifications(taker: string): number {
-    return this.changes(joinNames("q", taker)).length;
   }
 }
 
@@ -64,11 +58,12 @@ test("a group at its concurrency holds up no other, and goes on however its atte
       machine.setLimits(limits);
       machine.add("a1 a2");
       const first = machine.takeReady("1");
-      assert.equal([machine.take("idle"), machine.notifications("idle")], [null, 0]);
+      assert.equal([machine.take("idle"), machine.offeredJobs()], [null, 0]);
       assert.is(machine.job("a2")?.waitingFor, "group" in limits ? "group-concurrency" : "queue-concurrency");
       end(machine, first);
+      assert.is(machine.offeredJobs(), 1, name);
       const { id, attempt } = machine.takeReady("idle");
-      assert.equal([machine.notifications("idle"), id, attempt], [1, "a2", 1], name);
+      assert.equal([id, attempt], ["a2", 1], name);
     }
   }
 });
@@ -119,8 +114,9 @@ for (const owner of ["queue", "group"] as const) {
     machine.add("a2");
     machine.advance(500);
     assert.equal([machine.take("idle"), machine.job("a2")?.waitingFor], [null, `${owner}-rate-limit`]);
+    assert.is(machine.offeredJobs(), 0);
     machine.advance(1);
-    assert.equal([machine.notifications("idle"), machine.job("a2")?.waitingFor], [1, "worker"]);
+    assert.equal([machine.offeredJobs(), machine.job("a2")?.waitingFor], [1, "worker"]);
     assert.is(machine.takeReady("idle").attempt, 1);
   });
 }
@@ -133,10 +129,10 @@ test("limits that change apply at once to more groups than one command updates",
   assert.is(machine.take("idle"), null);
   machine.advance(0);
   assert.is(machine.take("idle"), null);
-  const before = machine.notifications("idle");
+  assert.is(machine.offeredJobs(), 0);
   machine.setLimits({});
   machine.advance(0);
-  assert.equal([machine.notifications("idle"), machine.runAll().length], [before + 1, groups.length]);
+  assert.equal([machine.offeredJobs(), machine.runAll().length], [groups.length, groups.length]);
 });
 
 test("an empty group takes no memory once its starts have expired, and all delayed jobs have one timer", () => {

@@ -133,7 +133,7 @@ test("after any additions and removals, waiting jobs are listed and taken by pri
       const expected = sorted.filter((id) => !removed.includes(id));
       assert.equal(machine.ids("waiting", 3), expected);
       for (const id of expected) assert.is(machine.takeReady(id).id, id);
-      assert.equal([machine.take("last", false), machine.ids("active", 2).sort()], [null, expected.sort()]);
+      assert.equal([machine.take("last"), machine.ids("active", 2).sort()], [null, expected.sort()]);
     }),
     { numRuns: runs(20) },
   );

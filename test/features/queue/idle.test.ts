@@ -1,35 +1,34 @@
 /** Workers that wait for a job, beside others that have died or do not answer. */
 
 import * as assert from "uvu/assert";
-import { MAX_ANSWER_MS } from "../../../src/features/queue/machine/idle.ts";
-import { queues } from "../../../src/features/queue/machine/machine.ts";
-import { joinNames } from "../../../src/features/shared/checks.ts";
+import { type QueueClientOptions, queuesByClient } from "../../../src/features/queue/context.ts";
 import type { Client } from "../../../src/index.ts";
+import { MAX_ANSWER_MS } from "../../../src/server/requests/waits.ts";
+import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { isolate, withClients } from "../clients.ts";
+import { countEntries, isolate, withClients } from "../clients.ts";
 
-const test = virtualSuite("queue: idle takers");
+const test = virtualSuite("queue: idle workers");
 
 const untilIdle = (client: Client, count: number): Promise<unknown> =>
   eventually(`${count} idle workers`, async () => (await client.queue("q").status()).idleWorkers === count);
 
-/** Adds takers that do not answer. Returns a function that asks for a job with one of them. */
-async function addSilent(client: Client, clients: number, takersPerClient: number) {
-  const lease = await client.lease({ ttlMs: 3_600_000 });
-  const take = (i: number) => {
-    const request = {
-      queue: "q",
-      taker: `${i}`,
-      client: `${i % clients}`,
-      visibilityTimeoutMs: 60_000,
-      maxAttempts: 1,
-    };
-    return client.machine(queues).take({ ...request, wait: true }, { lease });
-  };
-  await Promise.all(Array.from({ length: clients * takersPerClient }, (_, i) => take(i)));
-  return take;
+const waitsOf = (client: Client) => (queuesByClient.get(client) as QueueClientOptions).waits;
+
+/** Waits for a job without taking it. Resolves when the leader notifies this taker, or the client closes. */
+const waitSilently = (client: Client, taker: string): Promise<unknown> =>
+  waitsOf(client)
+    .wait({ queue: "q", taker, count: 1 }, new AbortController().signal)
+    .catch(() => {});
+
+/** Connects clients that do not answer, each with two waits. */
+async function addSilent(cluster: TestCluster, count: number): Promise<void> {
+  for (let i = 0; i < count; i++) {
+    const client = await cluster.connect();
+    for (const taker of ["a", "b"]) void waitSilently(client, `${taker} ${i}`);
+  }
 }
 
 /** Adds jobs, and returns the time until all are completed. */
@@ -64,26 +63,103 @@ for (const fault of ["killed", "cut off"]) {
 
 test("30 clients that do not answer delay a job by a few timeouts, also after a change of leader", () =>
   withClients(async ([client], cluster) => {
-    await addSilent(client, 30, 2);
+    await addSilent(cluster, 30);
+    cluster.kill((await cluster.leader()).id);
+    await untilIdle(client, 30);
     await using _worker = client.queue("q").work(() => {});
     await untilIdle(client, 31);
-    cluster.kill((await cluster.leader()).id);
-    await client.put("the next leader", "answers");
     assert.ok((await runJobs(client, 1)) < 7 * MAX_ANSWER_MS);
   }));
 
-test("a taker that answers late still gets the job, and the other takers of its client are notified again", () =>
-  withClients(async ([client]) => {
-    const take = await addSilent(client, 1, 2);
-    const { revision } = await take(1);
-    await client.queue("q").push("first");
-    await sleep(2 * MAX_ANSWER_MS);
-    await client.queue("q").push("second");
-    assert.is((await take(0)).jobs[0]?.attempt, 1);
-    for await (const _ of client.machine(queues).changes({ topic: joinNames("q", "1"), fromRevision: revision + 1 })) {
-      break;
-    }
-    assert.is((await take(1)).jobs[0]?.attempt, 1);
+test("a client that does not answer delays only one job, however many of its workers wait", () =>
+  withClients(async ([client, frozen]) => {
+    for (let i = 0; i < 20; i++) void waitSilently(frozen, `${i}`);
+    await untilIdle(client, 1);
+    await using _worker = client.queue("q").work(() => {});
+    await untilIdle(client, 2);
+    assert.ok((await runJobs(client, 1)) < 2 * MAX_ANSWER_MS);
+    for (let i = 0; i < 3; i++) assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS / 2);
   }));
+
+for (const [what, leave] of [
+  ["declines", (client: Client) => waitsOf(client).decline("t")],
+  ["closes its client", (client: Client) => client.close()],
+] as const) {
+  test(`if a notified worker ${what}, the next worker is notified at once`, () =>
+    withClients(async ([client, other]) => {
+      void waitSilently(other, "t").then(() => leave(other));
+      await untilIdle(client, 1);
+      await using _worker = client.queue("q").work(() => {});
+      await untilIdle(client, 2);
+      assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS / 2);
+    }));
+}
+
+test("a worker that is busy with its job does not delay the next job", () =>
+  withClients(async ([client, busy]) => {
+    const taken = busy.queue("q").take();
+    await untilIdle(client, 1);
+    await using _worker = client.queue("q").work(() => {});
+    await untilIdle(client, 2);
+    await Promise.all([client.queue("q").push(null), taken]);
+    assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS / 2);
+  }));
+
+test("idle clients get jobs in turn, however many workers each has, and each job wakes only one of them", () =>
+  withClients(async (clients, cluster) => {
+    const order: number[] = [];
+    for (const [i, client] of clients.entries()) {
+      // Workers with different options do not share their waits.
+      for (let n = i; n < 3; n++) client.queue("q", { maxAttempts: 2 + n }).work(() => void order.push(i));
+      await untilIdle(client, i + 1);
+    }
+    for (let i = 0; i < 9; i++) assert.is(await countEntries(cluster, () => runJobs(clients[0], 1)), 3);
+    assert.equal(order, [0, 1, 2, 0, 1, 2, 0, 1, 2]);
+  }));
+
+test("a worker whose request waits for its commit is not replaced", () =>
+  withClients(async ([client, slow, next], cluster) => {
+    await slow.queue("q").resume(); // Opens the session.
+    const { id: leader } = await cluster.leader();
+    const taken = waitSilently(slow, "t").then(() => {
+      cluster.partition(
+        [leader, "client"],
+        cluster.ids.filter((id) => id !== leader),
+      );
+      return queuesByClient.get(slow)?.machine().take({ queue: "q", taker: "t", visibilityTimeoutMs: 60_000 });
+    });
+    await untilIdle(client, 1);
+    const replaced = waitSilently(next, "next").then(() => "replaced");
+    await untilIdle(client, 2);
+    await client.queue("q").push(null);
+    assert.is(await Promise.race([replaced, sleep(MAX_ANSWER_MS + 20)]), undefined);
+    cluster.heal();
+    assert.is((await taken)?.jobs.length, 1);
+  }));
+
+for (const fault of ["is killed", "is cut off", "steps down"]) {
+  test(`an idle worker moves to the next leader without a delay if its leader ${fault}`, () =>
+    withClients(async ([client, other], cluster) => {
+      await using _worker = other.queue("q").work(() => {});
+      await untilIdle(client, 1);
+      const { id } = await cluster.leader();
+      if (fault === "is killed") cluster.kill(id);
+      else if (fault === "is cut off") isolate(cluster, id);
+      else await client.cluster.transferLeadership();
+      await client.put("the next leader", "answers");
+      assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS);
+      cluster.heal();
+    }));
+}
+
+test("workers for whose waits the leader has no room still get their jobs", async () => {
+  await using cluster = await testCluster({ nodes: 1, config: { limits: { maxWatches: 4 } } });
+  const queues = Array.from({ length: 8 }, (_, i) => cluster.client.queue(`${i}`));
+  const taken = queues.map((queue) => queue.take());
+  await sleep(100);
+  assert.is((await queues[7]?.status())?.idleWorkers, 0);
+  await queues[7]?.push("last");
+  assert.is((await Promise.race(taken)).data, "last");
+});
 
 test.run();

@@ -153,7 +153,6 @@ test("a machine that restarts after each command equals one that does not, and b
       }
       machine.command("setLimits", { queue: "q", limits: {} });
       for (const group of ["x", "y"]) machine.command("setGroupLimits", { queue: "q", group, limits: {} });
-      for (const taker of ["1", "2", "3"]) machine.endLease(taker);
       machine.advance(2_000);
       machine.runAll();
       machine.advance(15 * 24 * 3_600_000);

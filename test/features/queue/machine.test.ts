@@ -5,7 +5,6 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
-import { joinNames } from "../../../src/features/shared/checks.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
 
@@ -23,7 +22,7 @@ test("each job goes to one taker, in order, and leaves the queue when it is ackn
     jobs.map(({ token }) => token),
     jobs.map(({ token }) => token).toSorted((a, b) => a - b),
   );
-  assert.is(machine.take("4", false), null);
+  assert.is(machine.take("4"), null);
   assert.equal(machine.counts(), { ...EMPTY, active: 3 });
   for (const job of jobs) assert.ok(machine.ack(job));
   assert.equal(machine.counts(), EMPTY);
@@ -38,7 +37,7 @@ test("a job that is not acknowledged in time can be taken again, and its first t
   machine.advance(VISIBILITY_TIMEOUT_MS - 1);
   assert.ok(machine.extend(first));
   machine.advance(VISIBILITY_TIMEOUT_MS - 1);
-  assert.is(machine.take("2", false), null);
+  assert.is(machine.take("2"), null);
   machine.advance(1);
   const second = machine.takeReady("2");
   assert.is(second.attempt, 2);
@@ -98,12 +97,12 @@ test("a delayed job is ready after its delay, however long that is", () => {
   machine.push("late", 3_600_000);
   assert.equal(machine.counts(), { ...EMPTY, delayed: 2 });
   machine.advance(99);
-  assert.is(machine.take("1", false), null);
+  assert.is(machine.take("1"), null);
   machine.advance(1);
   const soon = machine.takeReady("1");
   machine.nack(soon, 50);
   machine.advance(49);
-  assert.is(machine.take("1", false), null);
+  assert.is(machine.take("1"), null);
   machine.advance(1);
   assert.is(machine.takeReady("1").attempt, 2);
   machine.advance(3_600_000 - 151);
@@ -159,46 +158,19 @@ test("takers get no jobs from a paused queue, and those that wait get them when 
   setPaused(true);
   assert.ok(machine.ack(taken));
   assert.ok(machine.query("status", { queue: "q" }).isPaused, "also when it is empty");
-  machine.take("2");
-  machine.take("3");
   for (const id of ["b", "c", "d"]) machine.push(id);
-  assert.equal(machine.counts(), { ...EMPTY, waiting: 3, idle: 2 });
+  assert.equal(machine.counts(), { ...EMPTY, waiting: 3 });
+  assert.equal([machine.take("2"), machine.offeredJobs()], [null, 0]);
   setPaused(false);
+  assert.is(machine.offeredJobs(), 3);
   assert.equal([machine.takeReady("2").id, machine.takeReady("3").id], ["b", "c"]);
-  assert.equal(machine.changes(joinNames("q", "3")), [{ type: "available" }]);
   assert.is(machine.takeReady("4").id, "d");
 });
 
-test("takers that find no job wait, and are notified of jobs in the order of their requests", () => {
+test("a request that finds no job leaves nothing in the state", () => {
   const machine = new TestQueues();
-  for (const taker of ["1", "2", "3", "4"]) assert.is(machine.take(taker), null);
-  assert.equal(machine.counts(), { ...EMPTY, idle: 4 });
-  assert.ok(machine.command("leave", { queue: "q", taker: "1" }));
-  assert.not(machine.command("leave", { queue: "q", taker: "1" }));
-  assert.equal([machine.attachments, machine.timers], [3, 0]);
-  machine.push("a");
-  const given = machine.takeReady("2");
-  assert.is(given.id, "a");
-  assert.equal(machine.changes(joinNames("q", "2")), [{ type: "available" }]);
-  assert.equal(machine.changes(joinNames("q", "3")), []);
-  machine.endLease("2"); // A job that was fetched has a deadline instead.
-  machine.endLease("4");
-  assert.equal(machine.counts(), { ...EMPTY, active: 1, idle: 1 });
-  // A returned job is given to the next waiting taker.
-  machine.nack(given);
-  assert.is(machine.takeReady("3").attempt, 2);
-});
-
-test("a job for a waiting taker that has died soon goes to the next one, and the attempt does not count", () => {
-  const machine = new TestQueues();
-  assert.is(machine.take("dead"), null);
-  assert.is(machine.take("next"), null);
-  machine.push("a");
-  assert.equal(machine.changes(joinNames("q", "next")), []);
-  machine.endLease("dead");
-  assert.equal(machine.changes(joinNames("q", "next")), [{ type: "available" }]);
-  assert.is(machine.takeReady("next").attempt, 1);
-  assert.equal([machine.attachments, machine.timers], [0, 1]);
+  const { content } = machine;
+  assert.equal([machine.take("1"), machine.content], [null, content]);
 });
 
 test("a repeated command, whose answer was lost, has the same result", () => {
@@ -213,15 +185,12 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   assert.ok(machine.ack(job));
   assert.ok(machine.ack(job));
   assert.not(machine.command("ack", { ...machine.taken(job), token: job.token + 1 }));
-  assert.is(machine.take("2"), null);
-  assert.is(machine.take("2"), null);
-  assert.equal(machine.counts(), { ...EMPTY, idle: 1 });
 });
 
 test("a request for several jobs gets the same ones when it is repeated, and only one that is large", () => {
   const machine = new TestQueues();
   const take = (first: number): string[] => {
-    const request = { queue: "q", taker: "t", first, count: 2, wait: false, ...TAKE_OPTIONS };
+    const request = { queue: "q", taker: "t", first, count: 2, ...TAKE_OPTIONS };
     return machine.command("take", request).jobs.map(({ id }) => id);
   };
   for (const id of ["a", "b"]) machine.push(id);
@@ -292,12 +261,10 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(push("e", small, { maxItems: 0 }), /INVALID_ARGUMENT/);
   assert.throws(push("", small), /INVALID_ARGUMENT/);
   assert.throws(push("e", [1] as unknown as Uint8Array), /INVALID_ARGUMENT/);
-  const take = { queue: "q", taker: "t", wait: true, ...TAKE_OPTIONS };
+  const take = { queue: "q", taker: "t", ...TAKE_OPTIONS };
   assert.throws(() => machine.command("take", { ...take, visibilityTimeoutMs: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.command("take", { ...take, maxAttempts: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.ids("failed", 0), /INVALID_ARGUMENT/);
-  for (let i = 0; i < 10_000; i++) machine.take(`${i}`, true, "other");
-  assert.throws(() => machine.take("one more", true, "other"), /BUSY/);
 });
 
 test("after random commands, each job is in one state, and ends acknowledged once or failed", () => {
@@ -331,13 +298,13 @@ test("after random commands, each job is in one state, and ends acknowledged onc
         }
         if (step === 2 && job !== undefined) ack(job);
         if (step === 3 && job !== undefined) machine.nack(job, ms % 3);
-        if (step === 4) machine.giveBack(taker) || machine.command("leave", { queue: "q", taker });
+        if (step === 4) machine.giveBack(taker);
         if (step === 5) machine.advance(ms);
         const counts = machine.counts();
         assert.is(counts.waiting + counts.delayed + counts.active + counts.failed, pushed.size - acked.size);
       }
       machine.advance(10_000);
-      for (let job = machine.take("last", false); job !== null; job = machine.take("last", false)) {
+      for (let job = machine.take("last"); job !== null; job = machine.take("last")) {
         assigned.set(job.id, job.token);
         ack(job);
       }

@@ -20,9 +20,9 @@ test("while many delays end, no job starts, and no new job gets between the dela
   machine.advance(100, 1);
   assert.ok(machine.counts().waiting > 0 && machine.counts().delayed > 0, "the work takes several commands");
   machine.pushWithPriority("new", 1);
-  assert.is(machine.take("t"), null);
+  assert.equal([machine.take("t"), machine.offeredJobs()], [null, 0]);
   machine.advance(0);
-  assert.equal(machine.changes("q\0t"), [{ type: "available" }]);
+  assert.is(machine.offeredJobs(), IDS.length + 1);
   assert.equal(machine.runAll(), ["l", ...IDS.slice(0, -1), "new"]);
 });
 
@@ -117,7 +117,7 @@ test("groups with flows take turns until the results of children need much room,
   for (const group of "abcd") machine.pushFlow(group, [`${group}1`, `${group}2`], { group });
   for (const id of ["x", "y"]) machine.push(id);
   const started: string[] = [];
-  for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
+  for (let job = machine.take("t"); job !== null; job = machine.take("t")) {
     started.push(job.id);
     machine.ack(job, new Uint8Array(10_000));
   }
@@ -137,9 +137,9 @@ test("a pause ends by itself, is never shortened, and holds up only its group", 
   pause({ durationMs: 100 });
   assert.is(machine.query("status", { queue: "q" }).resumesAt, machine.timeMs + 100);
   machine.advance(99);
-  assert.equal(machine.changes("q\0t"), []);
+  assert.is(machine.offeredJobs(), 0);
   machine.advance(1);
-  assert.equal([machine.changes("q\0t").length, machine.runAll()], [1, ["a"]]);
+  assert.equal([machine.offeredJobs(), machine.runAll()], [1, ["a"]]);
   pause({ durationMs: Number.MAX_SAFE_INTEGER });
   pause({});
   pause({ durationMs: 100 });

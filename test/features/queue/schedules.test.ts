@@ -130,7 +130,7 @@ test("a schedule can catch up on the times that have passed", () => {
   machine.schedule(START_MS + MINUTE_MS, { missed: "all" });
   machine.pass(3 * MINUTE_MS + 100);
   const ids: string[] = [];
-  for (let job = machine.take("t", false); job !== null; job = machine.take("t", false)) {
+  for (let job = machine.take("t"); job !== null; job = machine.take("t")) {
     ids.push(job.id);
     machine.continueSchedule(job.schedule?.lastMs ?? 0, (job.schedule?.afterMs ?? 0) + MINUTE_MS);
     machine.ack(job);
@@ -172,7 +172,6 @@ test("a taker whose job was skipped before it could fetch it keeps its next job 
   assert.not(machine.continueSchedule(firstMs, firstMs + 60 * MINUTE_MS));
   machine.push("a");
   const job = machine.take("next");
-  machine.endLease("next");
   assert.ok(job !== null && machine.ack(job));
 });
 
@@ -215,7 +214,7 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
         }
       };
       const take = (which: number, survives: boolean): void => {
-        const job = machine.take(`taker ${which}`, false);
+        const job = machine.take(`taker ${which}`);
         if (job === null) return;
         assert.is(seen.get(job.id) ?? job.serial, job.serial, `${job.id} is added again`);
         seen.set(job.id, job.serial);

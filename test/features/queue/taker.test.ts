@@ -20,7 +20,6 @@ const numbers = (length: number) => Array.from({ length }, (_, data) => ({ data 
 
 test("a job that waits costs one commit beside its push, which the jobs that end together share", () =>
   withClients(async ([a], cluster) => {
-    await (await a.lease({ ttlMs: 5_000 })).release(); // Opens the lease of the workers.
     for (const concurrency of [1, 10]) {
       const queue = a.queue(`${concurrency}`);
       await queue.pushBulk(numbers(20));

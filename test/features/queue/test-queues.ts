@@ -18,10 +18,17 @@ export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
 export class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {
   /** By the token of the job that each has taken. */
   readonly #takers = new Map<number, string>();
+  readonly #reported = new Set<string>();
 
   /** @param batchSize a small size makes small queues need several commands */
   constructor(batchSize?: number) {
     super(batchSize === undefined ? queues : { ...queues, state: () => new State(batchSize) });
+    this.onQueueChange = (queue) => this.#reported.add(queue);
+  }
+
+  /** Returns the number of jobs for which a leader would notify idle workers, after the commands since the last call. */
+  offeredJobs(): number {
+    return this.#reported.delete("q") ? this.query("available", { queue: "q" }) : 0;
   }
 
   /** Returns all transitions of the queue "q" so far, each as its type and the id of its job. */
@@ -59,28 +66,27 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     this.pushWith(id, { priority, delayMs });
   }
 
-  /** Each taker has a lease with its name. */
-  take(taker: string, wait = true, queue = "q"): AssignedJob | null {
-    return this.#remember(taker, this.command("take", { queue, taker, wait, ...TAKE_OPTIONS }, taker).jobs[0] ?? null);
+  take(taker: string, queue = "q"): AssignedJob | null {
+    return this.#remember(taker, this.command("take", { queue, taker, ...TAKE_OPTIONS }).jobs[0] ?? null);
   }
 
   /** Takes a job that waits. */
   takeReady(taker: string): AssignedJob {
-    const job = this.take(taker, false);
+    const job = this.take(taker);
     if (job === null) throw new Error("no job waits");
     return job;
   }
 
   /** Takes all jobs that may start, each with a taker of its own. */
   takeAll(): AssignedJob[] {
-    const job = this.take(`taker ${this.#takers.size}`, false);
+    const job = this.take(`taker ${this.#takers.size}`);
     return job === null ? [] : [job, ...this.takeAll()];
   }
 
   /** Completes one job after the other, as long as any may start. Returns their ids. */
   runAll(): string[] {
     const ids: string[] = [];
-    for (let job = this.take("runner", false); job !== null; job = this.take("runner", false)) {
+    for (let job = this.take("runner"); job !== null; job = this.take("runner")) {
       ids.push(job.id);
       this.ack(job);
     }
@@ -130,10 +136,10 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     }
   }
 
-  /** The numbers of idle takers, and of the jobs that are not completed. */
+  /** The numbers of the jobs that are not completed. */
   counts(queue = "q") {
     const { completed, ...counts } = this.query("counts", { queue });
-    return { ...counts, idle: this.query("status", { queue }).idleWorkers };
+    return counts;
   }
 
   job(id: string, serial?: number) {
@@ -153,4 +159,4 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 }
 
-export const EMPTY = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, failed: 0, idle: 0 };
+export const EMPTY = { waiting: 0, delayed: 0, "waiting-children": 0, active: 0, failed: 0 };

@@ -109,6 +109,8 @@ const NODE_SAMPLES: { readonly [Type in NodeMessage["type"]]?: NodeMessage } = {
   "open-session": { type: "open-session", secret: "" },
   "keep-session": { type: "keep-session", session: 0, secret: "" },
   "renew-lease": { type: "renew-lease", id: "lease" },
+  wait: { type: "wait", queue: "has a job", taker: "t", count: 1 },
+  "end-wait": { type: "end-wait", taker: "other" },
   "end-poll": { type: "end-poll", id: 1 },
 };
 
@@ -229,7 +231,8 @@ type SendAll = (secret: string) => Promise<{ call: Call; key: string; denial: st
 
 const withReceivers = (body: (sendAll: SendAll, cluster: SecureCluster) => Promise<void>) => () =>
   withSecureCluster(1, async (cluster) => {
-    await (await cluster.start("n1")).client.put("a", "ready");
+    const { client } = await cluster.start("n1");
+    await Promise.all([client.put("a", "ready"), client.queue("has a job").push(null)]);
     const [port = 0] = await choosePorts(1);
     const url = `ws://127.0.0.1:${port}`;
     const environment = { ...realEnvironment, security: createSecurity({ secret: [SECRET] }) };

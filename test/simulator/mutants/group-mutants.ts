@@ -198,9 +198,9 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/take.ts",
-        find: "    if (job === undefined) return {",
+        find: "    if (job === undefined) break;",
         replace:
-          "    const next = job === undefined ? queue.lists.waiting.first : undefined;\n    if (next) queue.state.jobs.put(queue.name, { ...next, attempts: (next.attempts ?? 0) + 1 });\n    if (job === undefined) return {",
+          "    const next = job === undefined ? queue.lists.waiting.first : undefined;\n    if (next) queue.state.jobs.put(queue.name, { ...next, attempts: (next.attempts ?? 0) + 1 });\n    if (job === undefined) break;",
       },
     ],
   },
@@ -223,19 +223,6 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     ...GROUPS,
     caughtBy: ["jobs-start", "resources-released"],
     edits: [{ file: "features/queue/machine/settle.ts", find: "    roomMs,\n", replace: "" }],
-  },
-  {
-    name: "end-of-job-wakes-no-worker",
-    rule: "Workers that wait are notified when the end of a job makes room within a concurrency.",
-    ...GROUPS,
-    caughtBy: ["jobs-start"],
-    edits: [
-      {
-        file: "features/queue/machine/settle.ts",
-        find: "if (available > Math.min(",
-        replace: "if (available === queue.ready && available > Math.min(",
-      },
-    ],
   },
   {
     name: "empty-group-stays",

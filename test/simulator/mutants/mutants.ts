@@ -30,6 +30,7 @@ import { SESSION_MUTANTS } from "./session-mutants.ts";
 import { SNAPSHOT_MUTANTS } from "./snapshot-mutants.ts";
 import { STORAGE_MUTANTS } from "./storage-mutants.ts";
 import { TRANSACTION_MUTANTS } from "./transaction-mutants.ts";
+import { WAIT_MUTANTS } from "./wait-mutants.ts";
 import { WATCH_MUTANTS } from "./watch-mutants.ts";
 
 export const MUTANTS: readonly Mutant[] = [
@@ -57,6 +58,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...JOB_EDIT_MUTANTS,
   ...JOB_ORDER_MUTANTS,
   ...GROUP_MUTANTS,
+  ...WAIT_MUTANTS,
   ...FLOW_MUTANTS,
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,

@@ -47,67 +47,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "job-waits-for-silent-taker",
-    rule: "If a taker does not answer its notification, others are notified.",
-    profile: "calm",
-    features: ["queues"],
-    caughtBy: ["queue-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/idle.ts",
-        find: "if (available > 0) this.notify(available, context, REPLACEMENTS);",
-        replace: "",
-      },
-      {
-        file: "features/queue/machine/settle.ts",
-        find: "Math.min(availableBefore, queue.idle.notifiedJobs)",
-        replace: "availableBefore",
-      },
-    ],
-  },
-  {
-    name: "notification-leaves-with-taker",
-    rule: "If a taker leaves after its notification, another one is notified.",
-    profile: "calm",
-    features: ["queues"],
-    caughtBy: ["queue-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/settle.ts",
-        find: "Math.min(availableBefore, queue.idle.notifiedJobs)",
-        replace: "availableBefore",
-      },
-    ],
-  },
-  {
-    name: "taker-outlives-its-lease",
-    rule: "A client waits for a job only as long as its lease lives.",
-    profile: "calm",
-    features: ["queues"],
-    caughtBy: ["resources-released"],
-    edits: [
-      {
-        file: "features/queue/machine/take.ts",
-        find: 'context.attach(joinNames(name, taker), "leave", { queue: name, taker });',
-        replace: "void 0;",
-      },
-    ],
-  },
-  {
-    name: "fetched-job-ends-with-lease",
-    rule: "A job that a client has fetched is its own until its deadline, also if its lease ends.",
-    profile: "faulty",
-    features: ["queue-workers"],
-    caughtBy: ["mutual-exclusion", "queue-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/take.ts",
-        find: "const active = held === undefined",
-        replace: 'context.attach(taker, "leave", { queue: queue.name, taker });\n    const active = held === undefined',
-      },
-    ],
-  },
-  {
     name: "abandoned-job-lost",
     rule: "A job that is not acknowledged in time can be taken again.",
     profile: "faulty",

@@ -42,6 +42,7 @@ import {
 import { createQueueJobWorkload } from "./features/queue-job-workload.ts";
 import { TransitionLog } from "./features/queue-model/transition-log.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
+import { createQueueWaitWorkload } from "./features/queue-wait-workload.ts";
 import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
 import { createQueueWorkload } from "./features/queue-workload.ts";
 import { createQuotaWorkload } from "./features/quota-workload.ts";
@@ -77,6 +78,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-groups": { weight: 2, create: createQueueGroupWorkload },
   "queue-jobs": { weight: 2, create: createQueueJobWorkload },
   "queue-schedules": { weight: 1, create: createQueueScheduleWorkload },
+  "queue-waits": { weight: 2, create: createQueueWaitWorkload },
   "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
   queues: { weight: 1, create: createQueueWorkload },
 };

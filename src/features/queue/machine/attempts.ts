@@ -5,7 +5,6 @@
  */
 
 import { encodeText } from "../../../platform/codec/bytes.ts";
-import { joinNames } from "../../shared/checks.ts";
 import { BRIEF_REASON_LENGTH, MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "../bounds.ts";
 import {
   type Ack,
@@ -66,13 +65,10 @@ export const takerCommands = {
     return "extended";
   },
 
-  /**
-   * Removes a taker that waits for jobs, or gives its job back without counting the attempt. Returns false if the taker
-   * neither waited nor had a job.
-   */
+  /** Gives the job of a taker back, without counting the attempt. Returns false if the taker has no job. */
   leave(state: State, { queue: name, taker }: OfTaker, context: Context): boolean {
     context.useReserve();
-    return removeTaker(openQueue(state, name, context), taker, context);
+    return removeTaker(openQueue(state, name), taker, context);
   },
 
   /** Stores the progress of a job. Returns false if the taker has lost the job. */
@@ -105,7 +101,7 @@ export const takerCommands = {
 
   /** Runs when the visibility timeout of a job has passed. `restartDeadline` sets the timer for this command. */
   jobExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
-    const queue = openQueue(state, name, context);
+    const queue = openQueue(state, name);
     const job = queue.job(id);
     if (job?.taken === undefined) return;
     const { taken } = job;
@@ -164,7 +160,7 @@ export function findReported(
 ): readonly [QueueState, ActiveJob | undefined] {
   checkBytes("progress", progress, MAX_PROGRESS_BYTES);
   if (usesReserve) context.useReserve();
-  const queue = openQueue(state, name, context);
+  const queue = openQueue(state, name);
   const job = queue.job(id);
   if (job?.taken?.token !== token || job.taken.taker !== taker) return [queue, undefined];
   if (progress !== undefined) transition(queue, "progress", { ...job, progress }, context);
@@ -270,13 +266,12 @@ export function pendingSchedule({ state, name }: QueueState, job: OpenJob, conte
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;
 
-/** Removes a taker. Its job, if it has one, returns to its position in its group. Returns false for an unknown taker. */
+/** Returns the job of a taker to its position in its group. Returns false if the taker has no job. */
 function removeTaker(queue: QueueState, taker: string, context: Context): boolean {
   cancelStalledAttempt(queue, taker);
   const job = queue.job(queue.takers.get(taker) ?? "");
-  if (!queue.idle.remove(taker, context) && job === undefined) return false;
-  context.detach(joinNames(queue.name, taker));
-  if (job !== undefined) giveBack(queue, job, { ...withoutAttempt(job), taken: undefined }, context);
+  if (job === undefined) return false;
+  giveBack(queue, job, { ...withoutAttempt(job), taken: undefined }, context);
   return true;
 }
 

@@ -158,13 +158,13 @@ export const deduplicationCommands = {
   ): boolean {
     const holder = holderOf(state, request);
     if (holder === null || holder !== (request.job ?? holder)) return false;
-    releaseKey(openQueue(state, request.queue, context), request.id, context);
+    releaseKey(openQueue(state, request.queue), request.id, context);
     return true;
   },
 
   /** Runs when the `ttlMs` of a deduplication has passed. */
   deduplicationExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
-    const queue = openQueue(state, name, context);
+    const queue = openQueue(state, name);
     if (state.deduplications.get(name, id)?.releasesJob) releaseKey(queue, id, context);
     else state.deduplications.delete(name, id);
   },

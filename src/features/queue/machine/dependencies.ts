@@ -125,7 +125,7 @@ export function reopenDependency(state: State, { parent: link }: FinishedJob, co
   if (link === undefined || parent === undefined) return;
   if (outcomeOf(state.childOutcomes, link.queue, parent.children, link.index)?.isDetached) return;
   const children = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);
-  storeChildren([openQueue(state, link.queue, context), parent], children, context);
+  storeChildren([openQueue(state, link.queue), parent], children, context);
 }
 
 /** Stores the children of a parent without changing its state, although more of them might be unfinished. */
@@ -137,6 +137,6 @@ function storeChildren([queue, parent]: Placed, children: Children, context: Con
 /** Detaches the failed dependencies that the running command has deleted, so that no parent waits for them forever. */
 export function releaseWaitingParents(state: State, context: Context): void {
   for (const [name, job] of state.history.awaited) {
-    if (findWaitingParent(state, job) !== undefined) reportRemoval(openQueue(state, name, context), job, context);
+    if (findWaitingParent(state, job) !== undefined) reportRemoval(openQueue(state, name), job, context);
   }
 }

@@ -47,7 +47,7 @@ export const drainCommands = {
   /** Runs when the timer of a drain has fired. */
   drainDue(state: State, { queue, id }: OfJob, context: Context): void {
     const drain = state.drains.get(queue, id);
-    openQueue(state, queue, context);
+    openQueue(state, queue);
     if (drain?.isDone === false) save(state, queue, removeBatch(state, queue, drain, context), context);
     else state.drains.delete(queue, id);
   },
@@ -56,7 +56,7 @@ export const drainCommands = {
 const timerOf = (queue: string, id: string): string => `drain ${joinNames(queue, id)}`;
 
 function answer(state: State, queue: string, before: DrainRow, context: Context): Drained {
-  openQueue(state, queue, context);
+  openQueue(state, queue);
   const drain = before.isDone ? before : removeBatch(state, queue, before, context);
   const { id, removed, isDone } = drain;
   if (!isDone) save(state, queue, drain, context);

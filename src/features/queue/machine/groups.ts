@@ -63,7 +63,7 @@ export function updateGroup(queue: QueueState, group: GroupRow, context: Context
  * No job starts while the queue is in the middle of work that takes several commands: new group limits, the end of many
  * delays, or a drain. For the order of jobs, such work is therefore like one command.
  */
-export function availableJobs(queue: QueueState, context: Context): number {
+export function availableJobs(queue: QueueState, context: Pick<Context, "elapsedMs">): number {
   const { pause, staleAfter, waking, limits, starts } = queue.row;
   if (queue.ready === 0 || queue.drains > 0 || (pause ?? staleAfter ?? waking) !== null) return 0;
   const room = roomOf(limits, queue.lists.active.size, recentStarts(starts, limits, context.elapsedMs));

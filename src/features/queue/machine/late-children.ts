@@ -94,7 +94,7 @@ export function growFlow(queue: QueueState, job: StoredJob, { size, depth }: Gro
   };
   for (const [name, ancestor] of ancestorsOf(queue.state, job)) {
     levels++;
-    amend(openQueue(queue.state, name, context), { ...ancestor, children: grown(ancestor.children) }, context);
+    amend(openQueue(queue.state, name), { ...ancestor, children: grown(ancestor.children) }, context);
   }
   return grown(job.children ?? newChildren(context.fencingToken(), [], 0));
 }

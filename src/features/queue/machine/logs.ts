@@ -36,7 +36,7 @@ export const logCommands = {
     if (job?.data === undefined || (token !== undefined && token !== (job as OpenJob).taken?.token)) return null;
     const { lines, bytes } = job.log ?? NO_LINES;
     const log = trimmed({ lines: [...lines, line], bytes: bytes + sizeOfLine(line) }, Math.min(keep, MAX_LOG_LINES));
-    amend(openQueue(state, request.queue, context), { ...job, log }, context);
+    amend(openQueue(state, request.queue), { ...job, log }, context);
     const count = log?.lines.length ?? 0;
     return { count, isFull: count < Math.min(keep, lines.length + 1) };
   },
@@ -45,7 +45,7 @@ export const logCommands = {
   trimLog(state: State, request: OfJob & { readonly keep: number }, context: Context): void {
     const job = state.findJob(request);
     if (job?.log === undefined) return;
-    amend(openQueue(state, request.queue, context), { ...job, log: trimmed(job.log, request.keep) }, context);
+    amend(openQueue(state, request.queue), { ...job, log: trimmed(job.log, request.keep) }, context);
   },
 };
 

@@ -1,21 +1,20 @@
 /**
  * Work queues as a replicated state machine. A client takes a job for a limited time, its visibility timeout. If the
  * client does not acknowledge the job in time, the job waits for another client. A job that has completed or failed
- * moves to the history. Clients that find no job are recorded as idle, until their leases end.
+ * moves to the history. Clients that find no job wait on the leader, outside of this state.
  *
  * `state.ts` has the tables, `transition.ts` moves jobs between states, `groups.ts` decides which job starts next, and
  * `settle.ts` runs at the end of each command. The guide "How a queue works" explains the design.
  */
 
 import { defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
-import type { OfTaker } from "../records.ts";
+import { QUEUE_MACHINE } from "../../../transport/protocol/machine-calls.ts";
 import type { QueueChange } from "../transitions.ts";
 import { QUEUE_ARGS } from "./arguments.ts";
 import { takerCommands } from "./attempts.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { releaseWaitingParents } from "./dependencies.ts";
 import { drainCommands } from "./drain.ts";
-import { availableJobs } from "./groups.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands } from "./manage.ts";
@@ -27,7 +26,7 @@ import { queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
 import { retryCommands } from "./retry.ts";
 import { scheduleCommands } from "./schedules.ts";
-import { openQueue, settling } from "./settle.ts";
+import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
 import { wake } from "./wake.ts";
@@ -37,14 +36,12 @@ const BATCH_SIZE = 2_000;
 
 /** The state machine of `client.queue`. */
 export const queues = defineMachine({
-  name: "queues",
+  ...QUEUE_MACHINE,
   version: 1,
   state: () => new State(BATCH_SIZE),
-  key: "queue",
   timerCommands: [
     "wake",
     "jobExpired",
-    "takerLate",
     "scheduleDue",
     "drainDue",
     "deduplicationExpired",
@@ -70,15 +67,6 @@ export const queues = defineMachine({
       ...primitiveCommands,
       waitForChildren,
       wake,
-
-      /**
-       * Runs when a notified taker, which is a client's waiting request for jobs, has not asked for a job in time.
-       * `IdleTakers.notify` sets the timer for this.
-       */
-      takerLate(state: State, { queue: name, taker }: OfTaker, context: Context): void {
-        const queue = openQueue(state, name, context);
-        queue.idle.passOver(taker, availableJobs(queue, context), context);
-      },
 
       historyExpired(state: State, { queue, list }: { queue: string; list: string }, context: Context): void {
         state.history.expire(queue, list, context);

@@ -48,7 +48,7 @@ export interface PriorityChange extends OfJob {
 export const manageCommands = {
   /** Sets the delay of a waiting or delayed job. Returns false if no such job has this id. */
   changeDelay(state: State, { queue: name, id, delayMs, onlyDelayed, at }: DelayChange, context: Context) {
-    const queue = openQueue(state, name, context);
+    const queue = openQueue(state, name);
     const job = queue.job(id);
     if (job === undefined || stateOf(job) === "active" || stateOf(job) === "waiting-children") return false;
     if (onlyDelayed && job.dueMs === undefined) return false;
@@ -63,7 +63,7 @@ export const manageCommands = {
     if (job?.data === undefined) return false;
     if (job.options.ordered)
       throw invalid("An `ordered` job has no priority. Remove it, and add it without `ordered`.");
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     const options = queue.optionsOf({ ...job.options, priority: request.priority || undefined }, createdAtOf(job));
     const isWaiting = !isFinished(job) && stateOf(job) === "waiting";
     const position = isWaiting ? newPosition(request.isFirst, context) : job.position;
@@ -80,7 +80,7 @@ export const manageCommands = {
   cancel(state: State, of: OfJob, context: Context): boolean | PendingSchedule {
     const job = state.findJob(of);
     if (job === undefined) return false;
-    const schedule = isFinished(job) ? null : pendingSchedule(openQueue(state, of.queue, context), job, context);
+    const schedule = isFinished(job) ? null : pendingSchedule(openQueue(state, of.queue), job, context);
     if (schedule !== null) return schedule;
     if (continuesSeries(state, of.queue, job)) {
       throw invalid("This is the next job of a job scheduler, which would stop with it. Remove the scheduler instead.");
@@ -88,7 +88,7 @@ export const manageCommands = {
     const descendants = [...openDescendants(state, job)].filter(([name, one]) => !continuesSeries(state, name, one));
     const all = isFinished(job) ? descendants : [[of.queue, job] as const, ...descendants];
     context.skipQuota(); // Cancelling must work when the quota is used up. Its reason is brief.
-    for (const [name, { id }] of all) cancelJob(openQueue(state, name, context), id, context);
+    for (const [name, { id }] of all) cancelJob(openQueue(state, name), id, context);
     return all.length > 0;
   },
 
@@ -118,7 +118,7 @@ export const manageCommands = {
   /** Replaces the limits of a queue, and the default limits of its groups. */
   setLimits(state: State, request: OfQueue & { readonly limits: QueueLimits }, context: Context): void {
     context.useReserve();
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     const limits = { ...toStoredLimits(request.limits), group: toStoredLimits(request.limits.group ?? {}) };
     const { row } = queue;
     const hasChanged = JSON.stringify(limits.group) !== JSON.stringify(row.limits.group);
@@ -133,7 +133,7 @@ export const manageCommands = {
     { queue: name, group, limits }: OfQueue & { readonly group: string; readonly limits: JobLimits },
     context: Context,
   ): void {
-    const queue = openQueue(state, name, context);
+    const queue = openQueue(state, name);
     const hasOwn = limits.concurrency !== undefined || limits.rateLimit !== undefined;
     updateGroup(queue, { ...groupRow(queue, group), limits: hasOwn ? limits : null }, context);
   },
@@ -147,7 +147,7 @@ function toStoredLimits({ concurrency, rateLimit }: JobLimits): JobLimits | unde
 
 function changePause(state: State, of: OfGroup, change: (old: Pause | null) => Pause | null, context: Context): void {
   context.useReserve();
-  const queue = openQueue(state, of.queue, context);
+  const queue = openQueue(state, of.queue);
   const group = of.group === undefined ? null : groupRow(queue, of.group);
   if (group !== null) {
     updateGroup(queue, { ...group, pause: change(group.pause) }, context);
@@ -188,7 +188,7 @@ export function removeWithDescendants(
   context: Context,
   isIncidental = false,
 ): number {
-  const queue = openQueue(state, name, context);
+  const queue = openQueue(state, name);
   if (!isRemovable(queue, job, context)) return 0;
   let removed = 1;
   if (isIncidental) removed = clearAway(queue, job, context);
@@ -196,7 +196,7 @@ export function removeWithDescendants(
   // A parent of dependencies can be waiting before they have finished, and they can be in queues that are not cleared.
   if (isIncidental && job.children !== undefined && hasDependencies(job.children)) return removed;
   for (const [ofName, descendant] of openDescendants(state, job)) {
-    const of = openQueue(state, ofName, context);
+    const of = openQueue(state, ofName);
     if (!isRemovable(of, descendant, context)) continue;
     deleteJob(of, descendant, context, isIncidental);
     removed++;

@@ -2,7 +2,7 @@
 
 import type { QueryContext } from "../../../machine/typed/definition.ts";
 import { firstNames } from "../../shared/named-page.ts";
-import { namesOf, type QueueSummary, summaryOf } from "./queries.ts";
+import { namesInUse, type QueueSummary, summaryOf } from "./queries.ts";
 import type { State } from "./state.ts";
 import { type Ends, OTHER_QUEUES, SCALES, type StatisticsRow, seriesOf } from "./statistics.ts";
 
@@ -39,11 +39,12 @@ export const sumOf = (series: readonly Ends[]): Ends =>
 export const lacksWorker = ({ counts, idleWorkers, isPaused }: QueueSummary): boolean =>
   counts.waiting > 0 && counts.active === 0 && idleWorkers === 0 && !isPaused;
 
-export function overview(state: State, { limit }: { readonly limit: number }, { nowMs }: QueryContext): QueuesOverview {
+export function overview(state: State, { limit }: { readonly limit: number }, context: QueryContext): QueuesOverview {
+  const { nowMs } = context;
   const { statistics } = state;
   const recent = new Map(Array.from(statistics.rows(), (row) => [row.id, sumOf(seriesOf(row, "recent", nowMs))]));
   // A queue that keeps no jobs exists only in the statistics between its jobs.
-  const names = new Set(namesOf(state));
+  const names = namesInUse(state, context);
   for (const row of statistics.rows()) {
     if (row.id !== OTHER_QUEUES && sumOf(seriesOf(row, "hour", nowMs)).some((count) => count > 0)) names.add(row.id);
   }
@@ -59,7 +60,11 @@ export function overview(state: State, { limit }: { readonly limit: number }, { 
   const queues = first.map((name): QueueOverview => {
     const job = lastFailureOf(state, name);
     const lastFailure = job && { id: job.id, reason: job.reason ?? "", finishedAt: job.finishedAt };
-    return { ...summaryOf(state, name), activity: activityOf(statistics.get(labelOf(name)), nowMs), lastFailure };
+    return {
+      ...summaryOf(state, name, context),
+      activity: activityOf(statistics.get(labelOf(name)), nowMs),
+      lastFailure,
+    };
   });
   return {
     queues,

@@ -82,7 +82,7 @@ export const producerCommands = {
     checkBytes("data", data);
     const job = token === undefined ? state.findJob(request) : state.jobs.get(name, id);
     if (job?.data === undefined || (token !== undefined && token !== (job as OpenJob).taken?.token)) return false;
-    transition(openQueue(state, name, context), "updated", { ...job, data: context.toPayload(data) }, context);
+    transition(openQueue(state, name), "updated", { ...job, data: context.toPayload(data) }, context);
     return true;
   },
 
@@ -93,7 +93,7 @@ export const producerCommands = {
     const job = state.findJob(request);
     if (job?.data === undefined) return false;
     context.useReserve();
-    transition(openQueue(state, name, context), "progress", { ...job, progress }, context);
+    transition(openQueue(state, name), "progress", { ...job, progress }, context);
     return true;
   },
 };
@@ -113,7 +113,7 @@ export function pushAll(
   if (count > MAX_FLOW_SIZE) {
     throw new Rejection("TOO_LARGE", undefined, `A command can add ${MAX_FLOW_SIZE} jobs, and this one has ${count}.`);
   }
-  const queue = openQueue(state, name, context);
+  const queue = openQueue(state, name);
   return withinBounds(queue, bounds, () => jobs.flatMap((job) => pushEntry(queue, job, context)));
 }
 
@@ -201,7 +201,7 @@ export class FlowAdder {
     const context = this.#context;
     return (this.#byParent.get(position) ?? []).map(([child, at], i) => {
       const { queue: name, id, isOptional } = child;
-      const of = openQueue(queue.state, name, context);
+      const of = openQueue(queue.state, name);
       const link = { queue: queue.name, id: first.id, key: first.key, index: first.index + i, isOptional };
       const options = of.optionsOf(child, context.loggedAt);
       const added = toAddedJob({ ...child, traceparent: this.#traceparent }, options, context);

@@ -25,7 +25,7 @@ import {
 } from "../records.ts";
 import { outcomeOf } from "./children.ts";
 import { holderOf } from "./deduplication.ts";
-import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
+import { availableJobs, groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
 import { type Cursor, cursorOf, type JobList, sortKeyOf, startOf } from "./job-list.ts";
 import { hasEnded } from "./schedules.ts";
 import type { Pause, QueueState, State } from "./state.ts";
@@ -42,7 +42,10 @@ export interface PauseStatus {
 
 /** The status of a queue. */
 export interface QueueStatus extends PauseStatus {
-  /** The number of clients that wait for jobs. Each client counts once, whatever its `concurrency`. */
+  /**
+   * The number of clients that wait for jobs. Each client counts once, whatever its `concurrency`. Only the leader knows
+   * them, so this is 0 if another node answers.
+   */
   readonly idleWorkers: number;
   /** The size of the ids and the data of all unfinished jobs. */
   readonly bytes: number;
@@ -122,7 +125,13 @@ const MAX_PAGE_VISITS = 5_000;
 const MAX_METRIC_VISITS = 1_000;
 
 export const queueQueries = {
-  status: (state: State, { queue }: OfQueue): QueueStatus => statusOf(state, queue),
+  status: (state: State, { queue }: OfQueue, context: QueryContext): QueueStatus => statusOf(state, queue, context),
+
+  /** The number of jobs that can start now. The leader notifies idle workers by it, see `server/requests/waits.ts`. */
+  available({ queues }: State, { queue: name }: OfQueue, { nowMs }: QueryContext): number {
+    const queue = queues.get(name);
+    return queue === undefined ? 0 : availableJobs(queue, { elapsedMs: nowMs });
+  },
 
   /** The revision of the latest change. A subscriber follows the changes after it. */
   revision: (_state: State, _: OfQueue, { revision }: QueryContext): number => revision,
@@ -131,12 +140,12 @@ export const queueQueries = {
 
   limits: ({ queues }: State, { queue }: OfQueue): QueueLimits => limitsOfQueue(queues.get(queue)),
 
-  summary: (state: State, { queue }: OfQueue): QueueSummary => summaryOf(state, queue),
+  summary: (state: State, { queue }: OfQueue, context: QueryContext): QueueSummary => summaryOf(state, queue, context),
 
   /** The summary of each queue whose name starts with `queue`. */
-  list(state: State, { queue: prefix, ...request }: OfQueue & PageRequest) {
-    const all = { keys: () => namesOf(state), get: () => null };
-    return pageOf(all, prefix, request, (name) => summaryOf(state, name));
+  list(state: State, { queue: prefix, ...request }: OfQueue & PageRequest, context: QueryContext) {
+    const all = { keys: () => namesInUse(state, context), get: () => null };
+    return pageOf(all, prefix, request, (name) => summaryOf(state, name, context));
   },
 
   /** The groups whose ids start with `prefix` and follow `after`, in order. */
@@ -298,10 +307,14 @@ export function* namesOf({ queues, history }: State): Generator<string> {
   for (const name of history.queues()) if (!queues.has(name)) yield name;
 }
 
-function statusOf({ queues, idleClients }: State, name: string): QueueStatus {
+/** Like `namesOf`, with the queues that have only idle workers. */
+export const namesInUse = (state: State, { idleWorkers }: QueryContext): Set<string> =>
+  new Set([...namesOf(state), ...(idleWorkers?.queues() ?? [])]);
+
+function statusOf({ queues }: State, name: string, { idleWorkers }: QueryContext): QueueStatus {
   const queue = queues.get(name);
   return {
-    idleWorkers: idleClients.countOf(name),
+    idleWorkers: idleWorkers?.countClients(name) ?? 0,
     bytes: queue?.dataBytes ?? 0,
     ...toPauseStatus(queue?.row.pause ?? null),
   };
@@ -312,9 +325,9 @@ const toPauseStatus = (pause: Pause | null): PauseStatus => ({
   resumesAt: pause !== null && Number.isFinite(pause.untilAt) ? pause.untilAt : null,
 });
 
-export const summaryOf = (state: State, name: string): QueueSummary => ({
+export const summaryOf = (state: State, name: string, context: QueryContext): QueueSummary => ({
   name,
-  ...statusOf(state, name),
+  ...statusOf(state, name, context),
   counts: countsOf(state, name),
   limits: limitsOfQueue(state.queues.get(name)),
   groups: state.groups.countOf(name) - Number(state.groups.get(name, "") !== undefined),

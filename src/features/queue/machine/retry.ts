@@ -150,7 +150,7 @@ function notResumable(id: string, relation: string, gone: OfJob): Rejection {
 function addAgain(state: State, of: OfJob, context: Context): number {
   const failed = state.history.find(of) as FinishedJob;
   const { id, data, deduplicationId, traceparent, parent: link, children } = failed;
-  const queue = openQueue(state, of.queue, context);
+  const queue = openQueue(state, of.queue);
   const options = queue.optionsOf(failed.options, createdAtOf(failed));
   const added = {
     id,

@@ -42,7 +42,7 @@ export const scheduleCommands = {
     const { endAt = Number.POSITIVE_INFINITY, limit = Number.POSITIVE_INFINITY, ...options } = others;
     checkBytes("data", data, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
-    const queue = openQueue(state, name, context);
+    const queue = openQueue(state, name);
     const present = state.schedules.get(name, id);
     // Accepts an earlier next time, because the stored time might come from a client whose clock was ahead.
     const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
@@ -71,7 +71,7 @@ export const scheduleCommands = {
   ): boolean {
     checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
     context.useReserve();
-    const queue = openQueue(state, name, context);
+    const queue = openQueue(state, name);
     const schedule = state.schedules.get(name, id);
     const job = jobIdOf(id, lastMs);
     if (schedule?.isAdded === true && schedule.timeMs === lastMs) {
@@ -86,14 +86,14 @@ export const scheduleCommands = {
 
   /** Deletes a schedule. Jobs that it has added remain. Returns false if no schedule has this id. */
   unschedule(state: State, { queue: name, id }: OfJob, context: Context): boolean {
-    openQueue(state, name, context);
+    openQueue(state, name);
     context.clearTimer(scheduleTimer(name, id));
     return state.schedules.delete(name, id);
   },
 
   /** Runs when the timer of a schedule has fired. */
   scheduleDue(state: State, { queue: name, id }: OfJob, context: Context): void {
-    addJobWhenDue(openQueue(state, name, context), id, context);
+    addJobWhenDue(openQueue(state, name), id, context);
   },
 };
 

@@ -1,12 +1,11 @@
 /**
  * The work that ends every command. A command calls `openQueue` for each queue that it changes. Afterwards, `settle`
- * emits the transitions of the queue's jobs, notifies the takers, which are the requests that wait for jobs, updates the
- * queue's timer, and deletes the queue if it is empty. It also updates the statistics, and warns of failures that no
- * worker sees. The code of the commands therefore does none of this.
+ * emits the transitions of the queue's jobs, lets the leader check for idle workers, updates the queue's timer, and
+ * deletes the queue if it is empty. It also updates the statistics, and warns of failures that no worker sees. The code
+ * of the commands therefore does none of this.
  */
 
 import type { Notice } from "../transitions.ts";
-import { availableJobs } from "./groups.ts";
 import { NO_STARTS, nextRoomMs } from "./limits.ts";
 import type { Context, QueueRow, QueueState, State } from "./state.ts";
 
@@ -25,10 +24,10 @@ const NEW_QUEUE: QueueRow = {
 };
 
 /** Returns a queue that the running command may change. Creates it if it does not exist. */
-export function openQueue(state: State, name: string, context: Context): QueueState {
+export function openQueue(state: State, name: string): QueueState {
   if (!state.queues.has(name)) state.queueRows.put(name, NEW_QUEUE);
   const queue = state.queues.get(name) as QueueState;
-  if (!state.opened.has(queue)) state.opened.set(queue, availableJobs(queue, context));
+  state.opened.add(queue);
   return queue;
 }
 
@@ -51,11 +50,11 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
         const result = run(state, args, context);
         state.history.makeRoom({ bytes, payloadBytes }, context);
         afterDeletions(state, context);
-        for (const [queue, availableBefore] of state.opened) settle(queue, availableBefore, context);
+        for (const queue of state.opened) settle(queue, context);
         reportEvictions(state, context);
         return result;
       } finally {
-        for (const queue of state.opened.keys()) queue.transitions.length = queue.emitted = 0;
+        for (const queue of state.opened) queue.transitions.length = queue.emitted = 0;
         state.opened.clear();
         state.history.evictions.clear();
         state.history.awaited.length = 0;
@@ -84,14 +83,11 @@ const isDrained = ({ lists, transitions }: QueueState): boolean =>
   lists.waiting.size + lists.active.size === 0 &&
   transitions.some(([type]) => type === "completed" || type === "failed");
 
-function settle(queue: QueueState, availableBefore: number, context: Context): void {
+function settle(queue: QueueState, context: Context): void {
   const { state, name } = queue;
   emitTransitions(queue, isDrained(queue), context);
   warnOfFailures(queue, context);
-  const available = availableJobs(queue, context);
-  // Notifies only if there are new jobs, or more jobs than the notified takers want. Otherwise a taker that has just
-  // got its share of a burst would be notified again, and take jobs from the shares of other takers.
-  if (available > Math.min(availableBefore, queue.idle.notifiedJobs)) queue.idle.notify(available, context);
+  context.idleWorkers?.handleChange(name);
   const timerMs = nextWakeMs(queue);
   if (timerMs !== queue.row.timerMs) {
     queue.update({ timerMs });
@@ -140,7 +136,7 @@ function nextWakeMs({ row, lists, sleeping }: QueueState): number {
 
 function isEmpty({ state, name, row }: QueueState): boolean {
   // The table `jobs` needs no check, because each job keeps a row in `groups`. Jobs without a group keep the row "".
-  const tables = [state.groups, state.idleTakers, state.deduplications, state.schedules, state.series, state.drains];
+  const tables = [state.groups, state.deduplications, state.schedules, state.series, state.drains];
   if (row.pause !== null || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
   return Object.values(row.limits).every((limit) => limit === undefined);
 }

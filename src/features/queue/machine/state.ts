@@ -25,7 +25,6 @@ import {
 } from "../records.ts";
 import type { QueueChange, Transition } from "../transitions.ts";
 import { JobHistory } from "./history.ts";
-import { type IdleClient, type IdleTaker, IdleTakers } from "./idle.ts";
 import { type Cursor, compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
 import {
   type JobSettings,
@@ -170,7 +169,6 @@ const QUEUE_BYTES = 3_000;
 const GROUP_BYTES = 440;
 const LIMITS_BYTES = 180;
 const START_BYTES = 96;
-const IDLE_BYTES = 200;
 
 const sizeOfGroup = ({ id, limits, starts }: GroupRow): number =>
   GROUP_BYTES + sizeOfText(id) + (limits === null ? 0 : LIMITS_BYTES) + START_BYTES * starts.length;
@@ -191,11 +189,8 @@ export class State extends Tables {
   childPayloadBytes = 0;
   /** The queues that have a `QueueRow`. */
   readonly queues = new Map<string, QueueState>();
-  /**
-   * The queues that the running command has opened, each with the number of jobs that could start before the command.
-   * See `settle.ts`.
-   */
-  readonly opened = new Map<QueueState, number>();
+  /** The queues that the running command has opened, see `settle.ts`. */
+  readonly opened = new Set<QueueState>();
 
   readonly queueRows: Table<QueueRow> = this.addTable({
     sizeOf: ({ starts }) => QUEUE_BYTES + START_BYTES * starts.length,
@@ -215,14 +210,6 @@ export class State extends Tables {
   readonly groups: Table<GroupRow> = this.addTable({
     sizeOf: sizeOfGroup,
     onChange: (name, before, after) => this.#queue(name).indexGroup(before, after),
-  });
-  readonly idleTakers: Table<IdleTaker> = this.addTable({
-    sizeOf: ({ id, client }) => IDLE_BYTES + sizeOfText(id) + sizeOfText(client),
-    onChange: (name, before, after) => this.#queue(name).idle.indexTaker(before, after),
-  });
-  readonly idleClients: Table<IdleClient> = this.addTable({
-    sizeOf: ({ id }) => IDLE_BYTES + sizeOfText(id),
-    onChange: (name, before, after) => this.#queue(name).idle.indexClient(before, after),
   });
   readonly deduplications: Table<DeduplicationRow> = this.addTable();
   readonly schedules: Table<ScheduleRow> = this.addTable();
@@ -319,7 +306,6 @@ export class QueueState {
   readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareTexts(a.id, b.id));
   /** The sum of `GroupRow.ready`. */
   ready = 0;
-  readonly idle: IdleTakers;
   /** The counts of each group that has jobs. */
   readonly counts = new Map<string, GroupCounts>();
   readonly #options = new SharedOptions();
@@ -328,7 +314,6 @@ export class QueueState {
     this.state = state;
     this.name = name;
     this.row = row;
-    this.idle = new IdleTakers(name, state.idleTakers, state.idleClients);
   }
 
   /** The number of jobs that have not finished. */

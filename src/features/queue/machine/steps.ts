@@ -161,7 +161,7 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
   }
   if (rule === "continue") children = { ...children, runsAhead: true };
   if (rule === "abort") children = { ...children, runsAhead: true, abortedBy: { queue: of.name, id: child.id } };
-  const queue = openQueue(state, link.queue, context);
+  const queue = openQueue(state, link.queue);
   if (children.failed > 0) {
     const reason = toParentReason({ queue: of.name, id: child.id }, outcome.reason);
     finish(queue, { ...parent, children, reason, cause: "child" }, { state: "failed", token: 0 }, context);

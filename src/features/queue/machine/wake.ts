@@ -11,7 +11,7 @@ import { transition } from "./transition.ts";
 
 /** Ends the delays and pauses that are over, and updates the groups whose rate limits have room again. */
 export function wake(state: State, { queue: name }: Pick<OfJob, "queue">, context: Context): void {
-  const queue = openQueue(state, name, context);
+  const queue = openQueue(state, name);
   const { limits, starts, pause, throttle, timerMs, waking } = queue.row;
   const { elapsedMs } = context;
   // Subtracts 1 ms because the current millisecond is not over yet, and a delay must never end early.

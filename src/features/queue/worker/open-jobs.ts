@@ -15,11 +15,8 @@ import { Cancellations } from "./cancellations.ts";
 const RELEASE_TIMEOUT_MS = 5_000;
 
 export class OpenJobs {
-  /**
-   * A random id that this client sends with all its requests for jobs, called takers, so that the cluster can treat
-   * them as one client.
-   */
-  readonly clientId: string;
+  /** True once the client has begun to close. It must not ask for jobs then. */
+  isClosing = false;
   readonly cancellations: Cancellations;
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
@@ -31,7 +28,6 @@ export class OpenJobs {
   readonly #releases = new Set<Promise<unknown>>();
 
   constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
-    this.clientId = environment.random.id();
     this.#environment = environment;
     this.#machine = machine;
     this.cancellations = new Cancellations(environment, machine);
@@ -52,6 +48,7 @@ export class OpenJobs {
 
   /** Gives all jobs back. Returns null if there is nothing to wait for. */
   close(): Promise<void> | null {
+    this.isClosing = true;
     for (const holder of [...this.holders]) holder.release();
     this.cancellations.stop();
     return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));

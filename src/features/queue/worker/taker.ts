@@ -8,13 +8,12 @@
  */
 
 import { abortedError, closedError } from "../../../client/errors.ts";
-import type { LeaseHandle } from "../../../client/lease.ts";
 import { ConclaveError, hasCode, QUOTA_REMEDY } from "../../../platform/errors.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { translateRejections } from "../../shared/rejections.ts";
-import { nextChange } from "../../shared/watch-state.ts";
 import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
@@ -22,11 +21,6 @@ import type { TakeAnswer } from "../machine/take.ts";
 import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "../records.ts";
 import { TakenJob } from "./taken-job.ts";
 
-/**
- * The `ttlMs` of the lease of a waiting taker. It can be short, because a taker that loses the lease only loses its
- * position among the waiting takers.
- */
-export const WAITING_TTL_MS = 5_000;
 /** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
 const CONFIRMATION_SHARE = 0.8;
 
@@ -53,7 +47,7 @@ interface Call {
   readonly removeListener: (() => void) | undefined;
 }
 
-/** Waits for a job. The wait is tied to the client's lease, while the taken job is tied to its visibility timeout. */
+/** Waits for a job, and takes it. */
 export function takeJob<T>(
   client: QueueClientOptions,
   options: Options,
@@ -79,6 +73,8 @@ class Taker {
   #received = 0;
   /** The number of jobs that the cluster might have assigned to this taker, and that no call has got yet. */
   #unanswered = 0;
+  /** True if the queue probably has no job for this taker, so that a request would waste a log entry. */
+  #mustWait = false;
 
   constructor(client: QueueClientOptions, options: Options, key: string) {
     this.#client = client;
@@ -118,43 +114,48 @@ class Taker {
   }
 
   async #run(): Promise<void> {
-    const { leases } = this.#client;
-    const options = { ttlMs: Math.min(leases.defaultTtlMs, WAITING_TTL_MS), signal: this.#ended.signal, wait: true };
+    const { environment, openJobs } = this.#client;
     try {
-      const { lease } = await leases.acquire(options, (lease, ended) => this.#serve(lease, ended));
-      void lease.release();
+      if (openJobs.isClosing) throw closedError();
+      await retryUntilAvailable(environment, () => this.#serve(), this.#ended.signal);
     } catch (error) {
       this.release(error);
     }
   }
 
   /** Asks for jobs until all calls have one. */
-  async #serve(lease: LeaseHandle, ended: AbortSignal): Promise<void> {
-    const { environment, machine } = this.#client;
+  async #serve(): Promise<void> {
+    const { environment } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
+    const { signal } = this.#ended;
     while (this.#calls.size > 0) {
+      const share = this.#mustWait ? await this.#wait() : Number.POSITIVE_INFINITY;
+      signal.throwIfAborted();
       this.#setOpen(false);
       const askedMs = environment.clock.nowMs();
-      const { jobs, isIdle, revision } = await this.#ask(this.#calls.size, lease, ended);
-      this.#ended.signal.throwIfAborted();
+      const { jobs, hasMore, revision } = await this.#ask(Math.min(this.#calls.size, share));
+      signal.throwIfAborted();
       this.#unanswered = jobs.length;
       const answeredMs = environment.clock.nowMs();
       const isLate = answeredMs - askedMs >= visibilityTimeoutMs / 2;
       const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
       if (mustConfirm && !(await this.#confirm(jobs, revision))) continue;
       const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs, revision);
-      if (this.#calls.size === 0) {
-        this.#leave();
-        if (!isIdle) lease.forget();
-      } else if (isIdle) {
+      this.#mustWait = !hasMore || jobs.length >= share;
+      if (this.#calls.size === 0) this.#leave();
+      else if (jobs.some(runsAlone)) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
-        // The notification only says that jobs are available. Another taker might get them first.
-        await nextChange(machine(), joinNames(this.#options.queue, this.#id), revision, ended);
-      } else if (jobs.some(runsAlone)) {
-        this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
-        await sleep(environment.clock, visibilityTimeoutMs, first?.ended, ended);
+        await sleep(environment.clock, visibilityTimeoutMs, first?.ended, signal);
       }
     }
+  }
+
+  /** Waits for a notification, and returns the most jobs to ask for. Another taker might still get them first. */
+  #wait(): Promise<number> {
+    const count = this.#calls.size;
+    this.#mustWait = false;
+    this.#setOpen(count < MAX_TAKE_COUNT);
+    return this.#client.waits.wait({ queue: this.#options.queue, taker: this.#id, count }, this.#ended.signal);
   }
 
   /**
@@ -188,21 +189,21 @@ class Taker {
     return false;
   }
 
-  async #ask(wanted: number, lease: LeaseHandle, signal: AbortSignal): Promise<TakeAnswer> {
-    const { machine, openJobs } = this.#client;
+  async #ask(wanted: number): Promise<TakeAnswer> {
+    const { machine } = this.#client;
     const before = this.#unanswered;
     const count = Math.max(wanted, before);
-    const request = { ...this.#options, taker: this.#id, client: openJobs.clientId, first: this.#received, count };
+    const request = { ...this.#options, taker: this.#id, first: this.#received, count };
     this.#unanswered = count;
     try {
-      return await translateRejections(machine().take({ ...request, wait: true }, { lease, signal }));
+      return await translateRejections(machine().take(request, { signal: this.#ended.signal }));
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#unanswered = before;
       // Gives back the jobs that earlier requests might have got, because each later request would otherwise have to
       // include them.
       void this.#returnUnanswered();
-      if (count > 1) return this.#ask(1, lease, signal);
+      if (count > 1) return this.#ask(1);
       warnOfQueue(this.#client.environment, "worker-no-memory", this.#options.queue, NO_MEMORY);
       // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.
       throw new ConclaveError("BUSY", error.message, { cause: error });

@@ -128,12 +128,10 @@ const ARGS: Readonly<Record<string, object>> = {
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
     ...{
       taker: "a",
-      client: "a",
       acks: [{ id: "a", taker: "a 0", token: 1 }],
       first: 0,
       count: 2,
       token: 1,
-      wait: false,
       visibilityTimeoutMs: TTL_MS,
       maxAttempts: 1,
       stack: VALUE,
@@ -342,6 +340,10 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
     }
     case "poll":
       return { type, id: pickCount(1), waitMs: pickCount(20), query: createQuery(prng) };
+    case "wait":
+      return { type, queue: prng.pick([INTRUDER, "", "\0", "x".repeat(1_024)]), taker: INTRUDER, count: pickCount(1) };
+    case "end-wait":
+      return { type, taker: INTRUDER };
     case "disk-offer":
       return { type, maxBytes: prng.pick(COUNTS), bytes: prng.pick(COUNTS) };
     case "read-payloads":

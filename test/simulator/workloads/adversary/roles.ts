@@ -31,7 +31,15 @@ const ALL_NAMES = { allow: { keys: [""], topics: [""], actors: [""] } };
 
 const FOR_ALL: readonly NodeMessage["type"][] = ["subscribe", "members", "end-poll"];
 const READING: readonly NodeMessage["type"][] = [...FOR_ALL, "status", "metrics", "queries", "poll"];
-const WRITING: readonly NodeMessage["type"][] = [...READING, "open-session", "keep-session", "renew-lease", "commands"];
+const WRITING: readonly NodeMessage["type"][] = [
+  ...READING,
+  "open-session",
+  "keep-session",
+  "renew-lease",
+  "commands",
+  "wait",
+  "end-wait",
+];
 const LISTENING: readonly TopicRequest["type"][] = [
   ...(["subscribe", "subscribe-answers", "subscribe-broadcasts", "unsubscribe"] as const),
   ...(["watch-members", "unwatch-members", "ask-host"] as const),

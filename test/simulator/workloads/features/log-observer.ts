@@ -33,11 +33,6 @@ export type ObservedMachineEvent =
 export interface MachineReader {
   query(name: string, args?: unknown): unknown;
   getChanges<Change>(fromRevision: number): Emission<Change>[];
-  /**
-   * Returns true if a client that waits for a change of the topic would be woken. That happens after a change, and also
-   * if changes from `fromRevision` on were discarded.
-   */
-  hasChanged(topic: string, fromRevision: number): boolean;
   /** Returns the state of all machines, with its payloads. */
   snapshot(): Iterable<Uint8Array>;
 }
@@ -54,6 +49,10 @@ export class LogObserver {
   readonly timers: TimerChecker;
   /** The warnings of all commands so far. */
   readonly warnings: MachineWarning[] = [];
+  /** For each queue, the jobs that could start after the most recent command that has reported it to the idle workers. */
+  readonly offeredJobs = new Map<string, number>();
+  /** The queues that were reported since the most recent event of their machine. */
+  readonly #reportedQueues = new Set<string>();
   readonly #context: WorkloadContext;
   /** By the name of the state machine. */
   readonly #listeners = new Map<string, ObserverListener[]>();
@@ -179,6 +178,13 @@ export class LogObserver {
         this.warnings.push(warning);
         context.warn?.(warning);
       },
+      idleWorkers: {
+        handleChange: (queue) => {
+          this.#reportedQueues.add(queue);
+          context.idleWorkers?.handleChange(queue);
+        },
+        handleTake: (taker) => context.idleWorkers?.handleTake(taker),
+      },
       timers: {
         set: (id, delayMs, options) => {
           this.timers.set(id, delayMs, options?.monotonic === true);
@@ -226,30 +232,27 @@ export class LogObserver {
   }
 
   #report(machines: RawMachine, machine: string, event: ObservedMachineEvent): void {
-    const readChanges = (topic: string | null, fromRevision: number) => {
-      const query = { type: "changes", topic, fromRevision, limit: MAX_CHANGES } as const;
-      return decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));
-    };
     const reader: MachineReader = {
       query: (name, args) => {
         const holes: Hole[] = [];
         const call = encodeCall(findDefinition(machine), { type: "query", name, args });
-        const answer = machines.query(call, { elapsedMs: 0, nowMs: 0, holes });
+        const answer = machines.query(call, { elapsedMs: 0, nowMs: this.elapsedMs, holes });
         const result = decodeCallResult(this.#payloads.fill(answer, holes));
         if (result.type !== "done") throw new RangeError(`${machine}.${name} returns ${JSON.stringify(result)}`);
         return result.value;
       },
       getChanges: <Change>(fromRevision: number) => {
-        const page = readChanges(null, fromRevision);
+        const query = { type: "changes", topic: null, fromRevision, limit: MAX_CHANGES } as const;
+        const page = decodeTypedChanges(machines.query(encodeCall({ name: machine }, query)));
         if (page.type !== "changes") throw new RangeError(`the changes of ${machine} are ${page.type}`);
         return page.changes.map(({ revision, bytes }) => ({ revision, change: decodeValue(bytes) as Change }));
       },
-      hasChanged: (topic, fromRevision) => {
-        const page = readChanges(topic, fromRevision);
-        return page.type !== "changes" || page.changes.length > 0;
-      },
       snapshot: () => this.#payloads.snapshotOf(machines),
     };
+    for (const queue of machine === "queues" ? this.#reportedQueues : []) {
+      this.offeredJobs.set(queue, reader.query("available", { queue }) as number);
+      this.#reportedQueues.delete(queue);
+    }
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
   }
 }

@@ -208,7 +208,7 @@ class GroupWorkload implements FeatureWorkload {
     while (this.#context.log.timers.delayOf(`queues:queue ${this.#mix.queues[0]}`) === 0)
       await worker.sleep(MAX_DELAY_MS);
     const { items } = await worker.client.machine(queues).list({ queue: this.#mix.queues[0], after: "", limit: 10 });
-    // A queue with idle workers is allowed to stay, because the lease of a killed worker might not have ended yet.
+    // A queue with idle workers may stay, because the connection of a killed worker might not have ended yet.
     const left = items.find(({ idleWorkers, groups }) => idleWorkers === 0 || groups > 0);
     if (left !== undefined) this.#context.report("resources-released", `an empty queue stays: ${JSON.stringify(left)}`);
   }

@@ -5,10 +5,9 @@ import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 import { GrantChecker, type ObservedGrant } from "./grant-checker.ts";
 import { getJobName, QueueLog } from "./queue-log.ts";
-import { checkSilentTakers } from "./silent-takers.ts";
 
 const QUEUE = "q";
-/** A queue that never gets a job, so the clients that wait in `take` are removed only when their leases end. */
+/** A queue that never gets a job, so a wait in `take` ends only if it is aborted, or with its connection. */
 const EMPTY_QUEUE = "empty";
 /** The times in which a job has to be acknowledged. */
 const VISIBILITY_TIMEOUT_MS = [200, 400, 800];
@@ -71,7 +70,6 @@ export const createQueueWorkload: CreateFeatureWorkload = (context) => {
         await queue.push(++pushed, { delayMs, priority: prng.pick(PRIORITIES) });
       }
     },
-    finish: (worker) => checkSilentTakers(context, worker),
     clientsAtRisk: () => grants.holders,
     findUnreleased: async ({ client }) => {
       const queue = client.queue<number>(QUEUE);

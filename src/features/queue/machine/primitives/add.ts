@@ -63,9 +63,7 @@ export function add(
   context: Context,
 ): Added[] {
   const adder = new Adder(state, context);
-  const answers = request.jobs.map((entry) =>
-    adder.add(openQueue(state, entry.queue ?? request.queue, context), entry),
-  );
+  const answers = request.jobs.map((entry) => adder.add(openQueue(state, entry.queue ?? request.queue), entry));
   adder.close();
   return answers;
 }
@@ -127,7 +125,7 @@ class Adder {
   }
 
   #place(job: OfJob): Placed {
-    return [openQueue(this.#state, job.queue, this.#context), this.#state.findJob(job) as StoredJob];
+    return [openQueue(this.#state, job.queue), this.#state.findJob(job) as StoredJob];
   }
 }
 

@@ -1,17 +1,15 @@
 /**
- * The commands for workers that separate taking a job from waiting for one, count attempts themselves, and bring their
- * own rate limit.
+ * The commands for workers that count attempts themselves, and bring their own rate limit.
  *
  * A worker's own rate limit is a *throttle*. It has fixed periods, and applies only to the workers that send it, so it
  * ends with the last of them. The limits of `setLimits` are stored, and apply to all workers.
  */
 
 import type { AssignedJob, Dated, JobLimits, JobRateLimit, OfJob, OfTaker, OpenJob } from "../../records.ts";
-import { availableJobs } from "../groups.ts";
 import { manageCommands } from "../manage.ts";
 import { notify, openQueue } from "../settle.ts";
 import type { Context, QueueState, State, Throttle } from "../state.ts";
-import { addIdle, takeUpTo } from "../take.ts";
+import { takeUpTo } from "../take.ts";
 import { type JobRecordView, recordOf } from "./read.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
@@ -36,14 +34,14 @@ export interface Claimed {
 }
 
 export const claimCommands = {
-  /** Like `take` without `wait`, but returns whole records. A repeated request gets the same jobs again. */
+  /** Like `take`, but returns whole records. A repeated request gets the same jobs again. */
   claim(state: State, { rateLimit: given, ...request }: ClaimRequest, context: Context): Claimed {
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     const rateLimit = queue.row.limits.rateLimit ? undefined : given;
     const max = rateLimit?.max ?? Number.MAX_SAFE_INTEGER;
     const before = currentThrottle(queue, context);
-    const asked = { ...request, count: request.labels.length, wait: false, maxAttempts: null };
-    const { jobs } = takeUpTo(state, asked, max - (before?.starts ?? 0), context);
+    const asked = { ...request, count: request.labels.length, maxAttempts: null };
+    const { jobs, hasMore } = takeUpTo(state, asked, max - (before?.starts ?? 0), context);
     // A parent that a dependency has aborted is taken only to fail, so the throttle does not count it.
     const started = queue.transitions.filter(
       ([type, id]) => type === "started" && queue.job(id)?.children?.abortedBy === undefined,
@@ -59,20 +57,7 @@ export const claimCommands = {
       hasStalled,
       ...(schedule && { schedule }),
     }));
-    return { jobs: claimed, hasMore: throttledMs === 0 && availableJobs(queue, context) > 0, throttledMs };
-  },
-
-  /**
-   * Records a taker as idle, unless a job is available. Returns the revision after which its notification comes, or
-   * null if it need not wait. The taker answers the notification with `claim`.
-   */
-  awaitJob(state: State, request: OfTaker & { readonly client: string }, context: Context): number | null {
-    const queue = openQueue(state, request.queue, context);
-    context.useReserve();
-    if (availableJobs(queue, context) > 0) return null;
-    queue.idle.remove(request.taker, context);
-    addIdle(queue, request.taker, request.client, 1, context);
-    return context.revision;
+    return { jobs: claimed, hasMore: throttledMs === 0 && hasMore, throttledMs };
   },
 
   /**
@@ -80,7 +65,7 @@ export const claimCommands = {
    * such a period.
    */
   throttle(state: State, request: OfQueue & { readonly durationMs: number }, context: Context): boolean {
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     const before = currentThrottle(queue, context);
     const closed = {
       untilMs: context.elapsedMs + Math.ceil(request.durationMs),
@@ -94,14 +79,14 @@ export const claimCommands = {
 
   /** Like `setLimits`, but keeps the limits that the request leaves out. */
   changeLimits(state: State, { queue, limits }: OfQueue & { readonly limits: JobLimits }, context: Context): void {
-    const old = openQueue(state, queue, context).row.limits;
+    const old = openQueue(state, queue).row.limits;
     const { concurrency = old.concurrency, rateLimit = old.rateLimit } = limits;
     manageCommands.setLimits(state, { queue, limits: { concurrency, rateLimit, group: old.group } }, context);
   },
 
   /** Sends a text to the subscribers of a queue. Returns the revision of that change. */
   announce(state: State, { queue, text }: OfQueue & { readonly text: string }, context: Context): number {
-    notify(openQueue(state, queue, context), { type: "announcement", text }, context);
+    notify(openQueue(state, queue), { type: "announcement", text }, context);
     return context.revision + 1;
   },
 };

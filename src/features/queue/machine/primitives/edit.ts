@@ -40,7 +40,7 @@ export const editCommands = {
   requeue(state: State, request: OfJob & RequeueOptions & Pick<FinishedJob, "state">, context: Context): boolean {
     const job = state.history.find(request);
     if (job?.data === undefined || job.state !== request.state) return false;
-    return requeue(openQueue(state, request.queue, context), job, request, context);
+    return requeue(openQueue(state, request.queue), job, request, context);
   },
 
   /** Takes an unfinished dependency from its parent. */
@@ -50,7 +50,7 @@ export const editCommands = {
     if (state.findJob(request.parent)?.data === undefined) return "no-parent";
     const isNamed = job.parent?.queue === request.parent.queue && job.parent.id === request.parent.id;
     if (!isNamed || findWaitingParent(state, job) === undefined) return "not-pending";
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     context.useReserve();
     amend(queue, { ...job, parent: undefined }, context);
     reportRemoval(queue, job, context);
@@ -64,7 +64,7 @@ export const editCommands = {
   removeTree(state: State, { scope, ...of }: TreeRequest, context: Context): "removed" | "active" | "scheduled" {
     const job = state.findJob(of);
     if (job?.data === undefined) return "removed";
-    const root = [openQueue(state, of.queue, context), job] as const;
+    const root = [openQueue(state, of.queue), job] as const;
     const isPending = (queue: QueueState, child: StoredJob): boolean =>
       !isFinished(child) && isRemovable(queue, child, context);
     const below = scope === "job" ? [] : descendantsOf(...root, scope === "tree" ? () => true : isPending, context);
@@ -89,7 +89,7 @@ function* descendantsOf(
   for (const [index, link] of children?.jobs.entries() ?? []) {
     const child = findChild(state, children as Children, link);
     if (child === undefined || outcomeOf(state.childOutcomes, name, children as Children, index)?.isDetached) continue;
-    const queue = openQueue(state, link.queue, context);
+    const queue = openQueue(state, link.queue);
     if (!test(queue, child)) continue;
     yield [queue, child];
     yield* descendantsOf(queue, child, test, context);

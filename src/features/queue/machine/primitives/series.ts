@@ -37,7 +37,7 @@ export const seriesCommands = {
   /** Adds the next job of a series. Changes nothing if the series has `changed`, or if the job's id is `taken`. */
   addToSeries(state: State, request: SeriesRequest, context: Context): "added" | "changed" | "taken" {
     const { id, previous, timeMs, job } = request;
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     const row = state.series.get(queue.name, id);
     const isContinued = request.template === undefined;
     const latest = row && queue.job(row.job);
@@ -65,7 +65,7 @@ export const seriesCommands = {
   removeSeries(state: State, { queue: name, id }: OfJob, context: Context): boolean {
     const row = state.series.get(name, id);
     if (row === undefined) return false;
-    const queue = openQueue(state, name, context);
+    const queue = openQueue(state, name);
     state.series.delete(name, id);
     const job = queue.job(row.job);
     if (job?.dueMs !== undefined) deleteJob(queue, job, context);

@@ -27,7 +27,7 @@ export interface Swept {
 
 export const sweepCommands = {
   sweep(state: State, request: SweepRequest, context: Context): Swept {
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     const change = request.action === "remove" ? remove : enqueue;
     const ids: string[] = [];
     let visits = 0;
@@ -44,7 +44,7 @@ export const sweepCommands = {
    * The pause ends last, so that no job starts in between.
    */
   obliterate(state: State, request: Pick<OfJob, "queue"> & { readonly force: boolean }, context: Context) {
-    const queue = openQueue(state, request.queue, context);
+    const queue = openQueue(state, request.queue);
     if (queue.row.pause === null) return "not-paused";
     if (queue.lists.active.size > 0 && !request.force) return "has-active";
     context.skipQuota();

@@ -42,14 +42,14 @@ const RECENT = 4;
 
 /** The commands that are missing on purpose. Timers call most of them, and the others need the outbox of PostgreSQL. */
 type Unused =
-  | ("wake" | "jobExpired" | "takerLate" | "scheduleDue" | "drainDue" | "deduplicationExpired")
+  | ("wake" | "jobExpired" | "scheduleDue" | "drainDue" | "deduplicationExpired")
   | ("historyExpired" | "historyFull" | "pushFromOutbox" | "deleteReceipts" | "refuseCommand" | "continueDrain");
 type Used = Exclude<keyof Commands, Unused>;
 
 /** The frequency of each command. The compiler demands an entry for each new command. */
 // biome-ignore format: a table
 const WEIGHTS: Readonly<Record<Used, number>> = {
-  push: 6, pushBulk: 1, add: 14, take: 6, claim: 10, awaitJob: 1, leave: 1, extend: 1, progress: 1,
+  push: 6, pushBulk: 1, add: 14, take: 6, claim: 10, leave: 1, extend: 1, progress: 1,
   ack: 6, ackBulk: 2, nack: 10, moveToDelayed: 1, waitForChildren: 6,
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
   retry: 3, retryAll: 1, requeue: 4, cancel: 3, detach: 2, remove: 2, removeTree: 2, drain: 1, sweep: 3, obliterate: 1,
@@ -126,14 +126,13 @@ class Arguments {
       push: () => ({ queue, ...BOUNDS, ...this.#newJob() }),
       pushBulk: () => ({ queue, ...BOUNDS, jobs: [this.#newJob(), this.#newJob()] }),
       add: () => ({ queue, jobs: this.#list(prng.pick([1, 1, 4]), () => this.#entries()).flat() }),
-      take: () => ({ ...taker(), ...timeout, wait: prng.chance(0.2), maxAttempts: 1 + prng.below(2) }),
+      take: () => ({ ...taker(), ...timeout, maxAttempts: 1 + prng.below(2) }),
       claim: () => ({
         ...taker(),
         ...timeout,
         labels: this.#list(2, () => "label"),
         ...this.#some({ rateLimit: RATE_LIMIT }),
       }),
-      awaitJob: () => ({ ...taker(), client: "client" }),
       leave: () => (({ queue, taker }) => ({ queue, taker }))(this.#attempt()),
       extend: () => this.#attempt(),
       progress: () => ({ ...this.#attempt(), progress: this.#bytes() }),

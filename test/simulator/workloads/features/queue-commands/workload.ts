@@ -3,7 +3,6 @@
  * for BullMQ uses, because BullMQ itself has real timers, and can't run in a simulation.
  */
 
-import type { CommandOptions } from "../../../../../src/client/options.ts";
 import { queues } from "../../../../../src/features/queue/machine/machine.ts";
 import { translateRejections } from "../../../../../src/features/shared/rejections.ts";
 import { hasCode } from "../../../../../src/platform/errors.ts";
@@ -21,15 +20,8 @@ const MAX_JOBS = 25;
 
 function senderOf({ client }: Worker): Send {
   const machine = client.machine(queues);
-  const send = (name: keyof typeof machine, args: unknown, options?: CommandOptions) =>
-    translateRejections(
-      (machine[name] as (args: unknown, options?: CommandOptions) => Promise<unknown>)(args, options),
-    );
-  return (async (name: keyof typeof machine, args: { readonly wait?: boolean }) => {
-    if (name !== "awaitJob" && !args.wait) return send(name, args);
-    await using lease = await client.lease();
-    return await send(name, args, { lease });
-  }) as Send;
+  return ((name: keyof typeof machine, args: unknown) =>
+    translateRejections((machine[name] as (args: unknown) => Promise<unknown>)(args))) as Send;
 }
 
 async function obliterate(send: Send, queue: string): Promise<void> {

@@ -163,7 +163,7 @@ export class QueueModel {
     }
   }
 
-  /** Returns false if the timer or the lease concerns another queue. */
+  /** Returns false if the timer concerns another queue. */
   #fire(timer: string): boolean {
     const [owner, id = ""] = timer.split("\0");
     const queue = [...this.queues.values()].find(({ name }) => owner === name || owner?.replace(/^\w+ /, "") === name);
@@ -200,7 +200,7 @@ export class QueueModel {
       if (isEnded) this.#steps.finishCancelled(held);
       if (assigned !== undefined && (isEnded || assigned.token !== held?.token)) this.#start(queue, taker, assigned);
     }
-    queue.answer(requester, answer);
+    queue.answer(answer);
   }
 
   #start(queue: StartChecker, taker: string, { id, token, attempt, data }: AssignedJob): void {
@@ -219,7 +219,6 @@ export class QueueModel {
   }
 
   #leave(queue: StartChecker, taker: string): void {
-    queue.leave(taker);
     const job = [...queue.jobs].find((one) => one.state === "active" && one.taker === taker);
     if (job !== undefined) this.#giveBack(job);
   }
@@ -296,7 +295,7 @@ export class QueueModel {
       }
       this.#steps.retention.check(queue.name, counts, machine);
       longWork.update();
-      queue.check(machine);
+      queue.check();
     }
     for (const id of changed) {
       const what = `after ${cause}, the list of events of job ${id}`;

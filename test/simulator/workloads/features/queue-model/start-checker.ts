@@ -5,9 +5,7 @@
 
 import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
 import type { JobLimits, QueueLimits } from "../../../../../src/features/queue/records.ts";
-import { joinNames } from "../../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "../feature.ts";
-import type { MachineReader } from "../log-observer.ts";
 import { groupOf, identityOf, isInFlow, type ModelJob } from "./model-job.ts";
 
 /** The longest `durationMs` of a rate limit that this can check. */
@@ -56,8 +54,6 @@ export class StartChecker {
   readonly #starts = new Map<Scope, Start[]>();
   /** For each group with a job that is allowed to start, the starts while it waited. */
   readonly #passedBy = new Map<string, Passes>();
-  /** Idle workers, each with the revision at which it was told to wait. */
-  readonly #idle = new Map<string, number>();
   /** The time at which the timer of the queue has fired most recently. */
   #wakeMs = 0;
 
@@ -135,27 +131,17 @@ export class StartChecker {
   }
 
   /** Called when a request for jobs has got its answer. */
-  answer(taker: string, { jobs, isIdle, revision }: TakeAnswer): void {
-    if (isIdle) this.#idle.set(taker, revision);
-    else this.#idle.delete(taker);
+  answer({ jobs }: TakeAnswer): void {
     const job = jobs.length === 0 ? this.#findStartable() : undefined;
     if (job !== undefined)
       this.#context.report("jobs-start", `a worker gets nothing, although job ${job.id} may start`);
   }
 
-  leave(taker: string): void {
-    this.#idle.delete(taker);
-  }
-
-  /** Called after each command. */
-  check(machine: MachineReader): void {
+  /** Called after each command. The workload `queue-waits` checks the rest of the way, from the leader to the worker. */
+  check(): void {
     this.#updateTurns();
-    const job = this.#idle.size > 0 ? this.#findStartable() : undefined;
-    if (job === undefined) return;
-    for (const [taker, revision] of this.#idle) {
-      if (machine.hasChanged(joinNames(this.name, taker), revision + 1)) return;
-    }
-    this.#context.report("jobs-start", `job ${job.id} may start, but none of ${this.#idle.size} takers was notified`);
+    const job = this.#context.log.offeredJobs.get(this.name) ? undefined : this.#findStartable();
+    if (job !== undefined) this.#context.report("jobs-start", `job ${job.id} may start, but the leader does not know`);
   }
 
   /** Checks that groups take turns. While memory is short, a child has to give its turn to the oldest flow. */

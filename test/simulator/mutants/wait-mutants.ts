@@ -1,0 +1,112 @@
+/** Mutants of the waits of idle workers. Most of them lose a wake-up. */
+
+import type { Mutant } from "./mutant.ts";
+
+const LEADER = "server/requests/waits.ts";
+const CLIENT = "client/waits.ts";
+const SETTLE = "features/queue/machine/settle.ts";
+const REPORT = "context.idleWorkers?.handleChange(name);";
+const WAITS = { profile: "calm", features: ["queue-waits"], caughtBy: ["jobs-start"] } as const;
+
+/** Reports the change of a queue only under a condition. */
+const reportIf = (condition: string): Mutant["edits"] => [
+  { file: SETTLE, find: REPORT, replace: `if (${condition}) ${REPORT}` },
+];
+
+export const WAIT_MUTANTS: readonly Mutant[] = [
+  {
+    name: "wait-ignores-earlier-jobs",
+    rule: "A worker that begins to wait is notified of the jobs that can start already.",
+    ...WAITS,
+    profile: "faulty",
+    edits: [{ file: LEADER, find: "if (available > 0) this.#due.add(queue);", replace: "" }],
+  },
+  {
+    name: "end-of-delay-wakes-no-worker",
+    rule: "Workers that wait are notified when the delay of a job ends.",
+    ...WAITS,
+    edits: reportIf('queue.transitions[0]?.[0] !== "due"'),
+  },
+  {
+    name: "only-jobs-wake-workers",
+    rule: "Workers that wait are notified when a pause ends or a limit is lifted, although no job changes.",
+    ...WAITS,
+    edits: reportIf("queue.transitions.length > 0"),
+  },
+  {
+    name: "end-of-job-wakes-no-worker",
+    rule: "Workers that wait are notified when the end of a job makes room within a concurrency.",
+    ...WAITS,
+    features: ["queue-groups"],
+    edits: reportIf('queue.transitions[0]?.[0] !== "completed"'),
+  },
+  {
+    name: "job-waits-for-silent-worker",
+    rule: "If a notified worker does not ask for its job, other workers are notified.",
+    ...WAITS,
+    edits: [{ file: LEADER, find: "    this.#replaceLateWorkers();\n", replace: "" }],
+  },
+  {
+    name: "notification-leaves-with-worker",
+    rule: "If a worker leaves after its notification, another worker is notified.",
+    ...WAITS,
+    edits: [
+      {
+        file: LEADER,
+        find: "if (wait?.client === client) this.#remove(wait);",
+        replace: "if (wait?.client === client) this.#remove(wait), this.#due.delete(wait.queue);",
+      },
+    ],
+  },
+  {
+    name: "late-client-loses-waits",
+    rule: "The leader answers the waits that it takes from a late client, so that the client can repeat them.",
+    ...WAITS,
+    edits: [{ file: LEADER, find: "this.#remove(other)?.ok(TAKE_ANY);", replace: "this.#remove(other);" }],
+  },
+  {
+    name: "wait-not-repeated-at-next-leader",
+    rule: "A client repeats its waits after a change of the leader.",
+    ...WAITS,
+    profile: "faulty",
+    edits: [
+      {
+        file: CLIENT,
+        find: "if (isNodeFault(error))",
+        replace: 'if (hasCode(error, "NOT_LEADER", "ABORTED")) await new Promise(() => {});\nif (isNodeFault(error))',
+      },
+    ],
+  },
+  {
+    name: "wait-not-repeated-on-next-link",
+    rule: "A client repeats its waits after it has lost its connection.",
+    ...WAITS,
+    profile: "faulty",
+    edits: [
+      {
+        file: CLIENT,
+        find: "if (isNodeFault(error))",
+        replace: 'if (hasCode(error, "UNREACHABLE")) await new Promise(() => {});\nif (isNodeFault(error))',
+      },
+    ],
+  },
+  {
+    name: "wait-outlives-its-link",
+    rule: "A client waits for a job only as long as it is connected.",
+    profile: "calm",
+    features: ["queues"],
+    faultKinds: ["client-crash"],
+    caughtBy: ["resources-released"],
+    edits: [{ file: "server/delivery-handler.ts", find: "waits.handleLinkLost(peer);", replace: "" }],
+  },
+  {
+    name: "aborted-wait-stays",
+    rule: "A client that no longer wants a job ends its wait.",
+    profile: "calm",
+    features: ["queues"],
+    caughtBy: ["resources-released"],
+    edits: [
+      { file: CLIENT, find: 'leaderTracker.tell(url, { type: "end-wait", taker: request.taker });', replace: "" },
+    ],
+  },
+];
