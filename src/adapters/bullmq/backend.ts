@@ -292,9 +292,10 @@ export class Backend extends Schedulers implements IQueueBackend {
     fields?: Record<string, string>,
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const end = { ...toFailure({ ...fields, failedReason }), delayMs: 0, isUnrecoverable: true, at: programTimeMs() };
-    const ending = this.#end(id, token, "moveToFinished", (machine, held) =>
-      nack(machine, { ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) }),
-    );
+    const ending = this.#end(id, token, "moveToFinished", (machine, held) => {
+      const request = { ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) };
+      return this.link.sendInBatch(() => nack(machine, request));
+    });
     return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: end.at };
   }
 
@@ -307,9 +308,11 @@ export class Backend extends Schedulers implements IQueueBackend {
   async moveToDelayed(id: string, at: number, delay: number, token = ANY_TOKEN, options: MoveToDelayedOpts = {}) {
     const end = { delayMs: toDelayMs(delay), at: Math.floor(at) };
     const ending = this.#end(id, token, "moveToDelayed", (machine, { attempt }) =>
-      options.skipAttempt
-        ? machine.moveToDelayed({ ...attempt, ...end })
-        : nack(machine, { ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
+      this.link.sendInBatch(() =>
+        options.skipAttempt
+          ? machine.moveToDelayed({ ...attempt, ...end })
+          : nack(machine, { ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
+      ),
     );
     const next = await this.#endAndFetch(ending, id, token, options.fetchNext);
     return next?.[0] ? next : [];

@@ -34,6 +34,7 @@ export class QueueLink {
   /** The queries without an answer, by their number. Each waits for the one that is `MAX_OPEN_READS` before it. */
   readonly #openReads = new Map<number, Promise<unknown>>();
   #readCount = 0;
+  readonly #deferred: (() => void)[] = [];
 
   constructor(queues: QueueClientOptions, queue: string) {
     this.queues = queues;
@@ -44,8 +45,21 @@ export class QueueLink {
     return this.#closed.signal;
   }
 
-  /** Ends a worker's batch. A microtask would be too early, because BullMQ takes several of them to start each job. */
-  readonly defer = (run: () => void): void => this.queues.environment.clock.defer(run);
+  /**
+   * Ends a worker's batch. A microtask would be too early, because BullMQ takes several of them to start each job. All
+   * functions run in one callback, so that the end of a job and the request for the next job share a log entry.
+   */
+  readonly defer = (run: () => void): void => {
+    if (this.#deferred.push(run) > 1) return;
+    this.queues.environment.clock.defer(() => {
+      for (const one of this.#deferred.splice(0)) one();
+    });
+  };
+
+  /** Sends a command at the end of the worker's batch, see `defer`. */
+  sendInBatch<T>(command: () => Promise<T>): Promise<T> {
+    return new Promise((resolve) => this.defer(() => resolve(command())));
+  }
 
   /** Returns true if no other command was sent after this one. */
   isLast(command: Promise<unknown>): boolean {

@@ -78,6 +78,8 @@ export class Fetcher {
   /** The number of requests without an answer. */
   #open = 0;
   #wait: Wait | null = null;
+  /** The token of the first slot for which the latest command had no job. It is kept for one turn of the event loop. */
+  #unfilled: { readonly label: string; readonly throttledMs: number } | null = null;
   /** Aborted by `interrupt`, and then replaced. */
   #interrupted = new AbortController();
 
@@ -97,6 +99,7 @@ export class Fetcher {
   /** Like `fetch`, for a call of `moveToActive`, with which a worker also fills its free slots. */
   fetchForSlot(label: string): Promise<Fetched> {
     const isNew = this.#ahead.isNew(label);
+    if (label === this.#unfilled?.label) return Promise.resolve(this.#unfilled);
     return this.#request(label, isNew, isNew ? this.#ahead.take(label) : undefined);
   }
 
@@ -176,11 +179,13 @@ export class Fetcher {
         const labels = requests.map(({ label }) => label);
         const filling = signal.aborted ? undefined : requests.findLast(({ fillsSlots }) => fillsSlots);
         const { taker, share } = this.#nextTaker();
-        const room = Math.min(share, MAX_TAKE_COUNT) - labels.length;
-        const ahead = filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, room);
-        const { jobs, hasMore, throttledMs } = await this.#claim(taker, [...labels, ...ahead], signal);
+        const ahead =
+          filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, MAX_TAKE_COUNT - labels.length);
+        const wanted = [...labels, ...ahead].slice(0, Math.max(share, labels.length));
+        const { jobs, hasMore, throttledMs } = await this.#claim(taker, wanted, signal);
         // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
         await new Promise<void>(this.#link.defer);
+        if (!hasMore || jobs.length >= share) this.#leaveUnfilled(ahead[jobs.length - labels.length], throttledMs);
         for (const [i, request] of requests.splice(0, jobs.length).entries())
           this.#deliver(jobs[i] as ClaimedJob, request);
         if (jobs.length > labels.length) this.#ahead.keep(jobs.slice(labels.length));
@@ -191,6 +196,15 @@ export class Fetcher {
     } catch (error) {
       for (const { resolve, reject } of requests) signal.aborted ? resolve({ throttledMs: 0 }) : reject(error);
     }
+  }
+
+  /** Answers BullMQ's coming request for a slot in advance, because a command for it would only waste a log entry. */
+  #leaveUnfilled(label: string | undefined, throttledMs: number): void {
+    if (label === undefined) return;
+    this.#unfilled = { label, throttledMs };
+    this.#link.defer(() => {
+      this.#unfilled = null;
+    });
   }
 
   /** Returns the id for the next command, and the most jobs that it should take. Uses up a notification. */

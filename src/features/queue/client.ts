@@ -67,6 +67,7 @@ import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";
 import { takeNext } from "./worker/take.ts";
 import type { TakenJob } from "./worker/taken-job.ts";
+import type { Caller } from "./worker/taker.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
 
@@ -78,6 +79,7 @@ export class WorkQueue<T> implements Queue<T> {
   readonly #client: QueueClientOptions;
   readonly #options: TakeOptions & Required<Pick<QueueOptions, "defaultJobOptions">>;
   readonly #pusher: Pusher;
+  readonly #caller: Caller;
   readonly #reader: JobReader<T>;
 
   static {
@@ -92,6 +94,7 @@ export class WorkQueue<T> implements Queue<T> {
     this.name = name;
     this.#options = { visibilityTimeoutMs, maxAttempts, defaultJobOptions };
     this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
+    this.#caller = { pusher: this.#pusher, isDrained: false };
     this.#reader = new JobReader(client, name);
   }
 
@@ -110,13 +113,16 @@ export class WorkQueue<T> implements Queue<T> {
 
   #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
     const { visibilityTimeoutMs, maxAttempts } = this.#options;
-    return takeNext<T>(this.#client, { queue: this.name, visibilityTimeoutMs, maxAttempts }, this.#pusher, signal);
+    return takeNext<T>(this.#client, { queue: this.name, visibilityTimeoutMs, maxAttempts }, this.#caller, signal);
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment, reloads } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
-    const take = (signal: AbortSignal): Promise<TakenJob<T>> => this.#take(signal);
+    const take = (signal: AbortSignal, followsAck: boolean): Promise<TakenJob<T>> => {
+      if (followsAck) this.#caller.isDrained = false;
+      return this.#take(signal);
+    };
     const completions = new Completions(this.#client, this.name);
     const source = { environment, reloads, queue: this.name, visibilityTimeoutMs, completions, take };
     return new FunctionWorker(source, run, options);

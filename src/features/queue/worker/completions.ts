@@ -18,14 +18,14 @@ interface OpenAck {
 
 type Defer = (run: () => void) => void;
 
-/** Returns a function that collects small items, and sends them together when `defer` calls back. */
+/** Returns a function that collects items, and sends them when `defer` calls back: the small ones together. */
 export function collect<T>(send: (items: readonly T[]) => void, defer: Defer): (item: T, bytes: number) => void {
   const items: T[] = [];
   const flush = (): void => {
     while (items.length > 0) send(items.splice(0, MAX_TAKE_COUNT));
   };
   return (item, bytes) => {
-    if (bytes > MAX_SHARED_BYTES) send([item]);
+    if (bytes > MAX_SHARED_BYTES) defer(() => send([item]));
     else if (items.push(item) === 1) defer(flush);
   };
 }

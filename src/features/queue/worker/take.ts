@@ -3,12 +3,11 @@
 import { messageOf } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
-import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeOptions } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
 import type { TakenJob } from "./taken-job.ts";
-import { takeJob } from "./taker.ts";
+import { type Caller, takeJob } from "./taker.ts";
 
 export const RETURNED_MS = 1_000;
 export const WAITS_FOR_COPY =
@@ -19,11 +18,11 @@ export const WAITS_FOR_COPY =
 export async function takeNext<T>(
   client: QueueClientOptions,
   request: TakeOptions & { readonly queue: string },
-  pusher: Pusher,
+  caller: Caller,
   signal: AbortSignal | undefined,
 ): Promise<TakenJob<T>> {
   for (;;) {
-    const job = await takeJob<T>(client, request, pusher, signal);
+    const job = await takeJob<T>(client, request, caller, signal);
     if (job.schedule === undefined && job.dataProblem === null && !job.isCancelled) return job.startTrace();
     const problem = (await continueSchedule(client, request.queue, job)) ?? job.dataProblem;
     if (isAborted(signal) || job.interruption !== null) {

@@ -39,6 +39,16 @@ const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => has
 
 type Options = TakeOptions & Pick<OfTaker, "queue">;
 
+/** The queue object through which a call of `take` is made. */
+export interface Caller {
+  readonly pusher: Pusher;
+  /**
+   * True from a request that found too few jobs, until a request leaves jobs in the queue. During that time, a new taker
+   * waits for a notification before it asks.
+   */
+  isDrained: boolean;
+}
+
 interface Call {
   /** Each call has its own, because calls of different queue objects can share a taker. */
   readonly pusher: Pusher;
@@ -51,19 +61,20 @@ interface Call {
 export function takeJob<T>(
   client: QueueClientOptions,
   options: Options,
-  pusher: Pusher,
+  caller: Caller,
   signal?: AbortSignal,
 ): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
   const key = joinNames(options.queue, `${options.visibilityTimeoutMs} ${options.maxAttempts}`);
-  const taker = client.openJobs.takers.get(key) ?? new Taker(client, options, key);
-  return taker.add(pusher, signal) as Promise<TakenJob<T>>;
+  const taker = client.openJobs.takers.get(key) ?? new Taker(client, options, key, caller);
+  return taker.add(caller.pusher, signal) as Promise<TakenJob<T>>;
 }
 
 class Taker {
   readonly #client: QueueClientOptions;
   readonly #options: Options;
   readonly #key: string;
+  readonly #caller: Caller;
   /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
   readonly #id: string;
   /** The calls of `take` that have no job yet, the oldest first. */
@@ -74,12 +85,14 @@ class Taker {
   /** The number of jobs that the cluster might have assigned to this taker, and that no call has got yet. */
   #unanswered = 0;
   /** True if the queue probably has no job for this taker, so that a request would waste a log entry. */
-  #mustWait = false;
+  #mustWait: boolean;
 
-  constructor(client: QueueClientOptions, options: Options, key: string) {
+  constructor(client: QueueClientOptions, options: Options, key: string, caller: Caller) {
     this.#client = client;
     this.#options = options;
     this.#key = key;
+    this.#caller = caller;
+    this.#mustWait = caller.isDrained;
     this.#id = client.environment.random.id();
     client.openJobs.holders.add(this);
     this.#setOpen(true);
@@ -142,6 +155,7 @@ class Taker {
       if (mustConfirm && !(await this.#confirm(jobs, revision))) continue;
       const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs, revision);
       this.#mustWait = !hasMore || jobs.length >= share;
+      if (!this.#mustWait || this.#calls.size > 0) this.#caller.isDrained = this.#mustWait;
       if (this.#calls.size === 0) this.#leave();
       else if (jobs.some(runsAlone)) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);

@@ -47,7 +47,8 @@ const MAX_CONCURRENCY = 1_000;
 export interface WorkerSource<T> extends RunnerOptions {
   readonly queue: string;
   readonly reloads?: Reloads | undefined;
-  take(signal: AbortSignal): Promise<TakenJob<T>>;
+  /** @param followsAck true if the request would share the log entry of an acknowledgement, and so costs nothing */
+  take(signal: AbortSignal, followsAck: boolean): Promise<TakenJob<T>>;
 }
 
 /** The worker that `queue.work` returns. It has a *slot* for each job that it can run, which is a loop over jobs. */
@@ -200,7 +201,7 @@ export class FunctionWorker<T> implements QueueWorker {
     /** The completions of this slot that the cluster has not answered yet. There are at most two. */
     const completions = new ShortLivedSet<Promise<void>>();
     while (this.#slots <= this.#wantedSlots) {
-      const job = await this.#take();
+      const job = await this.#take(completions.size > 0);
       if (job === null) continue;
       for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
       const result = await (this.#canStart(job) ? this.#runner.run(job) : this.#returnUnstarted(job));
@@ -225,11 +226,11 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   /** Takes a job, and starts extending it. Returns null if the slot might no longer be needed. Never rejects. */
-  async #take(): Promise<TakenJob<T> | null> {
+  async #take(followsAck: boolean): Promise<TakenJob<T> | null> {
     const { signal } = this.#taking;
     try {
       if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
-      const job = await this.#source.take(signal);
+      const job = await this.#source.take(signal, followsAck);
       this.#jobs.set(job, null);
       job.keep(this.#failures, this.#maxRunMs);
       return job;
