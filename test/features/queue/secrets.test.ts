@@ -1,6 +1,7 @@
 /** Queues in programs that have derived secrets. */
 
 import * as assert from "uvu/assert";
+import { eventually } from "../../support/network.ts";
 import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -38,6 +39,16 @@ test("a secret that may only read gets jobs with their errors, and waits for the
       assert.is((await queue.getJob(bad))?.stacktrace.length, 1);
     }
     assert.is(await outcomeOf(reader.retry(bad)), "FORBIDDEN");
+  }));
+
+test("a call that waits for a job fails when its secret is revoked", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const { client: admin } = await start("n1");
+    const worker = await connect({ secret: secretFor({ id: "worker", right: "write" }) });
+    const outcome = outcomeOf(worker.queue("mail").take());
+    await eventually("the wait", async () => (await admin.queue("mail").status()).idleWorkers === 1);
+    await admin.cluster.revokeSecret("worker");
+    assert.is(await outcome, "SECRET_EXPIRED");
   }));
 
 test("a producer chooses the attempts and the backoff of its job, but can't exceed the worker's maxAttempts", () =>

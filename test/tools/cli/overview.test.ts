@@ -5,6 +5,7 @@ import type { Client } from "../../../src/client.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { readOverview } from "../../../src/tools/cli/page/overview.ts";
+import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { withPrompt } from "./console/prompt.ts";
@@ -50,6 +51,23 @@ test("the headline names a queue whose jobs have waited long for a worker, unles
     assert.is(await titleOf(client), "No worker takes the jobs of mails.");
     await mails.pause();
     assert.is(await titleOf(client), undefined);
+  }));
+
+test("the overview shows idle workers, and both it and the metrics show a queue whose worker has gone", () =>
+  withPrompt(async ({ client }) => {
+    const mails = client.queue("mails");
+    const untilStatus = (text: string) =>
+      eventually(text, async () => (await read(client)).queues[0]?.status.text === text);
+    const worker = mails.work(() => {});
+    await untilStatus("1 idle worker");
+    await mails.setLimits({ concurrency: 0 });
+    await mails.push(null);
+    await untilStatus("1 idle worker");
+    await worker.close();
+    await untilStatus("no worker");
+    const metrics = await client.cluster.metrics();
+    assert.match(metrics, 'conclave_queue_jobs{queue="mails",state="waiting"} 1');
+    assert.match(metrics, 'conclave_queue_oldest_waiting_job_timestamp_seconds{queue="mails"}');
   }));
 
 test("of many queues, the overview has twelve, and first a failing queue that has no statistics of its own", () =>
