@@ -1,6 +1,6 @@
 /** Conclave as users run it: processes that call `join` with the default options. */
 
-import { fork } from "node:child_process";
+import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
 import { rm } from "node:fs/promises";
 import * as path from "node:path";
@@ -12,6 +12,10 @@ import { clientOf } from "../redis/conclave.ts";
 import type { LocksAndJobs, Servers, Store } from "./works.ts";
 
 const NODE_PROGRAM = path.join(import.meta.dirname, "node-process.ts");
+
+export interface Processes extends Servers {
+  readonly children: readonly ChildProcess[];
+}
 
 /** @param folder the folder for the data, which `stop` removes */
 export async function startConclave(folder: string): Promise<Store & LocksAndJobs> {
@@ -40,7 +44,7 @@ export async function startProcesses(
   program: string,
   allOptions: readonly object[],
   variables = {},
-): Promise<Servers> {
+): Promise<Processes> {
   const env = { ...process.env, ...variables };
   const nodes = allOptions.map((options) => {
     const args = [JSON.stringify(options)];
@@ -52,6 +56,7 @@ export async function startProcesses(
   await Promise.all(nodes.map(({ ready }) => ready));
   return {
     name: "Conclave",
+    children: nodes.map(({ child }) => child),
     pids: nodes.map(({ child }) => Number(child.pid)),
     async stop() {
       for (const { child } of nodes) child.kill("SIGKILL");

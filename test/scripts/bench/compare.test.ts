@@ -11,6 +11,7 @@ import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
+import { type QuietResults, quietText } from "../../../scripts/bench/quiet/results.ts";
 import {
   backendsText,
   type Comparison,
@@ -31,15 +32,16 @@ const TABLES = {
   details: detailsText,
   moves: movesText,
   backlog: backlogText,
+  quiet: quietText,
   backends: backendsText,
 };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED = /^(<!-- (ratios|details|moves|backlog|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED = /^(<!-- (ratios|details|moves|backlog|quiet|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
 const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
 
-const readResults = (name: string): Comparison & BacklogResults =>
+const readResults = (name: string): Comparison & BacklogResults & QuietResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
 
 function quote(_: string, comment: string, work: string, callers: string, system: string): string {
