@@ -167,10 +167,11 @@ test("takers get no jobs from a paused queue, and those that wait get them when 
   assert.is(machine.takeReady("4").id, "d");
 });
 
-test("a request that finds no job leaves nothing in the state", () => {
+test("a request that finds no job only starts the queue's counters, so that an alert sees its first failures", () => {
   const machine = new TestQueues();
-  const { content } = machine;
-  assert.equal([machine.take("1"), machine.content], [null, content]);
+  assert.is(machine.take("1"), null);
+  assert.equal([machine.query("list", { queue: "", after: "", limit: 1 }).items, machine.timers], [[], 0]);
+  assert.is(machine.metrics["conclave_queue_failed_jobs_total q error"], 0);
 });
 
 test("a repeated command, whose answer was lost, has the same result", () => {

@@ -45,6 +45,8 @@ export function takeUpTo(state: State, request: TakeRequest, maxStarts: number, 
   const isOnlyJob = count === 1 && queue.takers.size === 0;
   const jobs = takeJobs(queue, request, maxStarts, context);
   if (isOnlyJob && jobs.length > 0) context.overdraw();
+  // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
+  if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
   const hasMore = availableJobs(queue, context) > 0 || queue.takers.has(takerOf(taker, first + jobs.length));
   return { jobs, hasMore, revision: context.revision };
 }
