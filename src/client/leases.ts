@@ -58,7 +58,7 @@ export function checkTtl(ttlMs = DEFAULT_TTL_MS): void {
 }
 
 export class Leases {
-  readonly defaultTtlMs: number;
+  readonly #defaultTtlMs: number;
   readonly #context: LeaseContext;
   readonly #open = new Set<SharedLease>();
   /** The leases that new handles can join, by time to live. */
@@ -74,7 +74,7 @@ export class Leases {
   readonly #closed = new AbortController();
 
   constructor(environment: ClientEnvironment, backend: LeaseBackend, defaultTtlMs = DEFAULT_TTL_MS) {
-    this.defaultTtlMs = defaultTtlMs;
+    this.#defaultTtlMs = defaultTtlMs;
     this.#context = {
       environment,
       backend,
@@ -102,7 +102,7 @@ export class Leases {
   }
 
   /** Returns a handle without asking the cluster. @throws ConclaveError `CLOSED`, `INVALID_ARGUMENT` */
-  create(requestedTtlMs = this.defaultTtlMs, what = "The lease"): LeaseHandle {
+  create(requestedTtlMs = this.#defaultTtlMs, what = "The lease"): LeaseHandle {
     const { backend } = this.#context;
     if (this.#isClosing) throw closedError();
     checkTtl(requestedTtlMs);
@@ -188,7 +188,7 @@ export class Leases {
    * Waits until the cluster has confirmed the end of all leases that are ending now. Waits at most `ttlMs`, because the
    * leases expire by then anyway.
    */
-  waitForEnds(ttlMs = this.defaultTtlMs): Promise<void> {
+  waitForEnds(ttlMs = this.#defaultTtlMs): Promise<void> {
     return waitAtMost(this.#context.environment, ttlMs, Promise.all(this.#ending));
   }
 
