@@ -5,7 +5,6 @@
 
 // @node-only
 
-import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import { Queue, Worker, type WorkerOptions } from "bullmq";
@@ -162,6 +161,24 @@ for (const [api, startWorker] of Object.entries({ "client.queue": startOwnWorker
       }
     });
   }
+
+  test(`idle workers of ${api} take equal shares of a burst, also if their slots became free one by one`, async (host) => {
+    await using cluster = await start(host, 1);
+    const started = [0, 0, 0, 0];
+    const run = (i: number): Promise<void> => {
+      started[i] = (started[i] ?? 0) + 1;
+      return sleep(10 * started[i]);
+    };
+    const clients = await Promise.all(started.map(() => cluster.connect()));
+    const [add] = clients.map((client, i) => startWorker(cluster, client, () => run(i), { concurrency: 10 }));
+    for (const share of [10, 4]) {
+      await sleep(1_000);
+      started.fill(0);
+      for (let i = 0; i < share * started.length; i++) void add?.();
+      await sleep(1_000);
+      assert.equal(started, [share, share, share, share]);
+    }
+  });
 }
 
 test("a job takes three entries if a loop waits for it with take", async (host) => {
@@ -169,24 +186,6 @@ test("a job takes three entries if a loop waits for it with take", async (host) 
   const queue = (await cluster.connect()).queue("q");
   const job = () => Promise.all([queue.take().then((one) => one.ack()), sleep(PAUSE_MS).then(() => queue.push(null))]);
   assert.is((await cluster.measure(job, 3)).entries, 3);
-});
-
-test("idle BullMQ workers take equal shares of a burst, each with one entry", async (host) => {
-  await using cluster = await start(host, 1);
-  const started = [0, 0, 0];
-  const finished = Promise.withResolvers<void>();
-  for (const i of started.keys()) {
-    const run = (): Promise<void> => {
-      started[i] = (started[i] ?? 0) + 1;
-      return finished.promise;
-    };
-    const backend = createBackend(await cluster.connect());
-    await once(cluster.open(new Worker("q", run, { connection: {}, concurrency: 20 }, backend)), "drained");
-  }
-  const queue = cluster.open(new Queue("q", { connection: {} }, createBackend(await cluster.connect())));
-  const { entries } = await cluster.measure(() => queue.addBulk(Array(12).fill({ name: "job", data: {} })), 1);
-  finished.resolve();
-  assert.equal([entries, started], [4, [8, 8, 8]]);
 });
 
 test.run();

@@ -31,8 +31,8 @@ export class JobsAhead {
     this.#countBusy = countBusy;
   }
 
-  get freeSlots(): number {
-    return this.#slots - this.#countBusy();
+  get slots(): number {
+    return Math.max(1, this.#slots);
   }
 
   /** Says that the next token is a new one, even if a worker that was paused numbers its tokens from 0 again. */

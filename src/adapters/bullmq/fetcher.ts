@@ -154,7 +154,7 @@ export class Fetcher {
     const { environment, waits } = queues;
     const wait: Wait = { taker: environment.random.id(), ended: new AbortController() };
     const { taker, ended } = wait;
-    waits.wait({ queue, taker, count: Math.max(1, this.#ahead.freeSlots) }, ended.signal).then(
+    waits.wait({ queue, taker, count: Math.min(this.#ahead.slots, MAX_TAKE_COUNT) }, ended.signal).then(
       (share) => {
         if (wait === this.#wait && !wait.isAwaited) this.#wait = null;
         if (wait === this.#wait) wait.share = share;
@@ -185,7 +185,7 @@ export class Fetcher {
         const { jobs, hasMore, throttledMs } = await this.#claim(taker, wanted, signal);
         // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
         await new Promise<void>(this.#link.defer);
-        if (!hasMore || jobs.length >= share) this.#leaveUnfilled(ahead[jobs.length - labels.length], throttledMs);
+        if (!hasMore) this.#leaveUnfilled(ahead[jobs.length - labels.length], throttledMs);
         for (const [i, request] of requests.splice(0, jobs.length).entries())
           this.#deliver(jobs[i] as ClaimedJob, request);
         if (jobs.length > labels.length) this.#ahead.keep(jobs.slice(labels.length));

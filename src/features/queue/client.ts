@@ -94,7 +94,7 @@ export class WorkQueue<T> implements Queue<T> {
     this.name = name;
     this.#options = { visibilityTimeoutMs, maxAttempts, defaultJobOptions };
     this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
-    this.#caller = { pusher: this.#pusher, isDrained: false };
+    this.#caller = { pusher: this.#pusher, isDrained: false, maxCalls: 1 };
     this.#reader = new JobReader(client, name);
   }
 

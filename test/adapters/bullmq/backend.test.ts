@@ -86,6 +86,21 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
 
+test("a worker emits drained only when no job waits, also if another worker leaves its share of a burst", async () => {
+  await using system = await start();
+  const { client, queue, work, calls } = system;
+  let started = 0;
+  const worker = work(async () => {}, { concurrency: Number.MAX_VALUE }).on("active", () => started++);
+  await eventually("the wait", () => calls.includes("wait"));
+  void queuesByClient
+    .get(client)
+    ?.waits.wait({ queue: "work", taker: "frozen", count: 10 }, new AbortController().signal);
+  await client.get("follows the waits");
+  const drained = new Promise((resolve) => worker.once("drained", () => resolve(started)));
+  await queue.addBulk(Array.from({ length: 10 }, () => ({ name: "a", data: {} })));
+  assert.is(await drained, 10);
+});
+
 test("a worker that has stopped waiting does not keep the other workers of its process from being notified", async () => {
   await using system = await start();
   const { queue, work, calls } = system;

@@ -47,6 +47,8 @@ export interface Caller {
    * waits for a notification before it asks.
    */
   isDrained: boolean;
+  /** The most calls that have shared a taker, which is usually the `concurrency` of a worker. */
+  maxCalls: number;
 }
 
 interface Call {
@@ -108,6 +110,7 @@ class Taker {
         removeListener: signal && onAbort(signal, () => this.#abort(call, signal)),
       };
       this.#calls.add(call);
+      this.#caller.maxCalls = Math.max(this.#caller.maxCalls, this.#calls.size);
       if (this.#calls.size === MAX_TAKE_COUNT) this.#setOpen(false);
     });
   }
@@ -166,9 +169,9 @@ class Taker {
 
   /** Waits for a notification, and returns the most jobs to ask for. Another taker might still get them first. */
   #wait(): Promise<number> {
-    const count = this.#calls.size;
+    const count = this.#caller.maxCalls; // Further calls can join during the wait.
     this.#mustWait = false;
-    this.#setOpen(count < MAX_TAKE_COUNT);
+    this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
     return this.#client.waits.wait({ queue: this.#options.queue, taker: this.#id, count }, this.#ended.signal);
   }
 
