@@ -1,7 +1,7 @@
 /**
  * Decides when a node writes a snapshot. One rule weighs what a snapshot saves against what it costs: it is due once
  * replaying the log would take longer than writing the snapshot. It is also due if it frees disk space. Unless the
- * node is idle, such snapshots take at most a thirtieth of its time.
+ * node is idle, such snapshots take at most a thirtieth of its time. A short replay is worth one snapshot a minute.
  *
  * Two bounds come before that rule: the size of the log, and the size of the payloads that are still in memory.
  */
@@ -19,6 +19,12 @@ const STATE_BYTES_PER_MS = 1_000_000;
 const MIN_COST_MS = 25;
 /** A shorter replay is never worth a snapshot, because the rest of a start takes longer. */
 const MIN_REPLAY_MS = 100;
+/**
+ * A replay below `LONG_REPLAY_MS` causes a snapshot only after this pause. A light load overstates the replay, because
+ * entries that arrive one by one take several times as long to apply as entries in a row.
+ */
+const SHORT_REPLAY_PAUSE_MS = 60_000;
+const LONG_REPLAY_MS = 500;
 /** A node is idle once it has applied no entry for this time. */
 const IDLE_MS = 50;
 /** The pause after a snapshot, as a multiple of its cost. */
@@ -104,8 +110,10 @@ export class SnapshotRule {
     // A snapshot of a node that is catching up would be outdated at once.
     if (state.service === "replaying" || replicated.appliedIndex < raft.snapshot.index) return Number.POSITIVE_INFINITY;
     const pausedMs = this.#endedMs + PAUSE_PER_COST * this.#costMs;
-    if (this.isReplaySlow) return Math.min(pausedMs, this.#workedMs + IDLE_MS);
-    return this.#freesSpace ? pausedMs : Number.POSITIVE_INFINITY;
+    const forSpaceMs = this.#freesSpace ? pausedMs : Number.POSITIVE_INFINITY;
+    if (!this.isReplaySlow) return forSpaceMs;
+    if (this.#replayMs < LONG_REPLAY_MS) return Math.min(forSpaceMs, this.#endedMs + SHORT_REPLAY_PAUSE_MS);
+    return Math.min(pausedMs, this.#workedMs + IDLE_MS);
   }
 
   /** True if a restart would spend more time on the entries after the newest snapshot than a new snapshot takes. */

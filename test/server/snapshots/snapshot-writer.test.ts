@@ -187,6 +187,22 @@ test("an idle node writes a snapshot if the replay would take longer than that",
   assert.equal(one.written, [1, 6]);
 });
 
+test("a light load causes one snapshot a minute, unless the replay reaches half a second earlier", async () => {
+  const one = setUp(1_000_000);
+  const appendEachSecond = async (count: number, entryMs: number): Promise<void> => {
+    one.entryMs = entryMs;
+    for (let i = 0; i < count; i++) {
+      one.clock.advance(1_000 - entryMs);
+      await one.append(1);
+      await turns();
+    }
+  };
+  await appendEachSecond(140, 5);
+  assert.equal(one.written, [20, 80, 140]);
+  await appendEachSecond(20, 50);
+  assert.equal(one.written.slice(3), [150, 160]);
+});
+
 test("a slow replay causes a snapshot only once the node has caught up", async () => {
   const one = setUp(1_000_000);
   one.entryMs = 10;
