@@ -8,13 +8,15 @@
  */
 
 import { hasCode } from "../../platform/errors.ts";
-import { findMember, getConfiguration, logIndex, type Message, type Raft } from "../../raft/index.ts";
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { findMember, getConfiguration, getLeader, logIndex, type Message, type Raft } from "../../raft/index.ts";
 import type { ObservedMember } from "../../storage/index.ts";
 import type { Hello, Watermark } from "../../transport/link/index.ts";
 import { normalUrl, type Peer } from "../../transport/mailbox/index.ts";
 import type { NodeContext } from "../context.ts";
 
-const SEND_INTERVAL_MS = 250;
+/** A change waits this long, so that further changes can share its message or its write. */
+const DELAY_MS = 250;
 const MIN_WRITE_INTERVAL_MS = 1_000;
 const MAX_WRITE_INTERVAL_MS = 30_000;
 /**
@@ -32,6 +34,8 @@ export class Watermarks {
   readonly #context: NodeContext;
   /** The highest watermark of each member, by the id of the member. */
   readonly #observed: Map<string, ObservedMember>;
+  readonly #sendAlarm: Alarm;
+  readonly #writeAlarm: Alarm;
   #isWritten = true;
   /** The earliest time of the next write to disk; Infinity during a write. */
   #nextWriteMs = Number.NEGATIVE_INFINITY;
@@ -40,15 +44,14 @@ export class Watermarks {
   constructor(context: NodeContext) {
     this.#context = context;
     this.#observed = new Map(context.identity.observed.map((member) => [member.id, member]));
+    this.#sendAlarm = new Alarm(context.timers, () => this.#send());
+    this.#writeAlarm = new Alarm(context.timers, () => this.#write());
   }
 
-  start(): void {
-    const { clock, timers } = this.#context;
-    timers.setTimer(SEND_INTERVAL_MS, () => {
-      this.#send();
-      if (clock.nowMs() >= this.#nextWriteMs) this.#write();
-      this.start();
-    });
+  /** Sends this node's watermark soon, if it has risen. Called after every step. */
+  run(): void {
+    const { raft, peers } = this.#context;
+    if (!peers.isEmpty && this.#getUnsent() !== null) this.#sendAlarm.setFor(raft.nowMs + DELAY_MS);
   }
 
   stop(): void {
@@ -67,7 +70,8 @@ export class Watermarks {
   }
 
   handleLinkUp(peer: Peer): void {
-    if (this.#sent[0] > 0) this.#context.peers.send(peer, { type: "watermark", watermark: this.#sent });
+    const watermark = this.#getUnsent() ?? this.#sent;
+    if (watermark[0] > 0) this.#context.peers.send(peer, { type: "watermark", watermark });
   }
 
   /**
@@ -98,18 +102,32 @@ export class Watermarks {
     }
     this.#observed.set(id, { id, incarnation, process, watermark });
     this.#isWritten = false;
+    this.#scheduleWrite();
+  }
+
+  /** Returns this node's watermark, or null if the other nodes already have it. */
+  #getUnsent(): Watermark | null {
+    const { raft } = this.#context;
+    const { log, role, durableIndex, commitIndex, matchedIndex } = raft;
+    const index = role.name === "leader" ? durableIndex : Math.min(durableIndex, Math.max(commitIndex, matchedIndex));
+    const entryTerm = log.termAt(logIndex(index));
+    if (entryTerm === null) return null;
+    const watermark: Watermark = [raft.persistsInFlight.length === 0 ? raft.term : entryTerm, entryTerm, index];
+    return isBelow(this.#sent, watermark) ? watermark : null;
   }
 
   #send(): void {
     const { raft, peers } = this.#context;
-    const { log, role, durableIndex, commitIndex, matchedIndex } = raft;
-    const index = role.name === "leader" ? durableIndex : Math.min(durableIndex, Math.max(commitIndex, matchedIndex));
-    const entryTerm = log.termAt(logIndex(index));
-    if (entryTerm === null) return;
-    const watermark: Watermark = [raft.persistsInFlight.length === 0 ? raft.term : entryTerm, entryTerm, index];
-    if (!isBelow(this.#sent, watermark)) return;
+    const watermark = this.#getUnsent();
+    if (watermark === null) return;
     this.#sent = watermark;
-    for (const peer of peers.all) this.handleLinkUp(peer);
+    // The leader has derived this watermark from the acknowledgement of its entry, see `handleMessage`.
+    const informed = watermark[1] === raft.term ? getLeader(raft) : null;
+    for (const peer of peers.all) if (peer.hello.name !== informed) peers.send(peer, { type: "watermark", watermark });
+  }
+
+  #scheduleWrite(): void {
+    if (!this.#isWritten) this.#writeAlarm.setFor(Math.max(this.#nextWriteMs, this.#context.raft.nowMs + DELAY_MS));
   }
 
   #write(): void {
@@ -129,6 +147,7 @@ export class Watermarks {
       .finally(() => {
         const intervalMs = Math.min((clock.nowMs() - startMs) / WRITE_SHARE, MAX_WRITE_INTERVAL_MS);
         this.#nextWriteMs = startMs + Math.max(intervalMs, MIN_WRITE_INTERVAL_MS);
+        this.#scheduleWrite();
       });
   }
 }
