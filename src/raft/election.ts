@@ -268,6 +268,7 @@ function becomeLeader(raft: Raft, effects: Effects, votes: NodeId[]): void {
     noopIndex,
     followers: new Map(getPeers(raft).map((peer) => [peer, createProgress(raft, peer, noopIndex)])),
     heartbeatDeadlineMs: raft.nowMs + raft.config.heartbeatMs,
+    heartbeatSentMs: raft.nowMs,
     quorumDeadlineMs: raft.nowMs + raft.config.electionTimeoutMinMs,
     stalledMs: -Infinity,
     heartbeatRound: 0,

@@ -12,6 +12,7 @@ import type { Heartbeat, HeartbeatResponse, ReadIndexResponse } from "./messages
 import { getQuorumValue } from "./quorum.ts";
 import {
   getConfiguration,
+  getMaxHeartbeatGapMs,
   hasCommittedInTerm,
   type Leader,
   type Progress,
@@ -55,7 +56,8 @@ export function startReadRound(raft: Raft, effects: Effects): void {
 export function sendHeartbeats(raft: Raft, effects: Effects, leader: Leader): void {
   leader.heartbeatRound++;
   leader.unconfirmedRounds.push({ round: leader.heartbeatRound, sentMs: raft.nowMs });
-  leader.heartbeatDeadlineMs = raft.nowMs + raft.config.heartbeatMs;
+  leader.heartbeatSentMs = raft.nowMs;
+  leader.heartbeatDeadlineMs = raft.nowMs + getMaxHeartbeatGapMs(raft.config);
   for (const { id, matchIndex } of leader.followers.values()) {
     if (!raft.linked.has(id)) continue;
     const message: Heartbeat = {
@@ -67,6 +69,12 @@ export function sendHeartbeats(raft: Raft, effects: Effects, leader: Leader): vo
     effects.messages.push({ to: id, message });
   }
   checkConfirmedRounds(raft, effects, leader); // If the leader is the only voter, the round is confirmed at once.
+}
+
+/** Makes the next heartbeat due within `heartbeatMs`, but no sooner than `heartbeatMs` after the previous heartbeat. */
+export function hastenHeartbeat({ nowMs, config: { heartbeatMs } }: Raft, leader: Leader): void {
+  const intervals = Math.floor((nowMs - leader.heartbeatSentMs) / heartbeatMs) + 1;
+  leader.heartbeatDeadlineMs = Math.min(leader.heartbeatDeadlineMs, leader.heartbeatSentMs + intervals * heartbeatMs);
 }
 
 export function handleHeartbeatResponse(

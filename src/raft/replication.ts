@@ -5,6 +5,7 @@ import type { Effects } from "./effects.ts";
 import { adoptConfiguration, rollBackConfigurations } from "./membership.ts";
 import type { AppendEntries, AppendEntriesAccepted, AppendEntriesRejected, Heartbeat } from "./messages.ts";
 import { getQuorumValue } from "./quorum.ts";
+import { hastenHeartbeat } from "./read-index.ts";
 import { sendInstallSnapshot } from "./snapshots.ts";
 import { getConfiguration, type Leader, type Progress, type Raft } from "./state.ts";
 import { type Entry, EntryKind, entryBytes, type LogIndex, logIndex, NO_INDEX, NO_TERM, type NodeId } from "./types.ts";
@@ -20,6 +21,8 @@ export function advanceCommitIndex(raft: Raft): void {
     voter === raft.config.id ? raft.durableIndex : (role.followers.get(voter)?.matchIndex ?? NO_INDEX),
   ) as LogIndex;
   if (quorumIndex > raft.commitIndex && raft.log.termAt(quorumIndex) === raft.term) raft.commitIndex = quorumIndex;
+  // Also without a new commit, because a slow follower learns of a commit only after it has acknowledged the entry.
+  if (role.followers.size > 0) hastenHeartbeat(raft, role);
 }
 
 /** A follower adopts the leader's commit index, but not past `matchIndex`, up to which its log equals the leader's. */

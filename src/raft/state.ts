@@ -76,6 +76,8 @@ export interface Leader {
   readonly followers: Map<NodeId, Progress>;
   /** When to send the next heartbeat. */
   heartbeatDeadlineMs: number;
+  /** When the most recent heartbeat was sent. It starts as the time of the election. */
+  heartbeatSentMs: number;
   /** When to check whether a quorum still responds. */
   quorumDeadlineMs: number;
   /** When a stall of this process most recently postponed the quorum check. */
@@ -281,6 +283,13 @@ export function becomeFollower(
 ): void {
   raft.role = { name: "follower", leader, electionDeadlineMs, preVoteReason: "election-timeout" };
 }
+
+/**
+ * Returns the longest time between two heartbeats. A tenth of the election timeout leaves the rest for delays: with the
+ * defaults, for an event loop that is blocked for 2 s, and a round trip of 200 ms.
+ */
+export const getMaxHeartbeatGapMs = ({ heartbeatMs, electionTimeoutMinMs }: RaftConfig): number =>
+  Math.max(heartbeatMs, electionTimeoutMinMs / 10);
 
 /** Returns what a leader knows about a follower from which it has not heard yet (paper, Figure 2). */
 export const createProgress = (raft: Raft, id: NodeId, nextIndex: LogIndex): Progress => ({

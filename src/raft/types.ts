@@ -55,7 +55,7 @@ export interface RaftConfig {
   readonly id: NodeId;
   /** Identifies the data directory. A server that has lost its disk starts again with another incarnation. */
   readonly incarnation: string;
-  /** The interval between heartbeats. */
+  /** The interval between heartbeats while entries are replicated. See also `getMaxHeartbeatGapMs`. */
   readonly heartbeatMs: number;
   /** Each election timeout is a random time in [min, max) (paper, section 5.2). */
   readonly electionTimeoutMinMs: number;

@@ -70,7 +70,9 @@ export const configSchema = object({
   ),
   heartbeatMs: v.pipe(
     v.optional(positive, 100),
-    v.description("The interval between heartbeats of the leader, in milliseconds."),
+    v.description(
+      "The interval between heartbeats of the leader, in milliseconds. Without new entries, the leader waits for a tenth of electionTimeoutMinMs if that is longer.",
+    ),
   ),
   electionTimeoutMinMs: v.pipe(
     v.optional(positive, 2_500),

@@ -1,5 +1,5 @@
 /**
- * Advances the time of a test cluster. Thirty days have 26 million heartbeats, so the time passes in two ways:
+ * Advances the time of a test cluster. Thirty days have 10 million heartbeats, so the time passes in two ways:
  *
  * - A **step** moves all clocks to the next timer. The cluster does everything that it does in production.
  * - A **skip** moves only the time of day, up to the next timer of a state machine. The nodes count a skip as they
