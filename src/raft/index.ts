@@ -65,6 +65,7 @@ export {
   getConfigurationAt,
   getConfigurationEntry,
   getLeader,
+  getMaxHeartbeatGapMs,
   getRetryTimeouts,
   type Leader,
   type Raft,

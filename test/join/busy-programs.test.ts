@@ -70,6 +70,25 @@ for (const [name, { nodes = 3, blocks, roundTripMs = 0, flushMs, leaderFailure }
   });
 }
 
+test("an idle cluster keeps its leader through blocks of 2 s at any moment, with round trips of 200 ms", async () => {
+  const programs = await Programs.start(3, SEED);
+  const leader = leaderOf(programs);
+  const followers = programs.all.filter((program) => program !== leader);
+  programs.setRoundTrip(200);
+  for (const leaderMs of [0, 340, 590, 2_000]) {
+    for (const followersMs of [0, 2_000]) {
+      for (let offsetMs = 0; offsetMs < 500; offsetMs += 20) {
+        await programs.run(1_000 + offsetMs);
+        leader.process.pause(leaderMs);
+        await programs.run(leaderMs + 90);
+        for (const { process } of followers) process.pause(followersMs);
+        await programs.run(followersMs);
+      }
+    }
+  }
+  assert.is(programs.elections, 1);
+});
+
 test("a cluster starts, and a node joins it, without waiting for the election timeout", async () => {
   for (const nodes of [1, 3]) {
     const programs = await Programs.start(nodes, SEED);

@@ -1,8 +1,11 @@
 /**
  * Notices when the event loop was blocked: by a long computation, by garbage collection, or because the host was
- * suspended. It sets a timer, and checks how late the timer fires, or how late it already is.
+ * suspended. It checks how late a timer fires, or how late the timer already is. A leader uses the timer of its
+ * heartbeats for that.
  */
 
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { getMaxHeartbeatGapMs } from "../../raft/index.ts";
 import type { NodeContext } from "../context.ts";
 
 /** Stalls are reported at most this often. */
@@ -12,6 +15,7 @@ const PERIOD_MS = 10_000;
 
 export class StallDetector {
   readonly #context: NodeContext;
+  readonly #alarm: Alarm;
   #dueMs = Number.POSITIVE_INFINITY;
   #hasStalled = false;
   #unreported = { lagMs: 0, count: 0 };
@@ -20,11 +24,24 @@ export class StallDetector {
 
   constructor(context: NodeContext) {
     this.#context = context;
+    this.#alarm = new Alarm(context.timers, () => {
+      const nowMs = context.clock.nowMs();
+      this.#check(nowMs);
+      this.#dueMs = Number.POSITIVE_INFINITY;
+      this.#schedule(nowMs);
+    });
   }
 
   start(): void {
     this.#period.startMs = this.#context.clock.nowMs();
-    this.#setTimer();
+    this.#schedule(this.#period.startMs);
+  }
+
+  /** Adapts the next check to the deadlines of the Raft core. Called directly after every step. */
+  run(): void {
+    const { nowMs } = this.#context.raft;
+    this.#check(nowMs);
+    this.#schedule(nowMs);
   }
 
   stop(): void {
@@ -53,17 +70,28 @@ export class StallDetector {
     return this.#context.raft.config.heartbeatMs;
   }
 
-  #setTimer(): void {
-    const { clock, timers } = this.#context;
-    this.#dueMs = clock.nowMs() + this.#intervalMs;
-    timers.setTimer(this.#intervalMs, () => {
-      this.#check();
-      this.#setTimer();
-    });
+  /** Checks as rarely as an idle leader sends heartbeats, except where the Raft core has to learn of every stall. */
+  #schedule(nowMs: number): void {
+    const { role, config } = this.#context.raft;
+    const soonMs = nowMs + this.#intervalMs;
+    if (role.name !== "leader") {
+      // A stall that reaches the election timeout has to postpone the election.
+      const criticalMs = role.electionDeadlineMs - this.#intervalMs;
+      this.#setAlarm(Math.max(soonMs, Math.min(criticalMs, nowMs + getMaxHeartbeatGapMs(config))));
+    } else if (config.maxClockDrift !== null) {
+      this.#setAlarm(soonMs); // Every stall has to end the lease for reads.
+    } else {
+      this.#alarm.cancel();
+      this.#dueMs = Math.min(role.heartbeatDeadlineMs, role.quorumDeadlineMs);
+    }
   }
 
-  #check(): void {
-    const nowMs = this.#context.clock.nowMs();
+  #setAlarm(atMs: number): void {
+    this.#dueMs = Math.min(this.#dueMs, atMs);
+    this.#alarm.setFor(this.#dueMs);
+  }
+
+  #check(nowMs = this.#context.clock.nowMs()): void {
     const lagMs = nowMs - this.#dueMs;
     if (nowMs - this.#period.startMs >= PERIOD_MS) {
       const isRecent = nowMs - this.#period.startMs < 2 * PERIOD_MS;

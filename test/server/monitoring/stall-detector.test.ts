@@ -5,7 +5,7 @@
 import * as assert from "uvu/assert";
 import { StallDetector } from "../../../src/server/monitoring/stall-detector.ts";
 import { suite } from "../../support/suite.ts";
-import { createContext } from "../context.ts";
+import { createContext, follow, lead } from "../context.ts";
 
 const test = suite("node: stall detector");
 
@@ -100,6 +100,47 @@ test("a stopped detector has no timer left, and reports no stalls", () => {
   assert.is(clock.timers, 0);
   clock.block(10_000);
   assert.equal([detector.hasStalled(), detector.lagMs, events], [false, 0, []]);
+});
+
+/** A detector with the default timeouts, on a leader whose heartbeat is due in 250 ms, or on a follower. */
+function setUpDefaults(role: "leader" | "follower", maxClockDrift: number | null = null) {
+  const context = createContext();
+  const { raft, clock, events } = context;
+  Object.assign(raft.config, { heartbeatMs: 100, electionTimeoutMinMs: 2_500, maxClockDrift });
+  follow(raft, "n2");
+  const detector = new StallDetector(context);
+  detector.start();
+  if (role === "leader") lead(raft);
+  Object.assign(raft.role, { heartbeatDeadlineMs: 250, quorumDeadlineMs: 2_500, electionDeadlineMs: 2_500 });
+  detector.run();
+  return { clock, events, detector };
+}
+
+test("a leader needs no timer to notice a stall that delays its heartbeat", () => {
+  const { clock, events, detector } = setUpDefaults("leader");
+  assert.is(clock.timers, 0);
+  clock.block(2_000);
+  assert.equal([detector.hasStalled(), detector.hasStalled()], [true, false]);
+  assert.equal(events, [{ type: "stalled", lagMs: 1_750, count: 1 }]);
+});
+
+test("a leader with a lease notices every stall of more than two heartbeat intervals", () => {
+  for (let startMs = 0; startMs < 500; startMs += 10) {
+    const { clock, detector } = setUpDefaults("leader", 0.01);
+    clock.advance(startMs);
+    clock.block(201);
+    assert.ok(detector.hasStalled(), `from ${startMs} ms`);
+  }
+});
+
+test("a follower checks every 250 ms, and still notices a short stall that reaches its election timeout", () => {
+  for (let startMs = 2_300; startMs <= 2_500; startMs += 10) {
+    const { clock, detector } = setUpDefaults("follower");
+    assert.is(clock.nextMs, 250);
+    clock.advance(startMs);
+    clock.block(201);
+    assert.ok(detector.hasStalled(), `from ${startMs} ms`);
+  }
 });
 
 test.run();
