@@ -284,12 +284,15 @@ export function becomeFollower(
   raft.role = { name: "follower", leader, electionDeadlineMs, preVoteReason: "election-timeout" };
 }
 
+/** Applies with a long election timeout, because changes of the members wait for responses to heartbeats. */
+const MAX_IDLE_GAP_MS = 250;
+
 /**
  * Returns the longest time between two heartbeats. A tenth of the election timeout leaves the rest for delays: with the
  * defaults, for an event loop that is blocked for 2 s, and a round trip of 200 ms.
  */
 export const getMaxHeartbeatGapMs = ({ heartbeatMs, electionTimeoutMinMs }: RaftConfig): number =>
-  Math.max(heartbeatMs, electionTimeoutMinMs / 10);
+  Math.max(heartbeatMs, Math.min(electionTimeoutMinMs / 10, MAX_IDLE_GAP_MS));
 
 /** Returns what a leader knows about a follower from which it has not heard yet (paper, Figure 2). */
 export const createProgress = (raft: Raft, id: NodeId, nextIndex: LogIndex): Progress => ({

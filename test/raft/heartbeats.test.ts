@@ -13,8 +13,8 @@ const TIMING = { heartbeatMs: 100, electionTimeoutMinMs: 2_500, electionTimeoutM
 const OFFSETS_MS = [0, 1, 99, 100, 101, 200, 249];
 
 /** An idle cluster whose leader has sent a heartbeat `offsetMs` ago. */
-function setUp(offsetMs = 0) {
-  const cluster = new Cluster(["a", "b", "c"], {}, TIMING);
+function setUp(offsetMs = 0, timing = TIMING) {
+  const cluster = new Cluster(["a", "b", "c"], {}, timing);
   const a = cluster.elect("a");
   const { role } = a.raft;
   if (role.name !== "leader") throw new Error("a does not lead");
@@ -33,6 +33,11 @@ test("a leader sends 4 heartbeats a second while it is idle, and 10 while it rep
     cluster.run(10);
   }
   assert.is(role.heartbeatRound - first, 14);
+});
+
+test("a long election timeout does not make the heartbeats of an idle leader rarer", () => {
+  const { cluster, role } = setUp(0, { ...TIMING, electionTimeoutMinMs: 30_000, electionTimeoutMaxMs: 40_000 });
+  assert.is(role.heartbeatDeadlineMs - cluster.clock.nowMs, 250);
 });
 
 test("the followers of an idle leader learn of a commit within heartbeatMs", () => {

@@ -71,7 +71,7 @@ export const configSchema = object({
   heartbeatMs: v.pipe(
     v.optional(positive, 100),
     v.description(
-      "The interval between heartbeats of the leader, in milliseconds. Without new entries, the leader waits for a tenth of electionTimeoutMinMs if that is longer.",
+      "The interval between heartbeats of the leader, in milliseconds. Without new entries, the interval can grow to a tenth of electionTimeoutMinMs, up to 250.",
     ),
   ),
   electionTimeoutMinMs: v.pipe(
