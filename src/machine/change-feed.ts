@@ -4,6 +4,7 @@
  */
 
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
+import type { ChangeListener } from "./machine.ts";
 
 export interface FeedChange {
   /** A key of the store, or a topic. Watches select changes by it. */
@@ -26,6 +27,12 @@ export interface FeedOptions<Change> extends FeedBounds {
   readonly bytesOf: (change: Change) => number;
 }
 
+/** The machine that has a feed, and the listener for its changes. */
+export interface FeedOwner {
+  readonly machine: string;
+  readonly onChange: ChangeListener;
+}
+
 /** The request of a watch. */
 export interface FeedQuery {
   /** Null for all changes. */
@@ -38,8 +45,6 @@ export interface FeedQuery {
 /** A page ends at these limits, so that reading it does not block the node. */
 const MAX_PAGE_BYTES = 256 * 1024;
 const MAX_PAGE_SCANNED = 10_000;
-/** After this many changes of other keys, a waiting watch gets an empty page, and continues from a later revision. */
-const MAX_BEHIND = 1_000;
 /** The estimated memory of a change, in addition to `bytesOf` and its key. */
 const CHANGE_BYTES = 256;
 
@@ -47,17 +52,14 @@ export class ChangeFeed<Change extends FeedChange> {
   readonly #options: FeedOptions<Change>;
   /** The changes in the order of their revisions. The elements before `#first` were dropped. */
   #changes: (Change | undefined)[] = [];
-  /** For each change, `#addedBytes` before it was added. */
-  #offsets: number[] = [];
   #first = 0;
-  /** The bytes of all changes ever added, including the dropped changes. */
-  #addedBytes = 0;
+  #bytes = 0;
   #memoryBytes = 0;
   /**
-   * The limit most recently passed to `trim`. Only `isOutdated` reads it. It must not affect the state, because
-   * snapshots do not contain it.
+   * The first revision after the most recent `progress` notice, and the sizes of the changes since then. It must not
+   * affect the state, because snapshots do not contain it.
    */
-  #maxMemoryBytes = Number.POSITIVE_INFINITY;
+  #progress: { readonly revision: number; bytes: number; memoryBytes: number };
   /** For exact matches: the latest revision of each key that still has changes. */
   readonly #lastOfKey: Map<string, number> | null;
   #lastRevision: number;
@@ -69,6 +71,7 @@ export class ChangeFeed<Change extends FeedChange> {
     this.#options = options;
     this.#lastOfKey = options.match === "exact" ? new Map() : null;
     this.#lastRevision = lastRevision;
+    this.#progress = { revision: lastRevision + 1, bytes: 0, memoryBytes: 0 };
   }
 
   get lastRevision(): number {
@@ -87,7 +90,7 @@ export class ChangeFeed<Change extends FeedChange> {
 
   /** The sum of `bytesOf` for the changes that are kept. */
   get bytes(): number {
-    return this.#bytesFrom(this.firstRevision);
+    return this.#bytes;
   }
 
   /** The estimated memory of the changes that are kept. */
@@ -100,27 +103,36 @@ export class ChangeFeed<Change extends FeedChange> {
     return this.#changes.at(-1)?.more !== true;
   }
 
-  /** Adds a change, and drops the oldest ones beyond the bounds. @throws RangeError if its revision is not the next */
-  add(change: Change): void {
+  /**
+   * Adds a change, and drops the oldest ones beyond the bounds.
+   *
+   * @param owner gets the notices. A change that is copied from a snapshot or another feed needs none
+   * @throws RangeError if its revision is not the next
+   */
+  add(change: Change, owner?: FeedOwner): void {
     if (change.revision !== this.#lastRevision + 1) {
       throw new RangeError(`expected the change with revision ${this.#lastRevision + 1}, not ${change.revision}`);
     }
     const bytes = this.#options.bytesOf(change);
     this.#lastRevision = change.revision;
     this.#changes.push(change);
-    this.#offsets.push(this.#addedBytes);
-    this.#addedBytes += bytes;
+    this.#bytes += bytes;
     this.#memoryBytes += bytes + overheadOf(change);
     this.#lastOfKey?.set(change.key, change.revision);
+    this.#progress.bytes += bytes;
+    this.#progress.memoryBytes += bytes + overheadOf(change);
     this.#dropBeyond(Number.POSITIVE_INFINITY);
+    const { key, revision } = change;
+    owner?.onChange({ type: "changed", machine: owner.machine, key: this.prefixOf(key), revision });
+    this.#reportProgress(Number.POSITIVE_INFINITY, owner);
   }
 
   /**
    * Drops the oldest changes until the feed fits into `maxMemoryBytes`, which is the memory that the quota leaves for
    * it.
    */
-  trim(maxMemoryBytes: number): void {
-    this.#maxMemoryBytes = maxMemoryBytes;
+  trim(maxMemoryBytes: number, owner: FeedOwner): void {
+    this.#reportProgress(maxMemoryBytes, owner);
     if (this.#memoryBytes > maxMemoryBytes) this.#dropBeyond(maxMemoryBytes);
   }
 
@@ -137,29 +149,38 @@ export class ChangeFeed<Change extends FeedChange> {
     return { type: "changes", changes: [], nextRevision: Math.max(query.fromRevision, this.#lastRevision + 1) };
   }
 
-  /** Like `read`, but returns null if the watch can wait for more changes. */
-  poll(query: FeedQuery): ChangesPage<Change> | null {
+  /**
+   * Like `read`, but returns null if the watch can wait for more changes. An empty page moves the watch on to a later
+   * revision.
+   *
+   * @param quietUntil the caller knows from the notices that the watch has no change before this revision, which can be
+   * infinite. Earlier changes are not scanned, and may have been dropped
+   */
+  poll(query: FeedQuery, quietUntil = 0): ChangesPage<Change> | null {
+    const fromRevision = Math.min(quietUntil, this.#lastRevision + 1);
+    if (fromRevision > query.fromRevision) return this.read({ ...query, fromRevision });
     const page = this.read(query);
-    if (page.type === "compacted" || page.changes.length > 0) return page;
-    // After a long scan, returns an empty page with a later revision. Otherwise the watch would scan the same changes
-    // again and again, and never reach the later changes.
-    const hasScannedMany = this.#mayHaveChanges(query) && page.nextRevision - query.fromRevision >= MAX_BEHIND;
-    return hasScannedMany || this.isOutdated(query.fromRevision) ? page : null;
+    const isCurrent = page.type === "changes" && page.changes.length === 0 && page.nextRevision > this.#lastRevision;
+    return isCurrent && query.fromRevision >= this.#progress.revision ? null : page;
+  }
+
+  /** Returns the prefix of a watch's `Topic`. With its length in front, an exact key is the prefix of no other key. */
+  prefixOf(key: string | null): string {
+    if (key === null) return "";
+    return this.#options.match === "exact" ? `${key.length}:${key}` : key;
   }
 
   /**
-   * Whether a waiting watch should move on to a later revision, because the changes from `fromRevision` on will soon be
-   * dropped.
+   * Sends a `progress` notice whenever new changes have filled half of the feed. A client would otherwise get
+   * `COMPACTED` when it continues a quiet watch at another node.
    */
-  isOutdated(fromRevision: number): boolean {
-    const maxCount = Math.min(this.#options.maxCount, this.#maxMemoryBytes / (2 * CHANGE_BYTES));
-    const maxBytes = Math.min(this.#options.maxBytes, this.#maxMemoryBytes / 2);
-    const behind = this.#lastRevision + 1 - fromRevision;
-    if (behind <= 0) return false;
-    const isHalfFull = this.count * 2 > maxCount || this.bytes * 2 > maxBytes;
-    if (behind * 2 >= this.count && (isHalfFull || behind >= MAX_BEHIND)) return true;
-    // Also checks the bytes, because a few large changes can push out many small changes at once.
-    return this.#bytesFrom(Math.max(fromRevision, this.firstRevision)) * 8 > maxBytes;
+  #reportProgress(maxMemoryBytes: number, owner: FeedOwner | undefined): void {
+    const { maxCount, maxBytes } = this.#options;
+    const { revision, bytes, memoryBytes } = this.#progress;
+    const count = this.#lastRevision + 1 - revision;
+    if (2 * count <= maxCount && 2 * bytes <= maxBytes && 2 * memoryBytes <= maxMemoryBytes) return;
+    this.#progress = { revision: this.#lastRevision + 1, bytes: 0, memoryBytes: 0 };
+    owner?.onChange({ type: "progress", machine: owner.machine });
   }
 
   #mayHaveChanges({ key, fromRevision }: FeedQuery): boolean {
@@ -199,18 +220,15 @@ export class ChangeFeed<Change extends FeedChange> {
     const oldest = this.#changes[this.#first];
     this.#changes[this.#first++] = undefined;
     this.#isCut = oldest?.more === true;
-    if (oldest !== undefined) this.#memoryBytes -= this.#options.bytesOf(oldest) + overheadOf(oldest);
-    if (oldest !== undefined && this.#lastOfKey?.get(oldest.key) === oldest.revision)
-      this.#lastOfKey.delete(oldest.key);
+    if (oldest === undefined) return;
+    const bytes = this.#options.bytesOf(oldest);
+    this.#bytes -= bytes;
+    this.#memoryBytes -= bytes + overheadOf(oldest);
+    if (this.#lastOfKey?.get(oldest.key) === oldest.revision) this.#lastOfKey.delete(oldest.key);
     // Copies the arrays so rarely that each change is moved only once on average.
     if (this.#first < 1_000 || this.#first < this.count) return;
     this.#changes = this.#changes.slice(this.#first);
-    this.#offsets = this.#offsets.slice(this.#first);
     this.#first = 0;
-  }
-
-  #bytesFrom(revision: number): number {
-    return this.#addedBytes - (this.#offsets[this.#positionOf(revision)] ?? this.#addedBytes);
   }
 
   #positionOf(revision: number): number {

@@ -26,7 +26,7 @@ import { type ApplyTracer, CommandRunner } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
 import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
-import type { ChangeListener, IdleWorkers, RawMachine, SupportedMachine } from "./machine.ts";
+import type { ChangeListener, IdleWorkers, RawMachine, SupportedMachine, Topic } from "./machine.ts";
 import { newDiskQuota, StateQuota } from "./quota.ts";
 import {
   checkProtocolVersion,
@@ -111,7 +111,7 @@ export class ReplicatedState {
     this.#runner.idleWorkers = idleWorkers;
   }
 
-  /** Sets the listener that receives the topic of every change. */
+  /** Sets the listener that is notified of every change. */
   onChange(listener: ChangeListener): void {
     this.#onChange = listener;
     this.#machine.onChange?.(listener);
@@ -299,7 +299,7 @@ export class ReplicatedState {
       if (hasCode(error, "MACHINE_MISSING")) throw error;
       this.#onFailure(this.#appliedIndex, messageOf(error));
     }
-    this.#onChange(null);
+    this.#onChange({ type: "replaced" });
     return { type: "machine-activated", activation, hasEffect };
   }
 
@@ -327,13 +327,14 @@ export class ReplicatedState {
   }
 
   /** Returns null if the query has to wait. @throws ConclaveError `BAD_MESSAGE` if the machine has no method `poll` */
-  poll(query: Uint8Array): Uint8Array | null {
-    if (this.#machine.poll !== undefined) return this.#machine.poll(query);
+  poll(query: Uint8Array, quietUntil = 0): Uint8Array | null {
+    // A restore replaces the state of the machine a moment before it reports that.
+    if (this.#machine.poll !== undefined) return this.#machine.poll(query, this.#isRestoring ? 0 : quietUntil);
     throw new ConclaveError("BAD_MESSAGE", "This state machine does not support queries that wait for changes.");
   }
 
-  /** Returns the topic that a query to `poll` waits for, or null for any, see `RawMachine.topicOf`. */
-  topicOf(query: Uint8Array): string | null {
+  /** Returns the topic that a query to `poll` waits for, see `RawMachine.topicOf`. */
+  topicOf(query: Uint8Array): Topic | null {
     return this.#machine.topicOf?.(query) ?? null;
   }
 
@@ -406,7 +407,7 @@ export class ReplicatedState {
       this.#appliedIndex = index;
       this.#deadlines = deadlines;
       this.#leases = leases;
-      this.#onChange(null);
+      this.#onChange({ type: "replaced" });
     } finally {
       this.#isRestoring = false;
       await iterator.return(undefined);

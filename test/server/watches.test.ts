@@ -93,6 +93,40 @@ test("a node without a leader ends its polls, and watches continue where they we
     );
   }));
 
+test("a waiting watch gets the changes of transactions, deleted prefixes, expired keys and ended leases", () =>
+  withNodes(1, async (cluster) => {
+    const client = await cluster.client();
+    const lease = await client.lease();
+    await client.put("prefix/key", "");
+    await client.put("transaction/key", "");
+    await client.put("lease/key", "", { lease });
+    await client.put("expiry/key", "", { ttlMs: 5_000 });
+    const prefixes = ["prefix/", "transaction/", "lease/", "expiry/"];
+    const changes = Promise.all(prefixes.map((prefix) => client.watch(prefix).next()));
+    await client.put("other", "");
+    await client.deletePrefix("pre");
+    await client.transaction({ then: [{ delete: "other" }, { delete: "transaction/key" }] });
+    await lease.release();
+    assert.equal(
+      (await changes).map(({ value }) => `${value.type} ${value.key}`),
+      prefixes.map((prefix) => `delete ${prefix}key`),
+    );
+  }));
+
+test("a quiet watch continues at another node after other keys have replaced the whole history", () =>
+  withNodes(3, async (cluster) => {
+    const client = await cluster.client();
+    const watch = client.watch("quiet");
+    // The first poll is short, and would get the latest revision when its time is over.
+    await Promise.all([watch.next(), client.put("quiet", "")]);
+    const change = watch.next();
+    for (let i = 0; i < 20; i++) await client.put("busy", new Uint8Array(500_000));
+    assert.is(await codeOf(client.watch("busy", { fromRevision: 2 }).next()), "COMPACTED");
+    await cluster.stop(await cluster.leader());
+    await client.put("quiet", "");
+    assert.is((await change).value.revision, 22);
+  }));
+
 test("a poll waits for a change, and is answered without one when its time is over", () =>
   withNodes(1, async (cluster) => {
     const client = await cluster.client();

@@ -1,7 +1,7 @@
 /** The key-value store as a replicated state machine. Each key space is one instance of it, see `spaces.ts`. */
 
-import type { FeedBounds, FeedQuery } from "../../machine/change-feed.ts";
-import type { ApplyContext, ChangeListener, QueryTime } from "../../machine/machine.ts";
+import type { FeedBounds, FeedOwner, FeedQuery } from "../../machine/change-feed.ts";
+import type { ApplyContext, ChangeListener, QueryTime, Topic } from "../../machine/machine.ts";
 import type { NamedMachine } from "../../machine/machines-snapshot.ts";
 import { OverQuota, type Quota, type Room } from "../../machine/quota.ts";
 import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
@@ -47,7 +47,6 @@ import {
   Work,
   type Write,
 } from "./plan.ts";
-import { topicsOf } from "./spaces.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
 import type { Group, Replacement, SpaceKind } from "./usage.ts";
 
@@ -101,8 +100,7 @@ export class KeyValueMachine implements NamedMachine {
   #work = new Work(0);
   /** `cacheBytes` before the log entry that is being applied. */
   #cacheBytesBefore = 0;
-  /** Notifies the node of each changed topic. Null if this space has no topics, see `onChange`. */
-  #onChange: ChangeListener | null = null;
+  #feedOwner: FeedOwner = { machine: "", onChange: () => {} };
 
   /** @param feedBounds must be the same on all nodes */
   constructor(feedBounds: FeedBounds = FEED_BOUNDS, space: Space = { name: "" }) {
@@ -120,7 +118,7 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   trim({ historyBytes, cacheBytes }: Room, getContext: (machine: string) => ApplyContext): void {
-    this.#state.changes.trim(historyBytes);
+    this.#state.changes.trim(historyBytes, this.#feedOwner);
     if (this.cacheBytes > cacheBytes) this.#evict(cacheBytes, getContext(this.#space.name));
     this.#cacheBytesBefore = this.cacheBytes;
   }
@@ -203,24 +201,20 @@ export class KeyValueMachine implements NamedMachine {
    * Answers a query for changes, or returns null if there are none yet. @throws ConclaveError `BAD_MESSAGE` for other
    * queries
    */
-  poll(bytes: Uint8Array): Uint8Array | null {
+  poll(bytes: Uint8Array, quietUntil?: number): Uint8Array | null {
     const query = this.#tryDecodeQuery(bytes);
     if (query?.op !== "changes") throw new ConclaveError("BAD_MESSAGE", "Only a query for changes can wait.");
-    const page = this.#state.changes.poll(feedQueryOf(query));
+    const page = this.#state.changes.poll(feedQueryOf(query), quietUntil);
     return page === null ? null : encodeChanges(page);
   }
 
-  topicOf(bytes: Uint8Array): string | null {
-    const query = this.#onChange === null ? null : this.#tryDecodeQuery(bytes);
-    return query?.op === "changes" ? (topicsOf(query.prefix).at(-1) ?? null) : null;
+  topicOf(bytes: Uint8Array): Topic | null {
+    const query = this.#tryDecodeQuery(bytes);
+    return query?.op === "changes" ? { machine: this.#space.name, prefix: query.prefix } : null;
   }
 
-  /**
-   * Registers a listener for changed topics. Only the spaces of features have topics, because only their keys have a
-   * known structure.
-   */
-  onChange(listener: ChangeListener): void {
-    if (this.#space.name !== "" && this.#feedBounds.maxCount > 0) this.#onChange = listener;
+  onChange(onChange: ChangeListener): void {
+    this.#feedOwner = { machine: this.#space.name, onChange };
   }
 
   snapshot(): Iterable<Uint8Array> {
@@ -349,8 +343,7 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   #record(change: Change, more: boolean): void {
-    this.#state.changes.add(more ? { ...change, more } : change);
-    if (this.#onChange !== null) for (const topic of topicsOf(change.key)) this.#onChange(topic);
+    this.#state.changes.add(more ? { ...change, more } : change, this.#feedOwner);
   }
 
   /**

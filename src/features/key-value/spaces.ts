@@ -32,13 +32,3 @@ export function prefixOf(name: string): string {
  * Returns a key up to and including its last separator. For example, all keys of one rate limiter have the same group.
  */
 export const groupOf = (key: string): string => key.slice(0, key.lastIndexOf(SEPARATOR) + 1);
-
-/**
- * Returns the topics that a change of this key notifies: the key's prefixes up to its first and its second separator.
- * For the registry, these are the service and the instance. Only watches of these topics are woken.
- */
-export function topicsOf(key: string): string[] {
-  const first = key.indexOf(SEPARATOR) + 1;
-  const second = key.indexOf(SEPARATOR, first) + 1;
-  return [first, second].filter((end) => end > 0).map((end) => key.slice(0, end));
-}

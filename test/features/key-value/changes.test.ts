@@ -113,8 +113,8 @@ test("a page has only changes of keys with the prefix, and the revision from whi
   assert.equal(store.page("a/", 9), { type: "changes", changes: [], nextRevision: 9 }, "a later revision");
 });
 
-test("a poll waits for a change of its keys, or for 1,000 changes of other keys", () => {
-  const store = new Store();
+test("a poll waits for a change of its keys, or until changes of other keys have filled half of the history", () => {
+  const store = new Store({ maxCount: 2_002, maxBytes: 1_000_000 });
   assert.is(store.poll("a", 1), null);
   assert.is(store.poll("a", 7), null);
   store.put("b");
@@ -138,6 +138,16 @@ test("a watch that has missed nothing continues after large changes of other key
     else assert.is(page, null);
   }
   assert.ok(next > 5_030);
+});
+
+test("a waiting watch continues from a later revision when the quota shrinks the history", () => {
+  const store = new Store();
+  for (let i = 0; i < 10; i++) store.put("b");
+  const notices: unknown[] = [];
+  store.machine.onChange((notice) => notices.push(notice));
+  store.machine.trim({ historyBytes: 4_000, historyPayloadBytes: 0, cacheBytes: 0 }, () => CONTEXT);
+  assert.equal(notices, [{ type: "progress", machine: "" }]);
+  assert.equal(store.poll("a", 1), { type: "changes", changes: [], nextRevision: 11 });
 });
 
 test("a poll for anything but changes is rejected", () => {

@@ -30,17 +30,14 @@ test("no entry makes a cache outgrow its room, and one that is too large shrinks
   assert.is(restored.cacheBytes, cache.cacheBytes);
 });
 
-test("a change has at most two topics, and among them that of every watch that receives it", () => {
+test("a space reports its changes and the topics of its watches under its own name", () => {
   const machine = new KeyValueMachine(FEED_BOUNDS, { name: "space" });
-  const topics: (string | null)[] = [];
-  machine.onChange((topic) => topics.push(topic));
-  const key = "api\0one\0\0\0rest";
-  put(machine, key);
-  assert.equal(topics, ["api\0", "api\0one\0"]);
-  for (let length = 0; length <= key.length; length++) {
-    const query = encodeQuery({ op: "changes", prefix: key.slice(0, length), fromRevision: 1, limit: 1 }, "space");
-    assert.ok([null, ...topics].includes(machine.topicOf(query)));
-  }
+  const notices: unknown[] = [];
+  machine.onChange((notice) => notices.push(notice));
+  put(machine, "api\0one");
+  assert.equal(notices, [{ type: "changed", machine: "space", key: "api\0one", revision: 1 }]);
+  const query = encodeQuery({ op: "changes", prefix: "api\0", fromRevision: 1, limit: 1 }, "space");
+  assert.equal(machine.topicOf(query), { machine: "space", prefix: "api\0" });
 });
 
 test("an entry that is applied again after an older snapshot may do the same work as at first", async () => {

@@ -247,23 +247,22 @@ test("subscribers of a topic receive only its changes, and wait while there are 
 
 test("subscribers of a quiet topic continue from a later revision before older changes are dropped", () => {
   const fixture = bankWithAnn();
-  const reported: (string | null)[] = [];
-  fixture.machines.onChange((topic) => void reported.push(topic));
+  const reported: string[] = [];
+  fixture.machines.onChange((notice) => void reported.push(notice.type === "changed" ? notice.key : notice.type));
   const query = (fromRevision: number): Uint8Array =>
     encodeCall({ name: "bank" }, { type: "changes", topic: "even", fromRevision, limit: 10 });
-  assert.is(fixture.machines.topicOf(query(1)), "bank:even");
+  assert.equal(fixture.machines.topicOf(query(1)), { machine: "bank", prefix: "4:even" });
   let next = 1;
   for (let i = 0; i < 10; i++) {
     fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 1 });
-    // Null asks all subscribers to check whether they are outdated.
-    const bytes = reported.splice(0).includes(null) ? fixture.machines.poll(query(next)) : null;
+    const bytes = reported.splice(0).includes("progress") ? fixture.machines.poll(query(next)) : null;
     const page = bytes === null ? null : decodeTypedChanges(bytes);
     if (page === null) continue;
     assert.is(page.type, "changes");
     if (page.type === "changes") next = page.nextRevision;
   }
   fixture.do("bank", "transfer", { from: "ann", to: "bob", amount: 2 });
-  assert.equal(reported.slice(0, 1), ["bank:even"]);
+  assert.equal(reported.slice(0, 1), ["4:even"]);
   const page = fixture.changes("bank", next, "even");
   assert.equal(page.type === "changes" && page.changes.map(({ revision }) => revision), [11]);
 });
@@ -285,8 +284,8 @@ test("subscribers of a quiet topic continue from a later revision also if large 
   fixture.do("busy", "emit", { count: 9_000, length: 100 });
   let next = 9_001;
   let isDue = false;
-  fixture.machines.onChange((topic) => {
-    isDue ||= topic === null;
+  fixture.machines.onChange(({ type }) => {
+    isDue ||= type === "progress";
   });
   for (let i = 0; i < 60; i++) {
     fixture.do("busy", "emit", { count: 1, length: 300_000 });

@@ -1,29 +1,39 @@
 /** Queries that wait: answered when there is a result or their time is over, within limits, and in slices. */
 
 import * as assert from "uvu/assert";
+import { decodeChanges } from "../../../src/features/key-value/answers.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import type { ChangeListener, RawMachine } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import { MAX_POLL_WAIT_MS } from "../../../src/server/requests/polls.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import { CONTEXT } from "../../machine/apply-context.ts";
 import { ManualClock } from "../../support/network.ts";
+import { fromDisk } from "../../support/pieces.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext, createPeer, follow } from "../context.ts";
 
 /**
  * A node whose machine needs `costMs` for each query. The first byte of a query is the index from which on it has a result, the
- * second one the length of the result.
+ * second one the length of the result, and also its topic.
  */
 function setUp(limits: object = {}, changes: object = {}) {
   const clock = new ManualClock();
   const state = { costMs: 0, attempts: 0, answers: [] as string[] };
+  let report: ChangeListener = () => {};
   const machine: Partial<RawMachine> = {
     poll: ([index = 0, bytes = 0]) => {
       clock.advance(state.costMs);
       state.attempts++;
       if (index === 255) throw new Error("this query fails");
       return replicated.appliedIndex >= index ? new Uint8Array(bytes) : null;
+    },
+    topicOf: ([, topic = 0]) => ({ machine: "", prefix: topic === 0 ? "" : `${topic}/` }),
+    onChange: (listener) => {
+      report = listener;
     },
     ...changes,
   };
@@ -50,8 +60,10 @@ function setUp(limits: object = {}, changes: object = {}) {
     /** Adds a poll that is answered from entry `index` on. */
     add: (name: string, index: number, { waitMs = 1_000, id = ++lastId, peer = client, bytes = 0 } = {}): void =>
       polls.add({ id, waitMs, query: Uint8Array.of(index, bytes) }, peer, answerTo(name)),
-    applyTo: (index: number): void => {
+    report,
+    applyTo: (index: number, key = ""): void => {
       while (replicated.appliedIndex < index) replicated.apply(replicated.appliedIndex + 1, null);
+      report({ type: "changed", machine: "", key, revision: index });
     },
     setLeader: (leader: string | null): void => follow(raft, leader),
   });
@@ -215,20 +227,11 @@ test("polls continue if the leader is lost for less than an election timeout at 
   assert.equal(node.answers, []);
 });
 
-/** A machine with topics: the second byte of a query is its topic, if it has one. */
 function setUpWithTopics() {
-  let report: ChangeListener = () => {};
-  const changes = {
-    topicOf: ([, topic = 0]: Uint8Array) => (topic === 0 ? null : `${topic}`),
-    onChange: (listener: ChangeListener) => {
-      report = listener;
-    },
-  };
-  const node = setUp({ maxWatches: 100 }, changes);
+  const node = setUp({ maxWatches: 100 });
   return Object.assign(node, {
-    change: (topic: string | null): void => {
-      node.applyTo(node.context.replicated.appliedIndex + 1);
-      report(topic);
+    change: (topic: string): void => {
+      node.applyTo(node.context.replicated.appliedIndex + 1, `${topic}/key`);
       node.run();
     },
   });
@@ -245,8 +248,13 @@ test("a poll with a topic is repeated only after a change of that topic", () => 
   node.polls.cancel(8, node.client);
   node.change("8");
   assert.is(node.attempts, 51, "a cancelled poll is not repeated");
-  node.change(null);
-  assert.is(node.answers.length, 48, "null stands for every topic");
+  node.report({ type: "changed", machine: "other", key: "9/key", revision: 1 });
+  node.report({ type: "progress", machine: "other" });
+  node.run();
+  assert.is(node.attempts, 51, "another machine has other topics");
+  node.report({ type: "replaced" });
+  node.run();
+  assert.is(node.answers.length, 48, "a new state concerns every topic");
 });
 
 test("a poll with a topic also ends when its time is over, when there is no leader, and when all are rejected", () => {
@@ -269,6 +277,83 @@ test("a poll with a topic also ends when its time is over, when there is no lead
   node.run();
   node.polls.rejectAll(new ConclaveError("UNREACHABLE", "the node has stopped"));
   assert.equal(node.answers.slice(3), ["rejected: UNREACHABLE"]);
+});
+
+/** A node with a real store that keeps 10 changes. It runs its polls in the middle of a restore, too. */
+function setUpWithStore() {
+  const store = new KeyValueMachine({ maxCount: 10, maxBytes: 1_000_000 });
+  const node = setUp({}, {
+    poll: (query, quietUntil) => {
+      node.attempts++;
+      return store.poll(query, quietUntil);
+    },
+    topicOf: (query) => store.topicOf(query),
+    onChange: (listener) => store.onChange(listener),
+    snapshot: () => store.snapshot(),
+    restore: async (pieces) => {
+      await store.restore(pieces);
+      node.run();
+    },
+  } satisfies Partial<RawMachine>);
+  let lastId = 0;
+  return Object.assign(node, {
+    put: (...keys: readonly string[]): void => {
+      for (const key of keys) store.apply(encodeCommand({ op: "put", key, value: "" }), CONTEXT);
+      node.run();
+    },
+    watch: (prefix: string, waitMs = 1_000): void => {
+      const query = encodeQuery({ op: "changes", prefix, fromRevision: 1, limit: 10 });
+      const ok = (answer: NodeAnswer): void => {
+        const page = answer.type === "polled" && answer.result !== null ? decodeChanges(answer.result) : null;
+        const text = page?.type === "changes" && `[${page.changes.map(({ key }) => key)}], next ${page.nextRevision}`;
+        node.answers.push(`${prefix}: ${text || page?.type}`);
+      };
+      node.polls.add({ id: ++lastId, waitMs, query }, node.client, {
+        ok,
+        fail: ({ code }) => assert.unreachable(code),
+      });
+      node.run();
+    },
+  });
+}
+
+test("a put repeats only the polls of the prefixes of its key", () => {
+  const node = setUpWithStore();
+  for (const prefix of ["", "a", "ab", "abc", "ac", "b"]) node.watch(prefix);
+  node.attempts = 0;
+  node.put("ab");
+  assert.equal(node.answers, [": [ab], next 2", "a: [ab], next 2", "ab: [ab], next 2"]);
+  assert.is(node.attempts, 3);
+});
+
+test("a quiet watch gets the latest revision when its time is over, and when half of the history is new", () => {
+  const node = setUpWithStore();
+  node.watch("short", 100);
+  node.watch("long");
+  node.put(..."xxxxx");
+  node.clock.advance(100);
+  node.run();
+  node.put("x");
+  assert.equal(node.answers, ["short: [], next 6", "long: [], next 7"]);
+});
+
+test("if one turn replaces the whole history, only a waiting watch that has lost a change is compacted", () => {
+  const node = setUpWithStore();
+  for (const prefix of ["early", "late", "quiet"]) node.watch(prefix);
+  node.put("early", ..."x".repeat(20), "late1", "late2", "early");
+  assert.equal(node.answers, ["early: compacted", "late: [late1,late2], next 25", "quiet: [], next 25"]);
+});
+
+test("a waiting watch gets the changes in a snapshot, also if its time is over during the restore", async () => {
+  const [leader, node] = [setUpWithStore(), setUpWithStore()];
+  node.watch("a", 100);
+  node.watch("b");
+  leader.put("a", "b");
+  node.clock.advance(100);
+  const { index, pieces } = leader.context.replicated.snapshot();
+  await node.context.replicated.restore(index, fromDisk(pieces));
+  node.run();
+  assert.equal(node.answers, ["a: [a], next 3", "b: [b], next 3"]);
 });
 
 test("a query that the machine throws at fails only its own poll", () => {

@@ -122,7 +122,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine.ts",
-        find: "      changes.add({ key, bytes: bytes.slice(), revision: changes.lastRevision + 1 });",
+        find: "      changes.add({ key, bytes: bytes.slice(), revision: changes.lastRevision + 1 }, this.#feedOwner);",
         replace: "",
       },
       {
@@ -134,7 +134,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
         file: "machine/typed/typed-machine.ts",
         find: "    const result = tables.change(",
         replace:
-          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 });\n    const result = tables.change(",
+          "    effects.addChange = (change) => changes.add({ ...change, revision: changes.lastRevision + 1 }, this.#feedOwner);\n    const result = tables.change(",
       },
       {
         file: "machine/typed/command-effects.ts",

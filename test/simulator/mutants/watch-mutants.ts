@@ -32,6 +32,20 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "watch-not-woken",
+    rule: "A change wakes the waiting watches of all prefixes of its key.",
+    profile: "faulty",
+    features: ["key-value"],
+    caughtBy: ["watch-exact", "calls-answered"],
+    edits: [
+      {
+        file: "server/requests/prefix-index.ts",
+        find: "if (!key.startsWith(node.prefix)) break;",
+        replace: "if (found.length > 0 || !key.startsWith(node.prefix)) break;",
+      },
+    ],
+  },
+  {
     name: "watch-starts-with-stale-read",
     rule: "A watch for new changes starts after all changes that were acknowledged before it.",
     profile: "adversarial",
