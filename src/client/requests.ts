@@ -24,6 +24,8 @@ export interface RequestOptions extends RouteOptions {
   /** Default: the `timeoutMs` of the client. Can be Infinity. */
   readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
+  /** See `OpenOptions.onOpen`. */
+  readonly onOpen?: (request: Pick<Request, "cancel">) => void;
 }
 
 export interface RequestsOptions extends CallsOptions {

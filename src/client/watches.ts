@@ -2,20 +2,26 @@
  * Watches: streams of changes, each delivered once and in order. The client asks a node for the changes from a revision
  * on, and the node answers as soon as there are any (long polling). The nodes keep no state for a watch between polls,
  * so the client can switch to any node.
+ *
+ * Watches that wait for the same page share one request. A slow watch requests its pages alone until it has caught up,
+ * so it neither delays the other watches nor needs a buffer.
  */
 
+import { copyOfBytes } from "../platform/codec/bytes.ts";
 import { hasCode } from "../platform/errors.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
-import { linkAbort } from "../platform/runtime/async/abort.ts";
+import { linkAbort, onAbort } from "../platform/runtime/async/abort.ts";
+import { type Resolvers, withResolvers } from "../platform/runtime/async/resolvers.ts";
+import { ShortLivedMap } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
-import { compactedError, decodeResponse, endReason } from "./errors.ts";
+import { abortedError, compactedError, decodeResponse, endReason } from "./errors.ts";
 import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
 import type { WatchOptions } from "./options.ts";
 import type { Queries } from "./queries.ts";
-import type { Attempt } from "./request-queue.ts";
+import type { Attempt, Request } from "./request-queue.ts";
 import type { Requests } from "./requests.ts";
 
 export interface WatchesOptions {
@@ -41,6 +47,8 @@ const START_TIMEOUT_MS = 5_000;
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */
 export interface WatchSource<Change> {
+  /** Equal for sources that have the same queries. */
+  readonly id: string;
   /** A query that a node answers without waiting. `newest` reads the latest revision from its answer. */
   readonly newestQuery: Uint8Array;
   newest(answer: Uint8Array): number;
@@ -64,10 +72,25 @@ interface Watch<Change> {
    */
   last: { readonly url: string; readonly leader: ConnectedLeader | null } | null;
   maxPageSize: number;
+  /** The request for which the watch waits. */
+  pending: PageRequest<Change> | null;
+}
+
+interface PageRequest<Change> {
+  readonly key: string;
+  readonly readers: Map<Watch<Change>, Resolvers<WatchPage<Change>>>;
+  request: Pick<Request, "cancel"> | null;
+}
+
+interface Polled<Change> {
+  readonly page: WatchPage<Change>;
+  /** The encoded page, or null if the node has sent none. */
+  readonly bytes: Uint8Array | null;
 }
 
 export class Watches {
   readonly #options: WatchesOptions;
+  readonly #pending = new ShortLivedMap<string, PageRequest<unknown>>();
   #lastId = 0;
 
   constructor(options: WatchesOptions) {
@@ -88,7 +111,7 @@ export class Watches {
       start.catch(() => {}); // The first `next` of the iterator reports the error.
       if (fromRevision === undefined) this.#options.commands.holdUntil(start);
       return this.#changes(
-        { source, node: node ?? null, signal, last: null, maxPageSize: MAX_PAGE_SIZE },
+        { source, node: node ?? null, signal, last: null, maxPageSize: MAX_PAGE_SIZE, pending: null },
         start,
         controller,
       );
@@ -102,11 +125,14 @@ export class Watches {
   ): AsyncGenerator<WithRevision<Change>, void, undefined> {
     const { signal } = watch;
     linkAbort(controller, this.#options.environment.closed);
+    onAbort(signal, () => this.#leave(watch));
     try {
       signal.throwIfAborted();
       let from = await start;
       for (;;) {
+        signal.throwIfAborted();
         const page = await this.#page(watch, from);
+        if (page.type === "compacted") throw compactedError(from, page.firstRevision);
         for (const change of page.changes) {
           signal.throwIfAborted();
           yield change;
@@ -138,31 +164,72 @@ export class Watches {
     }
   }
 
-  /** Fetches the next page of changes. Tries all nodes before it fails, because one node might run an old version. */
-  async #page<Change>(watch: Watch<Change>, from: number): Promise<WatchPage<Change> & { readonly type: "changes" }> {
+  /** Waits for the next page of changes. Starts a request unless another watch already waits for the same page. */
+  #page<Change>(watch: Watch<Change>, from: number): Promise<WatchPage<Change>> {
+    const key = `${from} ${watch.source.id} ${watch.node ?? ""}`;
+    // The cast is safe, because sources with the same id have the same type of changes.
+    watch.pending = (this.#pending.get(key) as PageRequest<Change> | undefined) ?? this.#fetch(key, watch, from);
+    const reader = withResolvers<WatchPage<Change>>();
+    watch.pending.readers.set(watch, reader);
+    return reader.promise;
+  }
+
+  /** Ends the wait of an aborted watch. The last reader also cancels the request. */
+  #leave<Change>(watch: Watch<Change>): void {
+    const { pending, signal } = watch;
+    if (pending === null) return;
+    pending.readers.get(watch)?.reject(signal.reason);
+    pending.readers.delete(watch);
+    if (pending.readers.size > 0) return;
+    this.#pending.delete(pending.key);
+    pending.request?.cancel(abortedError(signal));
+  }
+
+  /** Requests a page. Tries all nodes before it fails, because one node might run an old version. */
+  #fetch<Change>(key: string, watch: Watch<Change>, from: number): PageRequest<Change> {
     const { requests, leaderTracker } = this.#options;
-    const { node, signal } = watch;
-    const to = node === null ? "any" : { id: node };
+    const pending: PageRequest<Change> = { key, readers: new Map(), request: null };
+    this.#pending.set(key, pending);
+    const to = watch.node === null ? "any" : { id: watch.node };
     const preferred = (): string | null => (watch.last?.leader === leaderTracker.leader ? watch.last.url : null);
-    const page = await requests.run(
-      { to, preferred, asksAllNodes: true, repeatable: true, timeoutMs: Number.POSITIVE_INFINITY, signal },
+    const onOpen = (request: PageRequest<Change>["request"]): void => {
+      pending.request = request;
+    };
+    const finish = (settle: (reader: Resolvers<WatchPage<Change>>, isOwn: boolean) => void): void => {
+      if (pending.readers.size > 0) this.#pending.delete(key);
+      for (const [other, reader] of pending.readers) {
+        other.pending = null;
+        other.last = watch.last;
+        other.maxPageSize = watch.maxPageSize;
+        settle(reader, other === watch);
+      }
+    };
+    const polled = requests.run(
+      { to, preferred, asksAllNodes: true, repeatable: true, timeoutMs: Number.POSITIVE_INFINITY, onOpen },
       (attempt) => this.#poll(attempt, watch, from),
     );
-    if (page.type === "compacted") throw compactedError(from, page.firstRevision);
-    return page;
+    polled.then(
+      // Each further watch decodes a copy, because the program can change the values that it gets.
+      ({ page, bytes }) =>
+        finish(({ resolve }, isOwn) => resolve(isOwn || bytes === null ? page : watch.source.read(copyOfBytes(bytes)))),
+      (error: unknown) => finish(({ reject }) => reject(error)),
+    );
+    return pending;
   }
 
   /** Polls one node. Returns an empty page if nothing has changed in time, or if a smaller page has to be requested. */
-  async #poll<Change>(attempt: Attempt, watch: Watch<Change>, from: number): Promise<WatchPage<Change>> {
+  async #poll<Change>(attempt: Attempt, watch: Watch<Change>, from: number): Promise<Polled<Change>> {
     const { leaderTracker } = this.#options;
     const { url } = attempt;
     const id = ++this.#lastId;
     const waitMs = url === watch.last?.url ? POLL_MS : FIRST_POLL_MS;
     const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.maxPageSize) } as const;
     try {
-      const { result } = await attempt.ask(message, { ...attempt.options, timeoutMs: waitMs + POLL_GRACE_MS });
+      const { result: bytes } = await attempt.ask(message, { ...attempt.options, timeoutMs: waitMs + POLL_GRACE_MS });
       watch.last = { url, leader: leaderTracker.leader };
-      if (result !== null) return decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(result), from));
+      if (bytes !== null) {
+        return { page: decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(bytes), from)), bytes };
+      }
     } catch (error) {
       if (hasCode(error, "ABORTED", "TIMEOUT")) leaderTracker.tell(url, { type: "end-poll", id });
       if (!hasCode(error, "ANSWER_TOO_LARGE") || watch.maxPageSize === 1) {
@@ -171,7 +238,7 @@ export class Watches {
       }
       watch.maxPageSize = Math.ceil(watch.maxPageSize / 2);
     }
-    return { type: "changes", changes: [], nextRevision: from };
+    return { page: { type: "changes", changes: [], nextRevision: from }, bytes: null };
   }
 }
 

@@ -239,6 +239,55 @@ test("a watch requests the next page only after the last one was read", () =>
     assert.equal(n1.polls.all.map(fromOf), [1, 1_001]);
   }));
 
+test("watches of the same prefix share their polls, and each gets its own copy of a value", () =>
+  withFakes(async ({ client, n1 }) => {
+    const writer = await client();
+    const reads = Array.from({ length: 10 }, async () => {
+      const { value: change } = await writer.watch("a", { fromRevision: 1 }).next();
+      return change.value[0]++;
+    });
+    await writer.put("a", Uint8Array.of(7));
+    assert.equal(await Promise.all(reads), Array(10).fill(7));
+    assert.is(n1.polls.all.length, 1);
+  }));
+
+test("watches of different prefixes or nodes do not share a poll", () =>
+  withFakes(async ({ client, n2 }) => {
+    const writer = await client();
+    await putAll(writer, "a", "b");
+    const read = (prefix: string, options = {}) => take(writer.watch(prefix, { fromRevision: 1, ...options }), 1);
+    const changes = await Promise.all([read("a"), read("b"), read("a", { node: "n2" })]);
+    assert.equal(changes.flat(), ["+a=a @1", "+b=b @2", "+a=a @1"]);
+    assert.is(n2.polls.all.length, 1);
+  }));
+
+test("a slow watch does not delay another watch, and shares its polls again after it has caught up", () =>
+  withFakes(async ({ client, n1 }) => {
+    const writer = await client();
+    const [fast, slow] = [writer.watch(""), writer.watch("")];
+    await Promise.all([take(fast, 1), take(slow, 1), putAll(writer, "a")]);
+    for (const key of ["b", "c"]) await Promise.all([take(fast, 1), putAll(writer, key)]);
+    assert.equal(await take(slow, 2), ["+b=b @2", "+c=c @3"]);
+    await Promise.all([take(fast, 1), take(slow, 1), putAll(writer, "d")]);
+    assert.equal(n1.polls.all.map(fromOf), [1, 2, 3, 2, 4]);
+  }));
+
+test("a shared poll continues when the watch that has started it ends, and is cancelled with its last watch", () =>
+  withFakes(async ({ client, n1 }) => {
+    const writer = await client();
+    const [first, second] = [writer.watch(""), writer.watch("")];
+    const reads = Promise.all([take(first, 2), take(second, 2)]);
+    await n1.polls.first(1);
+    await first.return?.();
+    await putAll(writer, "a");
+    await n1.polls.first(2);
+    void second.return?.();
+    const later = take(writer.watch("", { fromRevision: 2 }), 1);
+    await putAll(writer, "b");
+    assert.equal([...(await reads), await later], [[], ["+a=a @1"], ["+b=b @2"]]);
+    assert.equal(n1.pollsEnded.all, [2]);
+  }));
+
 test("a watch requests smaller pages if one does not fit into a message", () =>
   withFakes(async ({ client, n1 }) => {
     const writer = await client();

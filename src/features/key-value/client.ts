@@ -109,6 +109,7 @@ export class KeyValueClient implements KeySpace {
   watch(prefix: string, options: WatchOptions = {}): AsyncIterableIterator<Change> {
     this.#checks.watch(prefix, options);
     const source: WatchSource<Change> = {
+      id: JSON.stringify([this.#space, prefix]),
       // Uses `get` only for the store's revision in its answer. The key is the prefix, because the client's secret
       // might allow no other key.
       newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),

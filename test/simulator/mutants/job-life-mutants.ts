@@ -236,6 +236,9 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "The calls of `result` for one queue share a watch.",
     ...JOBS,
     caughtBy: ["waiting-bounded"],
-    edits: [{ file: "features/queue/caller/job-watches.ts", find: "this.#watches.get(topic) ?? new", replace: "new" }],
+    edits: [
+      { file: "features/queue/caller/job-watches.ts", find: "this.#watches.get(topic) ?? new", replace: "new" },
+      { file: "client/watches.ts", find: "this.#pending.set(key, pending);", replace: "" },
+    ],
   },
 ];
