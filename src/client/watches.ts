@@ -38,6 +38,8 @@ export interface WatchesOptions {
  */
 const POLL_MS = 10_000;
 const FIRST_POLL_MS = 500;
+/** Replaces `POLL_MS` at the leader, because the client moves its polls as soon as it has connected to a new leader. */
+const LEADER_POLL_MS = 60_000;
 /** The extra time that the client waits for the answer to a poll. */
 const POLL_GRACE_MS = 1_000;
 /** The maximum number of changes in one answer, which also bounds the client's memory. */
@@ -222,7 +224,8 @@ export class Watches {
     const { leaderTracker } = this.#options;
     const { url } = attempt;
     const id = ++this.#lastId;
-    const waitMs = url === watch.last?.url ? POLL_MS : FIRST_POLL_MS;
+    const longMs = attempt.leader === null || watch.node !== null ? POLL_MS : LEADER_POLL_MS;
+    const waitMs = url === watch.last?.url ? longMs : FIRST_POLL_MS;
     const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.maxPageSize) } as const;
     try {
       const { result: bytes } = await attempt.ask(message, { ...attempt.options, timeoutMs: waitMs + POLL_GRACE_MS });

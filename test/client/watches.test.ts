@@ -176,19 +176,25 @@ test("a watch retries until a node answers, and misses no change", () =>
     assert.is(n1.polls.all.length + n2.polls.all.length, 4);
   }));
 
-test("after its first answer, a node may wait longer for the next changes", () =>
-  withFakes(async ({ client, n1 }) => {
-    const writer = await client();
-    n1.pollScript = [times(3, (_poll, answer) => answer.ok({ type: "polled", result: null }))];
-    const change = take(writer.watch("", { fromRevision: 1 }), 1);
-    await n1.polls.first(4);
-    await putAll(writer, "a");
-    assert.equal(await change, ["+a=a @1"]);
-    assert.equal(
-      n1.polls.all.map(({ waitMs }) => waitMs),
-      [500, 10_000, 10_000, 10_000],
-    );
-  }));
+for (const [role, id, options, longMs] of [
+  ["the leader", "n1", {}, 60_000],
+  ["a follower", "n2", { node: "n2" }, 10_000],
+] as const) {
+  test(`after its first answer, ${role} may wait ${longMs} ms for the next changes`, () =>
+    withFakes(async ({ client, [id]: node }) => {
+      const writer = await client();
+      await putAll(writer, "other");
+      node.pollScript = [times(3, (_poll, answer) => answer.ok({ type: "polled", result: null }))];
+      const change = take(writer.watch("a", { fromRevision: 1, ...options }), 1);
+      await node.polls.first(4);
+      await putAll(writer, "a");
+      assert.equal(await change, ["+a=a @2"]);
+      assert.equal(
+        node.polls.all.map(({ waitMs }) => waitMs),
+        [500, longMs, longMs, longMs],
+      );
+    }));
+}
 
 test("a watch continues after the changes of other keys, so that no node searches them twice", () =>
   withFakes(async ({ client, n1 }) => {
