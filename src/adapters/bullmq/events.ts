@@ -10,10 +10,11 @@ import type { QueueLink } from "./connection.ts";
 type Fields = string[];
 export type StreamEntry = [id: string, fields: Fields];
 
-const event = (name: string, fields: Readonly<Record<string, unknown>> = {}): Fields =>
-  Object.entries({ event: name, ...fields }).flatMap(([field, value]) =>
-    value === undefined ? [] : [field, `${value}`],
-  );
+function event(name: string, values: Readonly<Record<string, unknown>> = {}): Fields {
+  const fields = ["event", name];
+  for (const field of Object.keys(values)) if (values[field] !== undefined) fields.push(field, `${values[field]}`);
+  return fields;
+}
 
 /** Returns JSON even for a value that is invalid, because BullMQ's listener would stop at an error. */
 function toJson(value: TransitionDetails["value"]): string {
