@@ -39,9 +39,13 @@ export class ExternalClients {
   /** Starts a client with the URLs of some nodes. */
   start(name: string, nodes: readonly string[], options: ClientOptions): SimulatedClient {
     const { timeoutMs, clockRates = INACCURATE_CLOCKS } = options;
-    const { directories } = this.#context;
+    const { directories, limits } = this.#context;
     const process = startClientProcess(this.#context, name, clockRates);
-    const client = new Client({ directories, nodes, cluster: CLUSTER, timeoutMs }, process.environment);
+    const { maxMessageBytes } = limits;
+    const client = new Client(
+      { directories, nodes, cluster: CLUSTER, timeoutMs, maxMessageBytes },
+      process.environment,
+    );
     const started = { name, process, client, nodes };
     this.#clients.set(name, started);
     return started;
