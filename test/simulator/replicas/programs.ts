@@ -166,7 +166,7 @@ export class Programs {
       {
         concurrency: MAX_BURST,
         onError: (error, job) => {
-          if (error !== job?.signal.reason) this.#checkError(pod, error);
+          if (error !== job?.signal.reason && !hasCode(error, "RELEASED")) this.#checkError(pod, error);
         },
       },
     );
