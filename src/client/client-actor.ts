@@ -12,7 +12,7 @@ import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../platform/runtime/process/tracing.ts";
 import { REVOKED } from "../platform/security/security.ts";
 import { ANY_CLUSTER, CloseCode, DEFAULT_BACKOFF } from "../transport/link/index.ts";
-import { type ActorContext, ActorSystem, type Behaviour } from "../transport/mailbox/index.ts";
+import { type ActorContext, ActorSystem, type Behaviour, type Peer } from "../transport/mailbox/index.ts";
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 import { describeCall } from "../transport/protocol/target.ts";
@@ -225,11 +225,16 @@ export class ClientActor implements StateMachineClient {
     await this.#system.close();
   }
 
+  #handleMessage(message: ClientMessage, from: Peer | null): void {
+    if (message.type === "leader") this.#leaderTracker.update(message.view, from);
+    else for (const [id, nextRevision] of message.polls) this.#watches.handleProgress(id, nextRevision);
+  }
+
   #spawn(): ActorContext {
     const created: { context: ActorContext | null } = { context: null };
     const behaviour: Behaviour<ClientMessage, never> = (batch) => {
       for (const delivery of batch) {
-        if (delivery.type === "message") this.#leaderTracker.update(delivery.message.view, delivery.sender.peer);
+        if (delivery.type === "message") this.#handleMessage(delivery.message, delivery.sender.peer);
         if (delivery.type !== "link" || delivery.url === null) continue;
         if (delivery.up) this.#leaderTracker.linkUp(delivery.url, delivery.peer);
         else this.#leaderTracker.linkLost(delivery.url);

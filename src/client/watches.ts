@@ -80,6 +80,8 @@ interface Watch<Change> {
 
 interface PageRequest<Change> {
   readonly key: string;
+  /** The revision from which the next poll asks. It rises while the watches have no changes, see `handleProgress`. */
+  from: number;
   readonly readers: Map<Watch<Change>, Resolvers<WatchPage<Change>>>;
   request: Pick<Request, "cancel"> | null;
 }
@@ -93,6 +95,8 @@ interface Polled<Change> {
 export class Watches {
   readonly #options: WatchesOptions;
   readonly #pending = new ShortLivedMap<string, PageRequest<unknown>>();
+  /** The request of each open poll, by the id of the poll. */
+  readonly #polls = new ShortLivedMap<number, Pick<PageRequest<unknown>, "from">>();
   #lastId = 0;
 
   constructor(options: WatchesOptions) {
@@ -118,6 +122,12 @@ export class Watches {
         controller,
       );
     });
+  }
+
+  /** Notes that an open poll has no changes before a revision, so that another node need not have the older changes. */
+  handleProgress(id: number, nextRevision: number): void {
+    const pending = this.#polls.get(id);
+    if (pending !== undefined) pending.from = Math.max(pending.from, nextRevision);
   }
 
   async *#changes<Change>(
@@ -190,7 +200,7 @@ export class Watches {
   /** Requests a page. Tries all nodes before it fails, because one node might run an old version. */
   #fetch<Change>(key: string, watch: Watch<Change>, from: number): PageRequest<Change> {
     const { requests, leaderTracker } = this.#options;
-    const pending: PageRequest<Change> = { key, readers: new Map(), request: null };
+    const pending: PageRequest<Change> = { key, from, readers: new Map(), request: null };
     this.#pending.set(key, pending);
     const to = watch.node === null ? "any" : { id: watch.node };
     const preferred = (): string | null => (watch.last?.leader === leaderTracker.leader ? watch.last.url : null);
@@ -208,7 +218,7 @@ export class Watches {
     };
     const polled = requests.run(
       { to, preferred, asksAllNodes: true, repeatable: true, timeoutMs: Number.POSITIVE_INFINITY, onOpen },
-      (attempt) => this.#poll(attempt, watch, from),
+      (attempt) => this.#poll(attempt, watch, pending),
     );
     polled.then(
       // Each further watch decodes a copy, because the program can change the values that it gets.
@@ -220,18 +230,22 @@ export class Watches {
   }
 
   /** Polls one node. Returns an empty page if nothing has changed in time, or if a smaller page has to be requested. */
-  async #poll<Change>(attempt: Attempt, watch: Watch<Change>, from: number): Promise<Polled<Change>> {
+  async #poll<Change>(attempt: Attempt, watch: Watch<Change>, pending: PageRequest<Change>): Promise<Polled<Change>> {
     const { leaderTracker } = this.#options;
     const { url } = attempt;
+    const { from } = pending;
     const id = ++this.#lastId;
     const longMs = attempt.leader === null || watch.node !== null ? POLL_MS : LEADER_POLL_MS;
     const waitMs = url === watch.last?.url ? longMs : FIRST_POLL_MS;
     const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.maxPageSize) } as const;
+    this.#polls.set(id, pending);
     try {
       const { result: bytes } = await attempt.ask(message, { ...attempt.options, timeoutMs: waitMs + POLL_GRACE_MS });
       watch.last = { url, leader: leaderTracker.leader };
       if (bytes !== null) {
-        return { page: decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(bytes), from)), bytes };
+        const page = decodeResponse("BAD_MESSAGE", () => checkPage(watch.source.read(bytes), from));
+        // A node that has loaded a snapshot reads from `from` again, although the watch might have moved on.
+        if (page.type === "changes" || pending.from === from) return { page, bytes };
       }
     } catch (error) {
       if (hasCode(error, "ABORTED", "TIMEOUT")) leaderTracker.tell(url, { type: "end-poll", id });
@@ -240,8 +254,10 @@ export class Watches {
         throw error;
       }
       watch.maxPageSize = Math.ceil(watch.maxPageSize / 2);
+    } finally {
+      this.#polls.delete(id);
     }
-    return { page: { type: "changes", changes: [], nextRevision: from }, bytes: null };
+    return { page: { type: "changes", changes: [], nextRevision: pending.from }, bytes: null };
   }
 }
 

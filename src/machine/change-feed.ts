@@ -180,7 +180,7 @@ export class ChangeFeed<Change extends FeedChange> {
     const count = this.#lastRevision + 1 - revision;
     if (2 * count <= maxCount && 2 * bytes <= maxBytes && 2 * memoryBytes <= maxMemoryBytes) return;
     this.#progress = { revision: this.#lastRevision + 1, bytes: 0, memoryBytes: 0 };
-    owner?.onChange({ type: "progress", machine: owner.machine });
+    owner?.onChange({ type: "progress", machine: owner.machine, nextRevision: this.#progress.revision });
   }
 
   #mayHaveChanges({ key, fromRevision }: FeedQuery): boolean {
@@ -225,7 +225,7 @@ export class ChangeFeed<Change extends FeedChange> {
     this.#bytes -= bytes;
     this.#memoryBytes -= bytes + overheadOf(oldest);
     if (this.#lastOfKey?.get(oldest.key) === oldest.revision) this.#lastOfKey.delete(oldest.key);
-    // Copies the arrays so rarely that each change is moved only once on average.
+    // Copies the array so rarely that each change is moved only once on average.
     if (this.#first < 1_000 || this.#first < this.count) return;
     this.#changes = this.#changes.slice(this.#first);
     this.#first = 0;

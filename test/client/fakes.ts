@@ -7,7 +7,7 @@ import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { ActorSystem, type Answer, type Peer } from "../../src/transport/mailbox/index.ts";
-import { clientProtocol } from "../../src/transport/protocol/client.ts";
+import { type ClientMessage, clientProtocol } from "../../src/transport/protocol/client.ts";
 import {
   DIRECTORY_ACTOR,
   type DirectoryEntry,
@@ -212,7 +212,11 @@ export class FakeNode {
 
   push(view: LeaderView): void {
     this.view = view;
-    for (const [peer, name] of this.#subscribers) peer.ref(name, clientProtocol).tell({ type: "leader", view });
+    this.tell({ type: "leader", view });
+  }
+
+  tell(message: ClientMessage): void {
+    for (const [peer, name] of this.#subscribers) peer.ref(name, clientProtocol).tell(message);
   }
 
   #commands(bytes: Uint8Array, answer: NodeAnswerTo): void {

@@ -6,6 +6,7 @@ import { encodeChanges } from "../../src/features/key-value/answers.ts";
 import type { KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type FakeNode, failing, once, type Poll, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 type Watch = AsyncIterator<Change>;
@@ -231,6 +232,21 @@ test("a watch ends with COMPACTED and the first available revision if its next c
     },
     { maxCount: 2, maxBytes: 1_000 },
   ));
+
+test("a watch continues from the revision of a progress message, although its open poll is compacted", () =>
+  withFakes(async ({ client, n1 }) => {
+    const writer = await client();
+    await putAll(writer, "b", "b", "a");
+    const result = encodeChanges({ type: "compacted", firstRevision: 2 });
+    n1.pollScript.push(
+      once(({ id }, answer) => {
+        n1.tell({ type: "progress", polls: [[id, 3]] });
+        void sleep(10).then(() => answer.ok({ type: "polled", result }));
+      }),
+    );
+    assert.equal(await take(writer.watch("a", { fromRevision: 1 }), 1), ["+a=a @3"]);
+    assert.equal(n1.polls.all.map(fromOf), [1, 3]);
+  }));
 
 test("a watch requests the next page only after the last one was read", () =>
   withFakes(async ({ client, n1 }) => {

@@ -1,11 +1,17 @@
-/** The message of nodes and directories to a client: the current leader. */
+/** The messages of nodes and directories to a client. */
 
 import * as v from "valibot";
 import type { Rights } from "../../platform/security/rights.ts";
 import { NO_ANSWER, type Protocol, variants } from "../mailbox/index.ts";
 import { leaderViewSchema } from "./leader.ts";
 
-const messageSchema = v.object({ type: v.literal("leader"), view: leaderViewSchema });
+const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
+
+const messageSchema = v.variant("type", [
+  v.object({ type: v.literal("leader"), view: leaderViewSchema }),
+  /** The ids of open polls, each with a revision before which the poll has no changes. The polls stay open. */
+  v.object({ type: v.literal("progress"), polls: v.array(v.tuple([count, count])) }),
+]);
 
 export type ClientMessage = v.InferOutput<typeof messageSchema>;
 
@@ -13,7 +19,7 @@ export type ClientMessage = v.InferOutput<typeof messageSchema>;
  * The right that each message to a client requires. Only a node or a directory is allowed to name the leader, because
  * the client connects to the URL in that message.
  */
-const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node" };
+const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node", progress: "node" };
 
 const message = variants(messageSchema, CLIENT_RIGHTS);
 

@@ -80,7 +80,7 @@ async function withDirectory(
       const ref = context.ref(`${url}/${DIRECTORY_ACTOR}`, directoryProtocol);
       return (batch) => {
         for (const delivery of batch) {
-          if (delivery.type === "message") pushed.add(delivery.message.view);
+          if (delivery.type === "message" && delivery.message.type === "leader") pushed.add(delivery.message.view);
           else if (delivery.type === "link" && delivery.up) {
             ref.ask({ type: "subscribe" }, ASK).then(
               (answer) => answer.type === "leader" && current.add(answer.view),

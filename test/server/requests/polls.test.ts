@@ -249,7 +249,7 @@ test("a poll with a topic is repeated only after a change of that topic", () => 
   node.change("8");
   assert.is(node.attempts, 51, "a cancelled poll is not repeated");
   node.report({ type: "changed", machine: "other", key: "9/key", revision: 1 });
-  node.report({ type: "progress", machine: "other" });
+  node.report({ type: "progress", machine: "other", nextRevision: 2 });
   node.run();
   assert.is(node.attempts, 51, "another machine has other topics");
   node.report({ type: "replaced" });
@@ -334,14 +334,18 @@ test("a quiet watch gets the latest revision when its time is over, and when hal
   node.clock.advance(100);
   node.run();
   node.put("x");
-  assert.equal(node.answers, ["short: [], next 6", "long: [], next 7"]);
+  assert.equal(node.answers, ["short: [], next 6"]);
+  assert.equal(node.client.messages, [{ type: "progress", polls: [[2, 7]] }]);
 });
 
 test("if one turn replaces the whole history, only a waiting watch that has lost a change is compacted", () => {
   const node = setUpWithStore();
   for (const prefix of ["early", "late", "quiet"]) node.watch(prefix);
   node.put("early", ..."x".repeat(20), "late1", "late2", "early");
-  assert.equal(node.answers, ["early: compacted", "late: [late1,late2], next 25", "quiet: [], next 25"]);
+  assert.equal(node.answers, ["early: compacted", "late: [late1,late2], next 25"]);
+  node.clock.advance(1_000);
+  node.run();
+  assert.is(node.answers[2], "quiet: [], next 25");
 });
 
 test("a waiting watch gets the changes in a snapshot, also if its time is over during the restore", async () => {

@@ -90,7 +90,7 @@ export class SimulatedDirectory {
       const directory = context.ref(`${getUrl(DIRECTORY)}/${DIRECTORY_ACTOR}`, directoryProtocol);
       return (batch) => {
         for (const delivery of batch) {
-          if (delivery.type === "message") receive(delivery.message.view);
+          if (delivery.type === "message" && delivery.message.type === "leader") receive(delivery.message.view);
           if (delivery.type !== "link" || !delivery.up) continue;
           // Resets the check after a restart of the directory, which might not know the newest term yet.
           if (delivery.peer.hello.process !== directoryProcess) newestTerm = 0;

@@ -32,6 +32,15 @@ export const WATCH_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "progress-skips-revision",
+    rule: "A quiet watch moves on only to the first revision that its node has not checked.",
+    profile: "faulty",
+    caughtBy: ["watch-exact"],
+    edits: [
+      { file: "client/watches.ts", find: "(pending.from, nextRevision)", replace: "(pending.from, nextRevision + 20)" },
+    ],
+  },
+  {
     name: "watch-not-woken",
     rule: "A change wakes the waiting watches of all prefixes of its key.",
     profile: "faulty",

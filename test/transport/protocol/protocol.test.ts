@@ -238,7 +238,14 @@ testCodec("messages to a node", nodeProtocol.message, anyOf(NODE_MESSAGES));
 testCodec("answers of a node", nodeProtocol.answer, anyOf(NODE_ANSWERS));
 testCodec("messages to a directory", directoryProtocol.message, anyOf(DIRECTORY_MESSAGES));
 testCodec("answers of a directory", directoryProtocol.answer, anyOf(DIRECTORY_ANSWERS));
-testCodec("messages to a client", clientProtocol.message, fc.record({ type: literal("leader"), view }));
+testCodec(
+  "messages to a client",
+  clientProtocol.message,
+  fc.oneof(
+    fc.record({ type: literal("leader"), view }),
+    fc.record({ type: literal("progress"), polls: fc.array(fc.tuple(count, count)) }),
+  ),
+);
 
 const anything = packed(v.unknown());
 const control = ({ type = "", ...fields }: { type?: string; [field: string]: unknown }): Uint8Array =>

@@ -16,7 +16,7 @@ function createSubscribers(count: number) {
   const clients = Array.from({ length: count }, () => {
     const received: string[] = [];
     const ref = (name: string) => ({
-      tell: ({ view }: ClientMessage) => received.push(`${name} ${view.term}`),
+      tell: ({ view }: ClientMessage & { type: "leader" }) => received.push(`${name} ${view.term}`),
     });
     return { peer: { ref } as unknown as Peer, received };
   });
