@@ -210,8 +210,8 @@ export class Fetcher {
   /** Returns the id for the next command, and the most jobs that it should take. Uses up a notification. */
   #nextTaker(): { readonly taker: string; readonly share: number } {
     const wait = this.#wait;
-    if (wait?.share === undefined)
-      return { taker: this.#link.queues.environment.random.id(), share: Number.POSITIVE_INFINITY };
+    const { random } = this.#link.queues.environment;
+    if (wait?.share === undefined) return { taker: random.id(), share: Number.POSITIVE_INFINITY };
     this.#wait = null;
     return { taker: wait.taker, share: wait.share };
   }
