@@ -27,7 +27,7 @@ const { seconds, save } = createCommand("npm run bench:quiet --")
     "Measures the CPU time and memory of one BullMQ program on Redis and on Conclave, idle and at 5 jobs per second. " +
       'It needs "redis-server" on the PATH, and the programs of PostgreSQL.',
   )
-  .option("--seconds <n>", "the duration of each measurement, and of its warm-up", integer(1, 3_600), 60)
+  .option("--seconds <n>", "the duration of each measurement, and of its warm-up", integer(1, 3_600), 120)
   .option("--save <file>", "also write the results to a file, as JSON")
   .parse()
   .opts();
