@@ -74,7 +74,8 @@ test(
 test(
   "the last old replica survives a crashing release that has replaced the leader and another voter",
   withReplicas(async (replicas) => {
-    await startVoters(replicas, 3);
+    const first = await startVoters(replicas, 3);
+    await until(() => Object.values(first.status().health).every((health) => health === "proven"));
     for (const old of [1, 2]) {
       await replicas.start(old + 3);
       await replicas.stop(old);
