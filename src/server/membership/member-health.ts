@@ -77,6 +77,7 @@ export class MemberHealth {
   handleLeaderStatus({ health }: NodeStatus): void {
     for (const peer of this.#context.peers.all)
       if (health[peer.hello.name] === "proven") this.#provenByLeader.add(peer);
+    this.maintain();
   }
 
   /** Judges the health of all members again. Called at every maintenance. */
@@ -87,14 +88,16 @@ export class MemberHealth {
       raft.term <= 1 && getVoters(configuration).length === 1 && raft.nowMs - this.#startMs < STABLE_MS;
     const stableMs = isFirstStart ? FIRST_STABLE_MS : STABLE_MS;
     const unready = this.#getUnreadyLearners(configuration);
+    const readyMs = this.#getReadyMs(configuration);
     const records = configuration.members.flatMap(({ id }) => {
       const link = peers.get(id);
       const before = this.#healthy.get(id);
       const record = before?.link === link ? before : { link, sinceMs: raft.nowMs, stableMs };
       if (!this.#canServe(id) || !this.#isKeepingUp(id, record === before)) return [];
-      if (link !== null && this.#provenByLeader.delete(link)) return [[id, { ...record, stableMs: 0 }] as const];
+      if (link !== null && this.#provenByLeader.delete(link))
+        return [[id, { link, sinceMs: raft.nowMs, stableMs: 0 }] as const];
       const isWaiting = unready.includes(id) && this.get(id) !== "proven";
-      return [[id, isWaiting ? { ...record, sinceMs: raft.nowMs } : record] as const];
+      return [[id, { ...record, sinceMs: isWaiting ? readyMs : Math.min(record.sinceMs, raft.nowMs) }] as const];
     });
     this.#healthy = new Map(records);
   }
@@ -110,6 +113,16 @@ export class MemberHealth {
     if (voters.length === 1) return learners.slice(1);
     // Holds no learner back while a voter is unhealthy, because a learner has to be able to replace that voter.
     return learners.length > 0 && voters.every(isHealthy) && hasUnprovenVoter(configuration, this.all) ? learners : [];
+  }
+
+  /**
+   * Returns when the learners that are not ready will be ready, unless the members or their health change. This time is
+   * computed in advance, because maintenance is rare on a follower, which has to agree with its leader.
+   */
+  #getReadyMs(configuration: Configuration): number {
+    const voters = getVoters(configuration).flatMap((id) => this.#healthy.get(id) ?? []);
+    if (voters.length <= 1) return Number.POSITIVE_INFINITY;
+    return Math.max(...voters.map(({ sinceMs, stableMs }) => sinceMs + stableMs));
   }
 
   #canServe(id: string): boolean {
