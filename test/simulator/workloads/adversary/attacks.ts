@@ -341,7 +341,12 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
     case "poll":
       return { type, id: pickCount(1), waitMs: pickCount(20), query: createQuery(prng) };
     case "wait":
-      return { type, queue: prng.pick([INTRUDER, "", "\0", "x".repeat(1_024)]), taker: INTRUDER, count: pickCount(1) };
+      return {
+        type,
+        queue: prng.pick([INTRUDER, "", "\0", "x".repeat(1_024)]),
+        taker: INTRUDER,
+        count: pickCount(1) || 1,
+      };
     case "end-wait":
       return { type, taker: INTRUDER };
     case "disk-offer":
