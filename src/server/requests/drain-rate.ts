@@ -46,7 +46,7 @@ export class DrainRate {
     this.#waitingBytes -= bytes + ITEM_COST_BYTES;
     // Measures only when the queue is empty, because more items may be completed in this turn.
     if (this.#waitingBytes > 0) return;
-    if (nowMs - this.#windowStartMs < WINDOW_MS) this.#burstBytes = Math.max(this.#burstBytes, this.#processedBytes);
+    if (nowMs - this.#windowStartMs < WINDOW_MS) this.#measureBurst();
     this.#measure(nowMs);
     this.#startWindow(nowMs); // Idle time does not count.
   }
@@ -83,6 +83,15 @@ export class DrainRate {
     this.#bytesPerMs = this.#bytesPerMs === null || rate > this.#bytesPerMs ? rate : (this.#bytesPerMs + rate) / 2;
     this.#burstBytes = Math.min(this.#burstBytes, this.#bytesPerMs * WINDOW_MS);
     this.#startWindow(nowMs);
+  }
+
+  /**
+   * A burst gives a lower bound for the rate. Without it, a queue with little load would keep the rate of its last
+   * stall, because it never fills another window.
+   */
+  #measureBurst(): void {
+    this.#burstBytes = Math.max(this.#burstBytes, this.#processedBytes);
+    if (this.#bytesPerMs !== null) this.#bytesPerMs = Math.max(this.#bytesPerMs, this.#processedBytes / WINDOW_MS);
   }
 
   #startWindow(nowMs: number): void {

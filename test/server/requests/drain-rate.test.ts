@@ -152,6 +152,17 @@ test("the rate does not change while nothing is completed", () => {
   }
 });
 
+test("a fast burst corrects the low rate that was measured during a stall", () => {
+  const rate = new DrainRate(1_000);
+  rate.add(ITEM, 0);
+  rate.complete(ITEM, 2_000);
+  rate.add(ITEM, 3_000);
+  about(rate.waitMs(3_000), 2_000);
+  rate.complete(ITEM, 3_001);
+  rate.add(ITEM, 4_000);
+  about(rate.waitMs(4_000), 100);
+});
+
 test("cancelled items do not count as processed", () => {
   const queue = new TestQueue();
   queue.fill();
