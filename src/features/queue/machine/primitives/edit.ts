@@ -67,7 +67,7 @@ export const editCommands = {
     const root = [openQueue(state, of.queue), job] as const;
     const isPending = (queue: QueueState, child: StoredJob): boolean =>
       !isFinished(child) && isRemovable(queue, child, context);
-    const below = scope === "job" ? [] : descendantsOf(...root, scope === "tree" ? () => true : isPending, context);
+    const below = scope === "job" ? [] : descendantsOf(...root, scope === "tree" ? () => true : isPending);
     const all = scope === "pending-children" ? [...below] : [root, ...below];
     if (scope !== "pending-children" && continuesSeries(state, of.queue, job)) return "scheduled";
     if (!all.every(([queue, one]) => isRemovable(queue, one, context))) return "active";
@@ -84,7 +84,6 @@ function* descendantsOf(
   { state, name }: QueueState,
   { children }: StoredJob,
   test: (queue: QueueState, child: StoredJob) => boolean,
-  context: Context,
 ): Generator<readonly [QueueState, StoredJob]> {
   for (const [index, link] of children?.jobs.entries() ?? []) {
     const child = findChild(state, children as Children, link);
@@ -92,7 +91,7 @@ function* descendantsOf(
     const queue = openQueue(state, link.queue);
     if (!test(queue, child)) continue;
     yield [queue, child];
-    yield* descendantsOf(queue, child, test, context);
+    yield* descendantsOf(queue, child, test);
   }
 }
 
