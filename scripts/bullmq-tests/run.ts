@@ -96,7 +96,7 @@ function writeConfig(): string {
     const require = createRequire(import.meta.url);
     const { connect } = require(${from(sources, "index.ts")});
     const { createBackend } = require(${from(sources, "adapters/bullmq.ts")});
-    setDefaultBackendFactory(createBackend(await connect({ dataDir: ${from(dataDir)} })));
+    setDefaultBackendFactory(createBackend(await connect({ dataDir: ${from(dataDir)} }), { fakeTimers: true }));
 
     // The tests pass this as the option "connection", and close it.
     const unused = Object.assign(new EventEmitter(), { connect() {}, disconnect() {}, quit() {}, duplicate: () => unused });

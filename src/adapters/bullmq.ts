@@ -17,7 +17,17 @@ import type { BackendFactory, RedisQueueBackend } from "bullmq";
 import type { Client } from "../features/client.ts";
 import { queuesByClient } from "../features/queue/context.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
+import { checkOptions } from "../platform/options.ts";
 import { Backend } from "./bullmq/backend.ts";
+
+/** The options of `createBackend`. */
+export interface BackendOptions {
+  /**
+   * For tests with fake timers: workers also end the delays that are over by `Date.now()`. Each idle worker then asks
+   * the cluster for due jobs every 5 ms. Default false: only the cluster's clock ends delays.
+   */
+  readonly fakeTimers?: boolean | undefined;
+}
 
 /**
  * Returns a backend factory for `setDefaultBackendFactory`, or for the last argument of BullMQ's constructors.
@@ -37,7 +47,9 @@ import { Backend } from "./bullmq/backend.ts";
  *
  * @throws ConclaveError `NOT_SUPPORTED` for a client of etcd, which has no queues; `INVALID_ARGUMENT`
  */
-export function createBackend(client: Client): BackendFactory<RedisQueueBackend> {
+export function createBackend(client: Client, options: BackendOptions = {}): BackendFactory<RedisQueueBackend> {
+  checkOptions("createBackend", options, { fakeTimers: "boolean?" });
+  const { fakeTimers = false } = options;
   if (typeof client?.lock !== "function") {
     throw invalidArgument(
       "createBackend needs a client: pass `(await join()).client`, or the result of `await connect()`.",
@@ -49,8 +61,8 @@ export function createBackend(client: Client): BackendFactory<RedisQueueBackend>
       "A client of etcd has no queues. Use `join`, or `connect` to Conclave's nodes.",
     );
   }
-  const factory: BackendFactory = (name, options, role = {}) =>
-    new Backend(client, name, options, role.withBlockingConnection === true);
+  const factory: BackendFactory = (name, ofObject, role = {}) =>
+    new Backend(client, name, { ...ofObject, fakeTimers }, role.withBlockingConnection === true);
   // `Queue` and `Worker<Data>` default to the type of Redis's backend, and would not compile with any other type.
   return factory as BackendFactory<RedisQueueBackend>;
 }

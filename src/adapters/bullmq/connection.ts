@@ -18,7 +18,8 @@ import { createRedisClient } from "./redis-client.ts";
 import { DEFAULT_PREFIX, toQueueName } from "./translate.ts";
 
 export type Machine = ClientOf<typeof queues>;
-export type Options = QueueBaseOptions & Partial<Omit<WorkerOptions, "connection">>;
+/** The options of an object of BullMQ, and those of `createBackend`. */
+export type Options = QueueBaseOptions & Partial<Omit<WorkerOptions, "connection">> & { readonly fakeTimers: boolean };
 
 /** `getJobs` asks for all its jobs at once. With 100,000 open queries, they and all other calls would time out. */
 const MAX_OPEN_READS = 64;

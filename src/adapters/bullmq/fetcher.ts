@@ -15,7 +15,7 @@ import { translateRejection } from "../../features/shared/rejections.ts";
 import { isDamagedPayload } from "../../platform/codec/payload.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
-import { isDateReplaced, programTimeMs } from "../../platform/runtime/clock.ts";
+import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
 import { JobsAhead } from "./ahead.ts";
 import type { Options, QueueLink } from "./connection.ts";
@@ -49,7 +49,7 @@ interface Wait {
 }
 
 const DEFAULT_LOCK_MS = 30_000;
-/** How often a worker looks at a replaced `Date`, which gives no sign when a test moves it. */
+/** With `fakeTimers`, a worker reads `Date` at this interval, because it gets no sign when a test moves the time. */
 const FAKE_TIME_INTERVAL_MS = 5;
 
 export const toLockMs = (duration = DEFAULT_LOCK_MS): number => Math.min(Math.max(duration, MIN_TTL_MS), MAX_TTL_MS);
@@ -124,8 +124,8 @@ export class Fetcher {
     const { signal } = wait.ended;
     wait.isAwaited = true;
     for (const untilMs = clock.nowMs() + timeoutMs; !signal.aborted && clock.nowMs() < untilMs; ) {
-      await sleep(clock, isDateReplaced() ? FAKE_TIME_INTERVAL_MS : untilMs - clock.nowMs(), signal);
-      if (!signal.aborted && isDateReplaced()) await this.#endFakeDelays();
+      await sleep(clock, this.#options.fakeTimers ? FAKE_TIME_INTERVAL_MS : untilMs - clock.nowMs(), signal);
+      if (!signal.aborted && this.#options.fakeTimers) await this.#endFakeDelays();
     }
     wait.isAwaited = false;
     const hasJob = wait.share !== undefined && wait === this.#wait;
@@ -174,7 +174,7 @@ export class Fetcher {
     const requests = [...given];
     const { signal } = this.#interrupted;
     try {
-      if (isDateReplaced()) await this.#endFakeDelays();
+      if (this.#options.fakeTimers) await this.#endFakeDelays();
       while (requests.length > 0) {
         const labels = requests.map(({ label }) => label);
         const filling = signal.aborted ? undefined : requests.findLast(({ fillsSlots }) => fillsSlots);

@@ -47,9 +47,6 @@ export const standardRandom: Random = {
 /** The time of day as the program sees it. Unlike `timeMs` of a clock, it follows the fake timers of a test. */
 export const programTimeMs = (): number => Date.now();
 
-/** Returns true while the program has replaced `Date`, as fake timers do. */
-export const isDateReplaced = (): boolean => Date.now !== timeOfDay;
-
 /** Creates a date for packages that expect one. @param time milliseconds since 1970, or a text in ISO 8601 */
 export const toDate = (time: number | string): Date => new Date(time);
 

@@ -8,7 +8,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { FlowProducer, type Job, type Processor, Queue, QueueEvents, Worker, type WorkerOptions } from "bullmq";
 import * as assert from "uvu/assert";
-import { createBackend } from "../../../src/adapters/bullmq.ts";
+import { type BackendOptions, createBackend } from "../../../src/adapters/bullmq.ts";
 import { type QueueClientOptions, queuesByClient } from "../../../src/features/queue/context.ts";
 import { type JoinOptions, join } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
@@ -17,6 +17,7 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { eventually } from "../../support/network.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { freePort } from "../../support/systems.ts";
+import { replace } from "../../support/virtual-time.ts";
 
 const test = suite("BullMQ: the backend");
 
@@ -32,7 +33,7 @@ type Hook = (send: () => Promise<unknown>) => Promise<unknown>;
 /**
  * Starts a node, with a queue "work" of BullMQ. `calls` has the names of the calls that its client has made for queues.
  */
-async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
+async function start({ fakeTimers, ...options }: Pick<JoinOptions, "quotaBytes"> & BackendOptions = {}) {
   const environment = { ...realEnvironment, disk: new MemoryDisk() };
   const peers = { a: `ws://127.0.0.1:${await freePort()}` };
   const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false, ...options });
@@ -52,7 +53,7 @@ async function start(options: Pick<JoinOptions, "quotaBytes"> = {}) {
   );
   queues.machine = () => Object.fromEntries(methods);
   queues.waits.wait = Object.fromEntries(methods).wait;
-  const backend = createBackend(client);
+  const backend = createBackend(client, { fakeTimers });
   const opened: { close(force: boolean): Promise<void> }[] = [];
   const open = <T extends (typeof opened)[number]>(one: T): T => opened[opened.push(one) - 1] as T;
   return {
@@ -367,6 +368,17 @@ test("jobs with equal timestamps and delays run in their order", async () => {
     ids,
     Array.from({ length: 20 }, (_, i) => i + 1),
   );
+});
+
+test("a replaced Date ends delays only with the option fakeTimers", async () => {
+  for (const fakeTimers of [undefined, true]) {
+    await using system = await start({ fakeTimers });
+    await system.queue.add("a", {}, { delay: 3_600_000 });
+    const later = Date.now() + 7_200_000;
+    const restore = replace(Date, { now: () => later });
+    const job = await system.work(null).getNextJob("token", { block: false }).finally(restore);
+    assert.is(job?.name, fakeTimers && "a");
+  }
 });
 
 test("a listener continues after lastEventId, and reports an id of Redis", async () => {

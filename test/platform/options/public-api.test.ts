@@ -1,6 +1,7 @@
 /** Every public function rejects unknown options. The compiler lists the functions, so that none can be forgotten. */
 
 import * as assert from "uvu/assert";
+import { createBackend } from "../../../src/adapters/bullmq.ts";
 import { runInOneProcess } from "../../../src/adapters/croner.ts";
 import { RateLimitStore } from "../../../src/adapters/express-rate-limit.ts";
 import { keyvStore } from "../../../src/adapters/keyv.ts";
@@ -171,6 +172,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "oneProcessModule(options)": oneProcessModule,
     "cronCoordinator(options)": (o) => cronCoordinator(client, o),
     "RateLimitStore(options)": (o) => new RateLimitStore(client, o),
+    "createBackend(options)": (o) => createBackend(client, o),
     "keyvStore(options)": (o) => keyvStore(client, o),
     "createAdapter(options)": (o) => createAdapter(client, o),
     "Redlock(settings)": (o) => new Redlock(client, o),

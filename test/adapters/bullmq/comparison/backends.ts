@@ -33,7 +33,7 @@ export async function startBackends(): Promise<Backends> {
   const node = await join({ id: "a", peers, dataDir: folder, environment, thread: false });
   return {
     redis,
-    conclave: { connection: {}, factory: createBackend(node.client) },
+    conclave: { connection: {}, factory: createBackend(node.client, { fakeTimers: true }) },
     async close() {
       redis.disconnect();
       await Promise.all([node.close(), server.kill()]);
