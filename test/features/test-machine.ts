@@ -82,9 +82,11 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   }
 
   /** The changes of a topic, or of all topics if it is null. */
-  changes(topic: string | null = null): unknown[] {
-    const page = decodeTypedChanges(this.answerTo({ type: "changes", topic, fromRevision: 1, limit: 1_000_000 }));
-    return page.type === "changes" ? page.changes.map(({ bytes }) => decodeValue(bytes)) : [page.type];
+  changes(topic: string | null = null, fromRevision = 1): unknown[] {
+    const page = decodeTypedChanges(this.answerTo({ type: "changes", topic, fromRevision, limit: 1_000_000 }));
+    if (page.type !== "changes") return [page.type];
+    const later = page.nextRevision > fromRevision ? this.changes(topic, page.nextRevision) : [];
+    return [...page.changes.map(({ bytes }) => decodeValue(bytes)), ...later];
   }
 
   /**

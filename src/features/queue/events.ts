@@ -33,7 +33,7 @@ interface FailureEvent extends BaseEvent {
 
 interface ProgressEvent extends BaseEvent {
   readonly type: "progress";
-  /** If the value has more than 1 KiB, this is the job's latest progress, or undefined if the job is no longer kept. */
+  /** The value that the job has reported with this event. */
   readonly progress: unknown;
 }
 

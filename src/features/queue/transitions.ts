@@ -54,7 +54,7 @@ export type Transition = readonly [
 export interface TransitionDetails {
   /** The result of `completed`, or the value of `progress`. */
   readonly value?: Stored<Uint8Array> | undefined;
-  /** Set in place of a value that exceeds `MAX_EVENT_VALUE_BYTES`. A client that needs the value reads the job. */
+  /** Set in place of a result that exceeds `MAX_EVENT_VALUE_BYTES`. A client that needs the result reads the job. */
   readonly isLarge?: true;
   readonly resultError?: string | undefined;
   readonly reason?: string | undefined;
@@ -80,8 +80,9 @@ export type Notice =
   | { readonly type: "announcement"; readonly text: string };
 
 /**
- * The largest value that a transition carries. All queues share one bounded history of changes, so large results of one
- * queue would otherwise cause gaps for the subscribers of the other queues.
+ * The largest result that a transition carries. All queues share one bounded history of changes, so large results of
+ * one queue would otherwise cause gaps for the subscribers of the other queues. Progress of any size is in its
+ * transition, because the job keeps only its latest progress.
  */
 export const MAX_EVENT_VALUE_BYTES = 1_024;
 

@@ -2,7 +2,9 @@
 
 import { readFileSync } from "node:fs";
 import * as assert from "uvu/assert";
-import { TRANSITIONS } from "../../../src/features/queue/transitions.ts";
+import { MAX_PROGRESS_BYTES } from "../../../src/features/queue/bounds.ts";
+import { MAX_TAKE_COUNT } from "../../../src/features/queue/machine/arguments.ts";
+import { type QueueChange, TRANSITIONS } from "../../../src/features/queue/transitions.ts";
 import type { Queue, QueueEvent } from "../../../src/index.ts";
 import { MIN_QUOTA_BYTES } from "../../../src/platform/limits.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
@@ -32,6 +34,25 @@ test("a command that is rejected emits no event, neither at once nor with a late
   assert.throws(() => machine.command("pushBulk", { queue: "q", ...LIMITS, maxItems: 2, jobs }), /BUSY/);
   machine.push("d");
   assert.equal(machine.events(), ["added a", "added d"]);
+});
+
+test("each event has its own progress of the largest size, in changes of a bounded size", () => {
+  const machine = new TestQueues();
+  for (let i = 0; i < MAX_TAKE_COUNT; i++) machine.push(`${i}`.padEnd(512, "€"));
+  const acks = machine.takeAll().map((job, i) => {
+    const { queue: _, ...attempt } = machine.taken(job);
+    return { ...attempt, progress: new Uint8Array(MAX_PROGRESS_BYTES).fill(i) };
+  });
+  machine.command("ackBulk", { queue: "q", acks });
+  const values = (machine.changes("q") as QueueChange[]).map((change) =>
+    change.type === "transitions"
+      ? change.transitions.flatMap((one) => (one[7]?.value as Uint8Array | undefined)?.[0] ?? [])
+      : [],
+  );
+  assert.equal(
+    values.filter(({ length }) => length > 0),
+    acks.map((_, i) => [i]),
+  );
 });
 
 test("a subscriber gets large results and progress in their order, beside small ones", async () => {

@@ -5,13 +5,15 @@
  * of the commands therefore does none of this.
  */
 
-import type { Notice } from "../transitions.ts";
+import type { Notice, Transition } from "../transitions.ts";
 import { NO_STARTS, nextRoomMs } from "./limits.ts";
 import type { Context, QueueRow, QueueState, State } from "./state.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 /** The maximum number of transitions in one change. With the longest ids and errors, it still fits into a message. */
 const MAX_TRANSITIONS = 64;
+/** A change also ends when its results and progress have reached this size. */
+const MAX_VALUE_BYTES = 64 * 1024;
 const NEW_QUEUE: QueueRow = {
   id: "",
   pause: null,
@@ -72,7 +74,13 @@ export function notify(queue: QueueState, notice: Notice, context: Context): voi
 function emitTransitions(queue: QueueState, isDrained: boolean, context: Context): void {
   const { name } = queue;
   while (queue.emitted < queue.transitions.length) {
-    const transitions = queue.transitions.slice(queue.emitted, queue.emitted + MAX_TRANSITIONS);
+    const transitions: Transition[] = [];
+    let bytes = 0;
+    for (const transition of queue.transitions.slice(queue.emitted, queue.emitted + MAX_TRANSITIONS)) {
+      transitions.push(transition);
+      bytes += transition[7]?.value?.byteLength ?? 0;
+      if (bytes >= MAX_VALUE_BYTES) break;
+    }
     queue.emitted += transitions.length;
     const change = { type: "transitions", queue: name, at: context.loggedAt, transitions } as const;
     context.emit(isDrained && queue.emitted === queue.transitions.length ? { ...change, isDrained } : change, name);

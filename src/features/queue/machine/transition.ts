@@ -55,12 +55,12 @@ export function amend(queue: QueueState, job: StoredJob, context: Context): void
 }
 
 function detailsOf(type: TransitionType, job: StoredJob, cause: Cause | undefined): TransitionDetails | null {
-  if (type === "progress") return toValue(job.progress);
+  if (type === "progress") return { value: job.progress };
   if (type === "removed") return toRemoval(job, cause);
   if (type === "failed") return toFailure(job);
   if (isFinished(job)) {
     if (type !== "completed") return null;
-    return job.resultError === undefined ? toValue(cause?.result) : { resultError: job.resultError };
+    return job.resultError === undefined ? toResult(cause?.result) : { resultError: job.resultError };
   }
   const delay = job.dueMs === undefined ? null : { dueAt: dueAtOf(job) };
   return type === "attempt-failed" ? { reason: job.reason, cause: job.cause, ...delay } : delay;
@@ -74,7 +74,7 @@ function toFailure({ reason, cause, attempts = 0, stalls = 0, options }: StoredJ
 const toRemoval = ({ options }: StoredJob, cause: Cause | undefined): TransitionDetails | null =>
   cause?.isIncidental ? { isIncidental: true } : options.priority ? { isPrioritized: true } : null;
 
-function toValue(value: Uint8Array | undefined): TransitionDetails | null {
+function toResult(value: Uint8Array | undefined): TransitionDetails | null {
   if (value === undefined) return null;
   return value.byteLength > MAX_EVENT_VALUE_BYTES ? { isLarge: true } : { value };
 }
