@@ -15,7 +15,6 @@
 
 import type { BackendFactory, RedisQueueBackend } from "bullmq";
 import type { Client } from "../features/client.ts";
-import { queuesByClient } from "../features/queue/context.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { Backend } from "./bullmq/backend.ts";
@@ -55,7 +54,7 @@ export function createBackend(client: Client, options: BackendOptions = {}): Bac
       "createBackend needs a client: pass `(await join()).client`, or the result of `await connect()`.",
     );
   }
-  if (queuesByClient.get(client) === undefined) {
+  if (client.queueContext === undefined) {
     throw new ConclaveError(
       "NOT_SUPPORTED",
       "A client of etcd has no queues. Use `join`, or `connect` to Conclave's nodes.",

@@ -1,7 +1,6 @@
 /** Every function that takes a time or a delay takes it in the same way, as the guide "Values" says. */
 
 import * as assert from "uvu/assert";
-import { type QueueClientOptions, queuesByClient } from "../../src/features/queue/context.ts";
 import { createSecret, defineActor, hasCode, type When } from "../../src/index.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { suite } from "../support/suite.ts";
@@ -92,7 +91,7 @@ test.virtual("the jobs of one call that have the same `at` start in their order"
   const queue = cluster.client.queue<number>("a");
   const at = cluster.now() + HOUR;
   // Each reading of this clock is later than the previous one, as while a call encodes many jobs.
-  const { clock } = (queuesByClient.get(cluster.client) as QueueClientOptions).environment;
+  const { clock } = cluster.client.queueContext.environment;
   const [timeMs, jobs] = [clock.timeMs.bind(clock), [1, 2, 3].map((data) => ({ data, at }))];
   let readings = 0;
   const whileSlow = (call: () => Promise<unknown>): Promise<unknown> => {

@@ -4,7 +4,7 @@ import { EventEmitter } from "node:events";
 import type { QueueBaseOptions, WorkerOptions } from "bullmq";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
-import { type QueueClientOptions, queuesByClient, warnOfQueue } from "../../features/queue/context.ts";
+import { type QueueClientOptions, warnOfQueue } from "../../features/queue/context.ts";
 import { isJobId } from "../../features/queue/machine/arguments.ts";
 import type { queues } from "../../features/queue/machine/machine.ts";
 import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
@@ -163,7 +163,7 @@ export abstract class Connection extends EventEmitter {
     this.#name = name;
     this.qualifiedName = `${options.prefix ?? DEFAULT_PREFIX}:${name}`;
     this.queue = toQueueName(this.qualifiedName);
-    this.link = new QueueLink(queuesByClient.get(client) as QueueClientOptions, this.queue);
+    this.link = new QueueLink(client.queueContext, this.queue);
   }
 
   /** BullMQ's backend for Redis has its connection here. */

@@ -36,9 +36,6 @@ export interface QueueClientOptions {
   machine(): ClientOf<typeof queues>;
 }
 
-/** These parts of each client that has queues, for the adapter for BullMQ. A member of the client would be public. */
-export const queuesByClient = new WeakMap<object, QueueClientOptions>();
-
 /**
  * Emits a process warning about a queue. Warnings are rate-limited for each kind and queue, so that many warnings of
  * one queue can't suppress the warnings of another queue.

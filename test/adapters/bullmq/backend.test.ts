@@ -9,7 +9,6 @@ import * as path from "node:path";
 import { FlowProducer, type Job, type Processor, Queue, QueueEvents, Worker, type WorkerOptions } from "bullmq";
 import * as assert from "uvu/assert";
 import { type BackendOptions, createBackend } from "../../../src/adapters/bullmq.ts";
-import { type QueueClientOptions, queuesByClient } from "../../../src/features/queue/context.ts";
 import { type JoinOptions, join } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
@@ -39,7 +38,7 @@ async function start({ fakeTimers, ...options }: Pick<JoinOptions, "quotaBytes">
   const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false, ...options });
   const { client } = node;
   const calls: string[] = [];
-  const queues = queuesByClient.get(client) as QueueClientOptions;
+  const queues = client.queueContext;
   const hooks = new Map<string, Hook>();
   const methods = Object.entries({ ...queues.machine(), wait: queues.waits.wait.bind(queues.waits) }).map(
     ([name, call]) => [
@@ -93,9 +92,7 @@ test("a worker emits drained only when no job waits, also if another worker leav
   let started = 0;
   const worker = work(async () => {}, { concurrency: Number.MAX_VALUE }).on("active", () => started++);
   await eventually("the wait", () => calls.includes("wait"));
-  void queuesByClient
-    .get(client)
-    ?.waits.wait({ queue: "work", taker: "frozen", count: 10 }, new AbortController().signal);
+  void client.queueContext.waits.wait({ queue: "work", taker: "frozen", count: 10 }, new AbortController().signal);
   await client.get("follows the waits");
   const drained = new Promise((resolve) => worker.once("drained", () => resolve(started)));
   await queue.addBulk(Array.from({ length: 10 }, () => ({ name: "a", data: {} })));

@@ -1,7 +1,6 @@
 /** Workers that wait for a job, beside others that have died or do not answer. */
 
 import * as assert from "uvu/assert";
-import { type QueueClientOptions, queuesByClient } from "../../../src/features/queue/context.ts";
 import type { Client } from "../../../src/index.ts";
 import { MAX_ANSWER_MS } from "../../../src/server/requests/waits.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
@@ -15,7 +14,7 @@ const test = virtualSuite("queue: idle workers");
 const untilIdle = (client: Client, count: number): Promise<unknown> =>
   eventually(`${count} idle workers`, async () => (await client.queue("q").status()).idleWorkers === count);
 
-const waitsOf = (client: Client) => (queuesByClient.get(client) as QueueClientOptions).waits;
+const waitsOf = (client: Client) => client.queueContext.waits;
 
 /** Waits for a job without taking it. Resolves when the leader notifies this taker, or the client closes. */
 const waitSilently = (client: Client, taker: string): Promise<unknown> =>
@@ -126,7 +125,7 @@ test("a worker whose request waits for its commit is not replaced", () =>
         [leader, "client"],
         cluster.ids.filter((id) => id !== leader),
       );
-      return queuesByClient.get(slow)?.machine().take({ queue: "q", taker: "t", visibilityTimeoutMs: 60_000 });
+      return slow.queueContext.machine().take({ queue: "q", taker: "t", visibilityTimeoutMs: 60_000 });
     });
     await untilIdle(client, 1);
     const replaced = waitSilently(next, "next").then(() => "replaced");

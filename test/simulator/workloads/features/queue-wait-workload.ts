@@ -4,7 +4,6 @@
  */
 
 import type { Queue } from "../../../../src/client.ts";
-import { queuesByClient } from "../../../../src/features/queue/context.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload } from "./feature.ts";
 
@@ -65,7 +64,7 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
   /** Waits for the jobs of any queue without taking them, like a process that is frozen, or that stops working. */
   const waitSilently = (worker: Worker): void => {
     const { client, prng, process } = worker;
-    const waits = queuesByClient.get(client)?.waits;
+    const waits = client.queueContext.waits;
     const request = { queue: prng.pick([...queues.values()]).name, taker: process.environment.random.id(), count: 1 };
     waits?.wait(request, abortAfter(worker, 2 * MAX_IDLE_MS)).then(
       () => prng.chance(0.5) && waits.decline(request.taker),
@@ -98,7 +97,7 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
     /** Now the clients of the workers make no calls that could lead them to the leader. */
     async finish(last) {
       const live = [...queues].filter(
-        ([{ client, process }]) => process.isAlive && !queuesByClient.get(client)?.openJobs.isClosing,
+        ([{ client, process }]) => process.isAlive && !client.queueContext.openJobs.isClosing,
       );
       await Promise.all(live.map(([, { name }]) => checkStart(last, name, MAX_LAST_PROBES)));
     },
