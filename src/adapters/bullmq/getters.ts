@@ -2,8 +2,8 @@
 
 import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from "bullmq";
 import { isJobId, MAX_BULK_SIZE, MAX_LOG_LINES } from "../../features/queue/machine/arguments.ts";
-import type { DependencyView, JobRecordView } from "../../features/queue/machine/primitives/read.ts";
-import type { Selection } from "../../features/queue/machine/primitives/selection.ts";
+import type { DependencyView, JobRecordView } from "../../features/queue/machine/inspect.ts";
+import type { Selection } from "../../features/queue/machine/selection.ts";
 import { JOB_STATES } from "../../features/queue/records.ts";
 import { MAX_EVENT_VALUE_BYTES } from "../../features/queue/transitions.ts";
 import { isName } from "../../features/shared/checks.ts";

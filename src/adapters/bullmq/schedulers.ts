@@ -1,10 +1,10 @@
 /**
- * The layer of the backend for job schedulers. Each is a series of the queue, see `machine/primitives/series.ts`.
+ * The layer of the backend for job schedulers. Each is a series of the queue, see `machine/series.ts`.
  * BullMQ computes the times of cron patterns, and leaves those of intervals to its backend.
  */
 
 import type { JobsOptions, RepeatableOptions } from "bullmq";
-import type { SeriesRequest } from "../../features/queue/machine/primitives/series.ts";
+import type { SeriesRequest } from "../../features/queue/machine/series.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { bullError } from "./errors.ts";

@@ -8,8 +8,8 @@ import { MAX_STACKS_LENGTH, STACK_SEPARATOR } from "../../features/queue/bounds.
 import { toStack } from "../../features/queue/caller/reader.ts";
 import { decodeJson, encodeJsonData, readData } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
+import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { Entry, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
-import type { JobRecordView } from "../../features/queue/machine/primitives/read.ts";
 import {
   type Backoff,
   DEFAULT_ATTEMPTS,

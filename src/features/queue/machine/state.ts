@@ -114,7 +114,7 @@ export interface ScheduleRow extends Row {
   readonly isAdded: boolean;
 }
 
-/** A sequence of jobs, in which clients add each next job. See `primitives/series.ts`. */
+/** A sequence of jobs, in which clients add each next job. See `series.ts`. */
 export interface SeriesRow extends Row {
   /** The id and the time of the most recently added job. */
   readonly job: string;

@@ -6,11 +6,11 @@
  */
 
 import type { AssignedJob, Dated, JobLimits, JobRateLimit, OfJob, OfTaker, OpenJob } from "../../records.ts";
+import { type JobRecordView, recordOf } from "../inspect.ts";
 import { manageCommands } from "../manage.ts";
 import { notify, openQueue } from "../settle.ts";
 import type { Context, QueueState, State, Throttle } from "../state.ts";
 import { takeUpTo } from "../take.ts";
-import { type JobRecordView, recordOf } from "./read.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 

@@ -5,11 +5,11 @@
  * `client.queue` does not offer these calls, because most of them trade one of its guarantees for flexibility.
  */
 
+import { readQueries } from "../inspect.ts";
+import { seriesCommands, seriesQueries } from "../series.ts";
 import { add } from "./add.ts";
 import { claimCommands } from "./claim.ts";
 import { editCommands } from "./edit.ts";
-import { readQueries } from "./read.ts";
-import { seriesCommands, seriesQueries } from "./series.ts";
 import { sweepCommands } from "./sweep.ts";
 
 export const primitiveCommands = { add, ...claimCommands, ...editCommands, ...sweepCommands, ...seriesCommands };

@@ -7,12 +7,12 @@ import { type Cursor, cursorOf } from "../job-list.ts";
 import { clearAway, isRemovable, manageCommands } from "../manage.ts";
 import { countsOf } from "../queries.ts";
 import { scheduleCommands } from "../schedules.ts";
+import { type Selection, select } from "../selection.ts";
 import { openQueue } from "../settle.ts";
 import type { Context, QueueState, State } from "../state.ts";
 import { enqueued } from "../steps.ts";
 import { transition } from "../transition.ts";
 import { requeue } from "./edit.ts";
-import { type Selection, select } from "./selection.ts";
 
 export interface SweepRequest extends Selection {
   /** `enqueue` lets delayed and finished jobs wait. */

@@ -1,6 +1,6 @@
 /** Checks the rules that hold for any mix of commands. Unlike `QueueModel`, it does not predict what a command does. */
 
-import type { DependencyView, JobRecordView } from "../../../../../src/features/queue/machine/primitives/read.ts";
+import type { DependencyView, JobRecordView } from "../../../../../src/features/queue/machine/inspect.ts";
 import type { SeriesRow } from "../../../../../src/features/queue/machine/state.ts";
 import type { OfJob } from "../../../../../src/features/queue/records.ts";
 import { joinNames } from "../../../../../src/features/shared/checks.ts";

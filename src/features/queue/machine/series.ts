@@ -6,12 +6,12 @@
  * most recent job can't be removed or cancelled while it is unfinished, because the series would stop with it.
  */
 
-import { type OfJob, type OpenJob, stateOf } from "../../records.ts";
-import { deleteJob } from "../manage.ts";
-import { notify, openQueue } from "../settle.ts";
-import type { Context, SeriesRow, State } from "../state.ts";
-import { addJob } from "../steps.ts";
-import { type Entry, toAddedJob, toId } from "./add.ts";
+import { type OfJob, type OpenJob, stateOf } from "../records.ts";
+import { deleteJob } from "./manage.ts";
+import { type Entry, toAddedJob, toId } from "./primitives/add.ts";
+import { notify, openQueue } from "./settle.ts";
+import type { Context, SeriesRow, State } from "./state.ts";
+import { addJob } from "./steps.ts";
 
 /** The most recent job of a series, and whether a job that is added now replaces it. */
 interface Previous {

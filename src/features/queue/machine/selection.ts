@@ -1,8 +1,8 @@
 /** Selects the jobs of a queue in one state, in pages. */
 
-import { createdAtOf, dueAtOf, isFinished, type JobState, type OfJob, type StoredJob } from "../../records.ts";
-import { type Cursor, type JobList, sortKeyOf } from "../job-list.ts";
-import type { State } from "../state.ts";
+import { createdAtOf, dueAtOf, isFinished, type JobState, type OfJob, type StoredJob } from "../records.ts";
+import { type Cursor, type JobList, sortKeyOf } from "./job-list.ts";
+import type { State } from "./state.ts";
 
 export interface Selection extends Pick<OfJob, "queue"> {
   readonly state: JobState;
