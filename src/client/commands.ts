@@ -14,7 +14,7 @@ import { fitsInBatch } from "../transport/protocol/batch-limits.ts";
 import { type CommandBatch, encodeBatch, isTraceparent, sessionSecretOf } from "../transport/protocol/entry.ts";
 import { decodeOutcomes, type Outcome } from "../transport/protocol/outcome.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
-import { invalidResponse, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
+import { invalidResponse, machineFailed, quotaExceeded, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { LastSeenIndex } from "./last-seen-index.ts";
 import type { ConnectedLeader } from "./leader-tracker.ts";
 import type { CallOptions } from "./options.ts";
@@ -65,9 +65,7 @@ class Command extends Request {
         this.reject(quotaExceeded(outcome));
         break;
       case "failed":
-        this.reject(
-          new ConclaveError("MACHINE_FAILED", "The state machine failed on this command. The nodes report the reason."),
-        );
+        this.reject(machineFailed(this.bytes));
         break;
       case "gap":
         break;

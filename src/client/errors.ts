@@ -1,5 +1,6 @@
 /** The errors that calls of a client fail with. */
 
+import { commandIn, describeCommand } from "../machine/failure-reports.ts";
 import {
   ConclaveError,
   DISK_QUOTA_REMEDY,
@@ -8,6 +9,7 @@ import {
   messageOf,
   QUOTA_REMEDY,
 } from "../platform/errors.ts";
+import { CUSTOM_MACHINE } from "../transport/protocol/machine-calls.ts";
 import { describeOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";
 
 export const abortedError = (signal: AbortSignal): ConclaveError =>
@@ -70,4 +72,14 @@ export function quotaExceeded({ machine, name, isDisk }: QuotaOwner): ConclaveEr
   const details = { machine, name, quota: isDisk ? "disk" : "memory" };
   const remedy = (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) + (machine === "queues" ? KEPT_JOBS : "");
   return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${remedy}`, { details });
+}
+
+/** Returns the error of a command that has thrown. Nodes do not send the reason, because it can differ between them. */
+export function machineFailed(bytes: Uint8Array): ConclaveError {
+  const command = commandIn(bytes);
+  const problem =
+    command?.machine === CUSTOM_MACHINE
+      ? "Your StateMachine failed on this command."
+      : `${command ? describeCommand(command) : "The command"} failed because of a bug in Conclave. Please report it.`;
+  return new ConclaveError("MACHINE_FAILED", `${problem} The logs or process warnings of the nodes have the stack.`);
 }

@@ -7,7 +7,7 @@
 import { isSameText } from "../platform/codec/bytes.ts";
 import type { Hole, PayloadHandle, SnapshotPiece } from "../platform/codec/payload.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
-import { ConclaveError, hasCode, messageOf } from "../platform/errors.ts";
+import { ConclaveError, hasCode } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { UNRESTRICTED } from "../platform/security/rights.ts";
 import {
@@ -24,7 +24,7 @@ import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
 import { type ApplyTracer, CommandRunner } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
-import { limitFailures, type OnMachineFailure } from "./failure-reports.ts";
+import { FailureReports, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
 import type { ChangeListener, IdleWorkers, RawMachine, SupportedMachine, Topic } from "./machine.ts";
 import { newDiskQuota, StateQuota } from "./quota.ts";
@@ -53,7 +53,7 @@ export class ReplicatedState {
   /** Only a test cluster sets this. It can change the time of an entry, before the entry is applied. */
   adjustTime: ((deadlines: Deadlines, last: ClusterTime) => void) | null = null;
   readonly #machine: RawMachine;
-  readonly #onFailure: OnMachineFailure;
+  readonly #failures: FailureReports;
   readonly #runner: CommandRunner;
   #protocolVersion = FIRST_PROTOCOL_VERSION;
   #sessions = new ClientSessions();
@@ -72,8 +72,8 @@ export class ReplicatedState {
 
   constructor(machine: RawMachine, onFailure: OnMachineFailure = () => {}) {
     this.#machine = machine;
-    this.#onFailure = limitFailures(onFailure, () => this.time.elapsedMs);
-    this.#runner = new CommandRunner(machine, this.#quota, this.#onFailure);
+    this.#failures = new FailureReports(onFailure, () => this.time.elapsedMs);
+    this.#runner = new CommandRunner(machine, this.#quota, this.#failures);
   }
 
   get appliedIndex(): number {
@@ -88,6 +88,11 @@ export class ReplicatedState {
   /** The warnings of the last applied entry. */
   get warnings(): readonly MachineWarning[] {
     return this.#runner.warnings;
+  }
+
+  /** The number of errors that the machine has thrown while this process applied entries. */
+  get failureCount(): number {
+    return this.#failures.count;
   }
 
   get deadlines(): Pick<Deadlines, "time" | "size" | "needsUptime" | "firstDueInMs" | "dueInMs" | "list"> {
@@ -228,7 +233,7 @@ export class ReplicatedState {
     this.#deadlines.time = advanceTime(last, term, times, tick?.readings ?? [], tick?.downtime);
     this.adjustTime?.(this.#deadlines, last);
     this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
-    this.#leases.beginEntry(this.#quota.bytes);
+    this.#leases.beginEntry(index, this.#quota.bytes);
     const applied = this.#applyPayload(index, decoded, times.timeMs);
     this.#machine.trim?.(this.#quota.room, () => this.#runner.nextContext());
     return applied;
@@ -297,7 +302,7 @@ export class ReplicatedState {
       hasEffect = this.#machine.activate?.(activation, context) ?? false;
     } catch (error) {
       if (hasCode(error, "MACHINE_MISSING")) throw error;
-      this.#onFailure(this.#appliedIndex, messageOf(error));
+      this.#failures.add(this.#appliedIndex, error);
     }
     this.#onChange({ type: "replaced" });
     return { type: "machine-activated", activation, hasEffect };
@@ -427,7 +432,7 @@ export class ReplicatedState {
     try {
       return decodePayload(payload);
     } catch (error) {
-      this.#onFailure(index, messageOf(error));
+      this.#failures.add(index, error);
       return null;
     }
   }

@@ -19,6 +19,12 @@ type Functions = Readonly<Record<string, (state: never, args: never, context: ne
 type ArgsOf<F> = F extends (state: never, args: infer Args, context: never) => unknown ? Args : never;
 type ResultOf<F> = F extends (...args: never) => infer Result ? Result : never;
 
+/**
+ * A deliberate rejection of a call, with its code as the message. Apart from `OverQuota`, every other error of
+ * `command`, `advance` and `endLease` is a bug, which a node would report as `machine-failed`.
+ */
+export class RejectedCall extends Error {}
+
 export class TestMachine<C extends Functions, Q extends Functions> {
   readonly #definition: AnyMachine;
   readonly #machines: Machines;
@@ -54,7 +60,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     this.#machines.activate({ name: this.#definition.name, version });
   }
 
-  /** Applies a command, with the lease of that name if one is given. @throws Error with the code of the rejection as its message */
+  /** Applies a command, with the lease of that name if one is given. @throws RejectedCall */
   command<K extends keyof C & string>(name: K, args: ArgsOf<C[K]>, lease: string | null = null): ResultOf<C[K]> {
     const call = encodeCall(this.#definition, { type: "command", name, args });
     return resultIn(this.#machines.apply(call, this.#context(lease))) as ResultOf<C[K]>;
@@ -171,5 +177,5 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 function resultIn(bytes: Uint8Array): unknown {
   const result: CallResult = decodeCallResult(bytes);
   if (result.type === "done") return result.value;
-  throw new Error(result.code, { cause: result.message });
+  throw new RejectedCall(result.code, { cause: result.message });
 }

@@ -341,7 +341,7 @@ test("an error of a state machine becomes one process warning if there is no onE
     for (let i = 0; i < 2; i++) assert.is(await codeOf(client.command(Uint8Array.of(1))), "MACHINE_FAILED");
     const [warning] = await warnings.first(1);
     process.off("warning", listen);
-    assert.is(warning, "A state machine has failed: a bug");
+    assert.is(warning, "A state machine has failed: custom.apply: a bug");
     assert.is(warnings.all.length, 1);
   }));
 

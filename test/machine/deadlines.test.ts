@@ -119,7 +119,7 @@ class Fixture {
         for await (const _ of pieces);
       },
     };
-    return new ReplicatedState(machine, (_index, error) => this.failures.push(error));
+    return new ReplicatedState(machine, ({ error }) => this.failures.push(error));
   }
 
   #apply(payload: Payload): void {
@@ -146,7 +146,7 @@ test("timers fire once after their delay, in order, unless they were replaced or
   assert.equal([fixture.tick(), fixture.replicated.deadlines.size], [["replaced"], 0]);
 });
 
-test("a timer that sets itself again without a delay fires once in each tick, and one that throws is gone", () => {
+test("a timer that sets itself again without a delay fires once in each tick, and one that throws has to wait", () => {
   const fixture = new Fixture();
   fixture.onFire = (id, { timers }) => timers.set(id, id === "loop" ? 0 : Number.NaN);
   fixture.command(({ timers }) => {

@@ -3,6 +3,7 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
+import { RETRY_MS } from "../../src/machine/deadlines.ts";
 import { type ApplyContext, type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
 import { MAX_LEASES } from "../../src/platform/limits.ts";
@@ -36,7 +37,10 @@ class Fixture implements RawMachine {
     }
     return command;
   }
-  fire = (_id: string, data: Uint8Array): void => void this.fired.push(new TextDecoder().decode(data));
+  fire(id: string, data: Uint8Array): void {
+    this.fired.push(new TextDecoder().decode(data));
+    if (id.startsWith("bad")) throw new Error("a bug");
+  }
   query = (): Uint8Array => new Uint8Array();
   snapshot = (): Uint8Array[] => [];
   restore = async (): Promise<void> => {};
@@ -164,6 +168,20 @@ test.slow("the number of leases is bounded", () => {
   for (let i = 0; i < MAX_LEASES; i += 1_000)
     fixture.send(...Array.from({ length: 1_000 }, (_, j) => open(`${i + j}`)));
   assert.equal(fixture.send(open("a"), { type: "end", id: "0" }, open("a")), ["full", "empty", "empty"]);
+});
+
+test("an attachment that throws blocks no other, and fires again until it is detached or replaced", async () => {
+  const fixture = new Fixture();
+  fixture.send(open("a"), call("a", 1, "bad1 good1"), call("a", 2, "bad2 good2"));
+  assert.equal(fixture.send({ type: "release", id: "a", handle: 1 }, { type: "end", id: "a" }), ["empty", "empty"]);
+  assert.equal(fixture.tick(RETRY_MS), ["bad1", "good1", "bad2", "good2"]);
+  const { index, pieces } = fixture.replicated.snapshot();
+  await fixture.replicated.restore(index, fromDisk([...pieces]));
+  assert.equal(fixture.tick(1), ["bad1", "bad2"]);
+  assert.equal(fixture.tick(RETRY_MS + 1), ["bad1", "bad2"]);
+  fixture.send({ type: "open", id: "b", ttlMs: 10 * RETRY_MS }, call("b", 1, "-bad1 bad2"));
+  assert.equal(fixture.tick(RETRY_MS + 1), []);
+  assert.equal([fixture.replicated.leases.size, fixture.replicated.deadlines.size], [1, 1]);
 });
 
 test.run();

@@ -44,7 +44,7 @@ class Fixture {
   readonly failures: string[] = [];
   readonly replicated = new ReplicatedState(
     this.machine,
-    (index, error) => void this.failures.push(`${index}: ${error}`),
+    ({ index, error }) => void this.failures.push(`${index}: ${error}`),
   );
 
   apply(payload: Payload | Uint8Array | null): Applied | null {
@@ -243,7 +243,7 @@ test("an invalid entry is reported and skipped, and the next one is applied", ()
   for (const payload of [new Uint8Array(0), new Uint8Array([9]), new Uint8Array([1, 2, 3])]) {
     assert.is(fixture.apply(payload), null);
   }
-  assert.is(fixture.failures.length, 3);
+  assert.is(fixture.replicated.failureCount, 3);
   assert.equal(fixture.send(session, 1, ["a"]), ["a is 1"]);
 });
 
@@ -266,7 +266,7 @@ test("nodes that apply the same log reach the same state and return the same res
       const run = (): unknown => {
         const machine = new KeyValueMachine();
         const failures: unknown[] = [];
-        const replicated = new ReplicatedState(machine, (index, error) => void failures.push([index, error]));
+        const replicated = new ReplicatedState(machine, ({ index, error }) => void failures.push([index, error]));
         const answers = log.map((bytes, i) => replicated.apply(i + 1, bytes?.slice() ?? null));
         return { answers, failures, sessions: [...replicated.sessions()], state: [...machine.snapshot()] };
       };

@@ -121,7 +121,7 @@ async function getMemory(): Promise<number> {
 
 function newState(): { readonly replicated: ReplicatedState; getBytes(): number } {
   const machines = new Machines(new KeyValueMachine(NO_HISTORY), [...BUILT_IN_MACHINES, things]);
-  const replicated = new ReplicatedState(machines, (_, error) => assert.unreachable(error));
+  const replicated = new ReplicatedState(machines, ({ error }) => assert.unreachable(error));
   return { replicated, getBytes: () => replicated.stateBytes + machines.cacheBytes };
 }
 

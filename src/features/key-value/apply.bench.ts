@@ -24,7 +24,7 @@ function* entries(session: number, size: number): Generator<Uint8Array, never> {
 
 /** Returns a replicated state that has all keys, and a function that returns its next entry. */
 function createState(size: number): { readonly replicated: ReplicatedState; next(): Uint8Array } {
-  const replicated = new ReplicatedState(new KeyValueMachine(), (_index, error) => {
+  const replicated = new ReplicatedState(new KeyValueMachine(), ({ error }) => {
     throw new Error(error);
   });
   replicated.apply(1, encodePayload({ type: "open-session" }));

@@ -1,6 +1,7 @@
 /** The key-value store as a replicated state machine. Each key space is one instance of it, see `spaces.ts`. */
 
 import type { FeedBounds, FeedOwner, FeedQuery } from "../../machine/change-feed.ts";
+import type { CommandDescription } from "../../machine/failure-reports.ts";
 import type { ApplyContext, ChangeListener, QueryTime, Topic } from "../../machine/machine.ts";
 import type { NamedMachine } from "../../machine/machines-snapshot.ts";
 import { OverQuota, type Quota, type Room } from "../../machine/quota.ts";
@@ -173,6 +174,10 @@ export class KeyValueMachine implements NamedMachine {
   fire(key: string, _data: unknown, context: ApplyContext): void {
     const entry = this.#entries.get(key);
     if (entry !== undefined) this.#delete(entry, context);
+  }
+
+  describeDeferred(key: string): CommandDescription {
+    return { machine: this.#space.name, command: "expire", name: key };
   }
 
   checkCommand(command: Uint8Array, limits: Limits): void {

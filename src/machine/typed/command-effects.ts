@@ -4,7 +4,7 @@
  */
 
 import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../platform/codec/payload.ts";
-import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeValue, encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
@@ -149,10 +149,16 @@ export class CommandEffects implements CommandContext {
     return this.#encode([command, args]);
   }
 
-  /** @throws TooManyBytes */
+  /** @throws RangeError if the command has not bounded its work */
   #encode(value: unknown): Uint8Array {
-    const bytes = encodeValue(value, { maxBytes: this.#bytesLeft, isTrusted: true });
-    this.#bytesLeft -= bytes.byteLength;
-    return bytes;
+    try {
+      const bytes = encodeValue(value, { maxBytes: this.#bytesLeft, isTrusted: true });
+      this.#bytesLeft -= bytes.byteLength;
+      return bytes;
+    } catch (error) {
+      if (!(error instanceof TooManyBytes)) throw error;
+      // The stack of a new error shows the command, instead of the recursion of the encoder.
+      throw new RangeError(`the changes and timers of the command exceed ${MAX_ANSWER_BYTES} bytes`);
+    }
   }
 }

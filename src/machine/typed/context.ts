@@ -36,7 +36,8 @@ export interface CommandContext<Change = unknown> {
   readonly idleWorkers: ApplyContext["idleWorkers"];
   /**
    * Runs a command of this machine once, after `delayMs`. Replaces a timer with the same id. Changes of the leader,
-   * restarts and downtime do not extend the delay. If the timer's command throws, it is not repeated.
+   * restarts and downtime do not extend the delay. If the timer's command throws, even a `Rejection`, that is
+   * reported as a bug, and the timer fires again after `RETRY_MS`.
    */
   setTimer(id: string, delayMs: number, command: string, args?: unknown, options?: TimerOptions): void;
   /** Clears a timer. Does nothing if it is not set. */
@@ -72,7 +73,8 @@ export interface CommandContext<Change = unknown> {
   skipQuota(): void;
   /**
    * Runs a command of this machine once, when the lease of the running command is released or expires. Replaces an
-   * attachment with the same id, even if that belongs to another lease.
+   * attachment with the same id, even if that belongs to another lease. If the command throws, it is repeated like
+   * the command of a timer.
    *
    * @throws Rejection `INVALID_ARGUMENT` if the client has not passed the option `lease`
    */

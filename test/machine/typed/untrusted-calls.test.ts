@@ -4,7 +4,6 @@
 
 import * as assert from "uvu/assert";
 import { defineActor, Rejection } from "../../../src/index.ts";
-import { limitFailures } from "../../../src/machine/failure-reports.ts";
 import { defineChanges } from "../../../src/machine/index.ts";
 import { encodeValue, TooManyBytes } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
@@ -33,7 +32,7 @@ test("encoding stops at the first part beyond the limit", () => {
   assert.is(parts, 3);
 });
 
-test("a result, changes, timers or a rejection beyond the limit fail with ANSWER_TOO_LARGE, and change nothing", () => {
+test("a result, changes, timers or a rejection beyond the limit count as a bug of the command, and change nothing", () => {
   const large = definePlainMachine({
     name: "large",
     version: 1,
@@ -55,7 +54,11 @@ test("a result, changes, timers or a rejection beyond the limit fail with ANSWER
   const replicated = new TestMachine(large);
   const before = replicated.content;
   for (const by of ["result", "emit", "timer", "rejection"]) {
-    assert.throws(() => replicated.command("send", { by, count: 300 }), /ANSWER_TOO_LARGE/, by);
+    assert.throws(
+      () => replicated.command("send", { by, count: 300 }),
+      (error: unknown) => error instanceof RangeError,
+      by,
+    );
   }
   assert.throws(() => replicated.query("read", 300), /ANSWER_TOO_LARGE/);
   assert.is(replicated.content, before);
@@ -79,19 +82,6 @@ test.virtual("the result and the messages of an actor's method are bounded", asy
   const one = cluster.client.actor(large, "one");
   assert.equal([await codeOf(one.result(300)), await codeOf(one.send(300))], ["TOO_LARGE", "TOO_LARGE"]);
   await Promise.all([one.result(0), one.send(2)]);
-});
-
-test("a node reports ten failures of its machine in ten seconds, with short texts", () => {
-  const lengths: number[] = [];
-  let elapsedMs = 0;
-  const report = limitFailures(
-    (_, error) => lengths.push(error.length),
-    () => elapsedMs,
-  );
-  for (let i = 0; i < 100; i++) report(i, MEGABYTE);
-  elapsedMs = 10_000;
-  report(100, "short");
-  assert.equal(lengths, [...Array(10).fill(1_001), 5]);
 });
 
 test.run();

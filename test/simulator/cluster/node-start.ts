@@ -2,6 +2,7 @@
 
 import { joinWithHooks } from "../../../src/join/join.ts";
 import type { JoinOptions } from "../../../src/join/options.ts";
+import { describeFailure } from "../../../src/machine/failure-reports.ts";
 import type { RawMachine } from "../../../src/machine/index.ts";
 import type { Disk } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
@@ -250,7 +251,10 @@ export class NodeStarter {
     }
     if (event.type === "activation-failed") report("no-unexpected-error", `${id} can't activate: ${event.reason}`);
     if (event.type === "machine-failed") {
-      report("no-unexpected-error", `the state machine of ${id} failed at entry ${event.index}: ${event.error}`);
+      report(
+        "no-unexpected-error",
+        `the state machine of ${id} failed at entry ${event.index}: ${describeFailure(event)}`,
+      );
     }
   }
 }

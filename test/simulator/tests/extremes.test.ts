@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import { fields, list, matching, NAME, number } from "../../../src/features/shared/arguments.ts";
-import { TestMachine } from "../../features/test-machine.ts";
+import { RejectedCall, TestMachine } from "../../features/test-machine.ts";
 import { suite } from "../../support/suite.ts";
 import { Prng } from "../engine/prng.ts";
 import { createExtremeArgs } from "../workloads/adversary/attacks.ts";
@@ -51,7 +51,7 @@ for (const definition of BUILT_IN_MACHINES) {
           if (method in commands) machine.command(method, given, "lease");
           else machine.query(method, given);
         } catch (error) {
-          assert.match((error as Error).message, /^(?!MACHINE_FAILED)[A-Z_]+$/, `${method}: ${error}`);
+          assert.instance(error, RejectedCall, `${method}: ${error}`);
         }
       }
       machine.advance(prng.pick([1, 1_000]));

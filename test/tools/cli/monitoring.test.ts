@@ -69,6 +69,7 @@ const SERIES = [
   ["conclave_disk_quota_used_bytes{", "60x30", "80x30"],
   ["conclave_disk_quota_bytes{", "100x30", "100x30"],
   ["conclave_disk_quota_rejections_total{", "3x30", "0+1x30"],
+  ["conclave_machine_failures_total{", "3x30", "0+1x30"],
   ["conclave_disk_full{", "0x30", "1x30"],
   ["conclave_server_state_diverged{", "0x30", "1x30"],
   ["conclave_event_loop_delay_seconds{", "1x30", "1.5x30"],

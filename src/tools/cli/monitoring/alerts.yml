@@ -205,6 +205,15 @@ groups:
           runbook: >-
             The history of finished jobs is full. To keep failed jobs, add them with the option `removeOnFail`.
 
+      - alert: ConclaveMachineFailed
+        expr: increase(conclave_machine_failures_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A command or timer has thrown an error on {{ $labels.instance }}"
+          runbook: >-
+            The event `machine-failed` in the log has the command, the name of its queue, lock or actor, and the stack. Unless your own
+            StateMachine has thrown, this is a bug in Conclave: report it with that event. A failed timer is repeated every 5 seconds.
+
       - alert: ConclaveStateDiverged
         expr: conclave_server_state_diverged == 1
         labels: { severity: critical }
