@@ -98,6 +98,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       count: 2,
       visibilityTimeoutMs: 100,
       maxAttempts: 1,
+      ...{ defaultAttempts: 1, labels: ["l"], needsRecords: true, processedBy: "w", throttle: rateLimit, at: 1 },
     },
     extend: taken,
     progress: { ...taken, progress: bytes },
@@ -152,7 +153,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     releaseDeduplication: { ...job, job: "j" },
     deduplication: job,
     add: { queue: "q", jobs: [{ ...entry, ...ENTRY_OPTIONS }] },
-    claim: { queue: "q", taker: "c", labels: ["l"], visibilityTimeoutMs: 100, processedBy: "w", rateLimit, at: 1 },
     available: { queue: "q" },
     throttle: { queue: "q", durationMs: 1 },
     changeLimits: { queue: "q", limits: {} },
@@ -181,7 +181,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  ...["take.first", "take.count", "take.maxAttempts"],
+  ...["defaultAttempts", "labels", "needsRecords", "processedBy", "throttle", "at"].map((name) => `take.${name}`),
   "release.slots.0.kept",
   "keepCall.call.root",
   ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
@@ -196,7 +196,7 @@ const OPTIONAL = [
   ...["jobs.name", "jobs.isBrief"],
   "save.receipts",
   ...["waitForChildren.descendants", "waitForChildren.child", "log.keep", "log.token"],
-  ...["changePriority.isFirst", "releaseDeduplication.job", "claim.processedBy", "claim.rateLimit", "claim.at"],
+  ...["changePriority.isFirst", "releaseDeduplication.job"],
   ...["requeue.resetsAttempts", "requeue.resetsStarts", "requeue.isFirst"],
   ...Object.keys(ENTRY_OPTIONS).map((name) => `add.jobs.0.${name}`),
   ...Object.keys(SELECTION_OPTIONS).map((name) => `ids.${name}`),
@@ -284,6 +284,8 @@ test("the job of a schedule with the longest id can be acknowledged", () => {
   const { jobs } = machine.command("take", {
     queue: "q",
     taker: "t",
+    first: 0,
+    count: 1,
     visibilityTimeoutMs: 100,
     maxAttempts: 1,
   });

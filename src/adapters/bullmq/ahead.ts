@@ -6,13 +6,19 @@
  * call has another token, or does not come, the jobs go back to their places, and only time is lost.
  */
 
-import type { ClaimedJob } from "../../features/queue/machine/primitives/claim.ts";
+import type { AnsweredJob } from "../../features/queue/machine/take.ts";
+import type { OfTaker } from "../../features/queue/records.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import type { QueueLink } from "./connection.ts";
 
 /** BullMQ asks for the next job at once, unless it first has to add the next job of a scheduler. */
 const MAX_WAIT_MS = 250;
 const NUMBERED_TOKEN = /^(.*:)(\d{1,15})$/s;
+
+export interface ReceivedJob {
+  readonly taker: OfTaker;
+  readonly job: AnsweredJob;
+}
 
 export class JobsAhead {
   readonly #link: QueueLink;
@@ -21,7 +27,7 @@ export class JobsAhead {
   #slots: number;
   /** The number of the worker's latest new token. */
   #lastNumber = -1;
-  readonly #jobs: ClaimedJob[] = [];
+  readonly #jobs: ReceivedJob[] = [];
   #timer: Timer | undefined;
 
   /** @param countBusy returns the number of slots that have a job, or have asked for one */
@@ -56,23 +62,22 @@ export class JobsAhead {
     return Array.from({ length: Math.min(max, this.#slots - busy) }, (_, i) => `${prefix}${Number(number) + i + 1}`);
   }
 
-  keep(jobs: readonly ClaimedJob[]): void {
+  keep(jobs: readonly ReceivedJob[]): void {
     this.#jobs.push(...jobs);
     this.#restartTimer();
   }
 
   /** Returns the job that was taken for a new token, if there is one. */
-  take(token: string): ClaimedJob | undefined {
-    if (this.#jobs[0]?.taken?.label !== token) this.giveBack();
+  take(token: string): ReceivedJob | undefined {
+    if (this.#jobs[0]?.job.record?.taken?.label !== token) this.giveBack();
     const job = this.#jobs.shift();
     this.#restartTimer();
     return job;
   }
 
   giveBack(): void {
-    const { queue, queues } = this.#link;
     this.#timer?.cancel();
-    for (const { taken } of this.#jobs.splice(0)) void queues.openJobs.leave({ queue, taker: taken?.taker ?? "" });
+    for (const { taker } of this.#jobs.splice(0)) void this.#link.queues.openJobs.leave(taker);
   }
 
   #restartTimer(): void {

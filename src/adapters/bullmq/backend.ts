@@ -15,16 +15,13 @@ import type {
   StreamReadRaw,
 } from "bullmq";
 import type { Client } from "../../features/client.ts";
-import { BRIEF_REASON_LENGTH } from "../../features/queue/bounds.ts";
 import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
-import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
-import type { ClaimedJob } from "../../features/queue/machine/primitives/claim.ts";
-import type { Ack, Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
+import type { Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
+import { sendFailure, toSmallerOutcome } from "../../features/queue/worker/endings.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { nameCallers } from "../../platform/caller.ts";
-import { hasCode, messageOf } from "../../platform/errors.ts";
 import { mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
@@ -35,7 +32,7 @@ import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
 import { Getters } from "./getters.ts";
 import { Producer } from "./producer.ts";
 import { Schedulers } from "./schedulers.ts";
-import { cut, type Retention, toDelayMs, toFailure, toJobJson, toKeepJobs, toQueueName } from "./translate.ts";
+import { type Retention, toDelayMs, toFailure, toKeepJobs, toQueueName } from "./translate.ts";
 
 /** A job with its id, the time for which the rate limit lets none start, and the time of the next delayed job. */
 type NextJob = [job: JobJson | null, id: string | null, throttledMs: number, dueAt: 0];
@@ -58,17 +55,6 @@ const MAX_REMEMBERED = 10_000;
 const ERROR_PAUSE_MS = 1_000;
 /** The cluster's statistics cover an hour. */
 const MAX_DATA_POINTS = 60;
-
-/** Reports a failed attempt. If the quota has no room for its error, stores only the beginning of the message. */
-async function nack(machine: Machine, request: Report & Omit<Failure, "cause">): Promise<boolean> {
-  try {
-    return (await translateRejections(machine.nack(request))) !== null;
-  } catch (error) {
-    if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-    const brief = { ...request, reason: cut(request.reason ?? "", BRIEF_REASON_LENGTH), stack: undefined };
-    return (await machine.nack(brief)) !== null;
-  }
-}
 
 export class Backend extends Schedulers implements IQueueBackend {
   readonly minimumBlockTimeout = 0.001;
@@ -135,19 +121,10 @@ export class Backend extends Schedulers implements IQueueBackend {
     throw error;
   }
 
-  async #start({ job: record, throttledMs }: Fetched, label: string): Promise<NextJob> {
-    if (record === undefined) return [null, null, throttledMs, 0];
+  async #start(fetched: Fetched, label: string): Promise<NextJob> {
+    if (fetched.job === undefined) return [null, null, fetched.throttledMs, 0];
+    const { record, json: job } = fetched.job;
     const attempt = toAttempt(this.queue, record);
-    let job: JobJson;
-    try {
-      job = toJobJson(record);
-      if (record.hasStalled) JSON.parse(job.data); // With invalid JSON, BullMQ would drop the job, and it would stall again.
-    } catch (error) {
-      this.link.warn("job-invalid", `Job "${record.id}" can't start. ${messageOf(error)}`);
-      const failure = { delayMs: 0, reason: cut(messageOf(error), MAX_REASON_LENGTH), isUnrecoverable: true };
-      await this.link.insist((machine) => nack(machine, { ...attempt, ...failure }));
-      return this.#start(await this.#fetcher.fetch(label), label);
-    }
     if (record.cause === "stalled") await this.#noteStall(record, job);
     if (this.#held.size >= MAX_REMEMBERED) this.#held.delete(this.#held.keys().next().value as string);
     this.#held.set(job.id, {
@@ -163,7 +140,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   /**
    * Tells BullMQ to let a job fail instead of running it, if it has stalled too often. A scheduler's job has no limit.
    */
-  async #noteStall({ id, stalls }: ClaimedJob, job: JobJson): Promise<void> {
+  async #noteStall({ id, stalls }: JobRecordView, job: JobJson): Promise<void> {
     if (this.#stalled.length < MAX_REMEMBERED) this.#stalled.push(id);
     if (stalls <= (this.options.maxStalledCount ?? 1)) return;
     if (job.repeatJobKey !== undefined && (await this.isJobScheduler(job.repeatJobKey))) return;
@@ -235,7 +212,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     } catch (error) {
       const { job } = await fetching;
       if (job !== undefined)
-        await this.link.queues.openJobs.leave({ queue: this.queue, taker: job.taken?.taker ?? "" });
+        await this.link.queues.openJobs.leave({ queue: this.queue, taker: job.record.taken?.taker ?? "" });
       throw error;
     }
     return this.#start(await fetching, label).catch(() => undefined);
@@ -272,15 +249,22 @@ export class Backend extends Schedulers implements IQueueBackend {
    * make BullMQ repeat work that is done. Only the attempt of a child fails then, because its parent needs the result.
    */
   async #ack(request: Report, json: string | undefined, hasParent: boolean): Promise<boolean> {
-    const send = (ack: Ack) => translateRejections(this.#completions.ack(ack, { ended: this.link.closed }));
-    try {
-      return await send(json === undefined ? request : { ...request, result: encodeJson("result", json) });
-    } catch (error) {
-      if (hasParent || !(hasCode(error, "TOO_LARGE") || hasCode(error, "QUOTA_EXCEEDED"))) throw error;
-      const isDone = await send({ ...request, resultError: cut(error.message, BRIEF_REASON_LENGTH) });
-      if (isDone) this.emit("error", resultNotStored(request.id, error.message));
-      return isDone;
+    for (let missing: { readonly resultError: string } | null = null; ; ) {
+      try {
+        const outcome = missing ?? (json === undefined ? {} : { result: encodeJson("result", json) });
+        const acking = this.#completions.ack({ ...request, ...outcome }, { ended: this.link.closed });
+        const isDone = await translateRejections(acking);
+        if (isDone && missing !== null) this.emit("error", resultNotStored(request.id, missing.resultError));
+        return isDone;
+      } catch (error) {
+        missing = toSmallerOutcome(missing ?? {}, error);
+        if (hasParent || missing === null) throw error;
+      }
     }
+  }
+
+  async #nack(failure: Report & Omit<Failure, "cause">): Promise<boolean> {
+    return (await sendFailure(this.link.queues, failure)) !== null;
   }
 
   async moveToFailed<T, R, N extends string>(
@@ -292,16 +276,16 @@ export class Backend extends Schedulers implements IQueueBackend {
     fields?: Record<string, string>,
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const end = { ...toFailure({ ...fields, failedReason }), delayMs: 0, isUnrecoverable: true, at: programTimeMs() };
-    const ending = this.#end(id, token, "moveToFinished", (machine, held) => {
+    const ending = this.#end(id, token, "moveToFinished", (_, held) => {
       const request = { ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) };
-      return this.link.sendInBatch(() => nack(machine, request));
+      return this.link.sendInBatch(() => this.#nack(request));
     });
     return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: end.at };
   }
 
   retryJob(id: string, lifo: boolean, token = ANY_TOKEN, options: RetryJobOpts = {}): Promise<void> {
     const failure = { ...toFailure(options.fieldsToUpdate), delayMs: 0, isFirst: Boolean(lifo) };
-    return this.#end(id, token, "retryJob", (machine, { attempt }) => nack(machine, { ...attempt, ...failure }));
+    return this.#end(id, token, "retryJob", (_, { attempt }) => this.#nack({ ...attempt, ...failure }));
   }
 
   /** Ends an attempt that has failed and has a back-off, or one that the job has ended itself with `skipAttempt`. */
@@ -311,7 +295,7 @@ export class Backend extends Schedulers implements IQueueBackend {
       this.link.sendInBatch(() =>
         options.skipAttempt
           ? machine.moveToDelayed({ ...attempt, ...end })
-          : nack(machine, { ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
+          : this.#nack({ ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
       ),
     );
     const next = await this.#endAndFetch(ending, id, token, options.fetchNext);

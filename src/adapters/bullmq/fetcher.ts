@@ -3,26 +3,28 @@
  * Requests of the same turn of the event loop share one command, and the cluster ends a wait with a notification.
  */
 
-import type { RateLimiterOptions } from "bullmq";
+import type { JobJson, RateLimiterOptions } from "bullmq";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
-import type { Claimed, ClaimedJob, ClaimRequest } from "../../features/queue/machine/primitives/claim.ts";
-import { type JobRateLimit, type OfTakenJob, takerOf } from "../../features/queue/records.ts";
-import { toContinuation } from "../../features/queue/repetition.ts";
+import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
+import type { TakeAnswer } from "../../features/queue/machine/take.ts";
+import { type JobRateLimit, needsConfirmation, type OfTakenJob } from "../../features/queue/records.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
-import { RETURNED_MS, WAITS_FOR_COPY } from "../../features/queue/worker/take.ts";
-import { NO_MEMORY } from "../../features/queue/worker/taker.ts";
-import { translateRejection } from "../../features/shared/rejections.ts";
+import { sendFailure } from "../../features/queue/worker/endings.ts";
+import { toReason } from "../../features/queue/worker/failures.ts";
+import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
+import { TakeRequests } from "../../features/queue/worker/take-requests.ts";
 import { isDamagedPayload } from "../../platform/codec/payload.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { messageOf } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
-import { JobsAhead } from "./ahead.ts";
+import { JobsAhead, type ReceivedJob } from "./ahead.ts";
 import type { Options, QueueLink } from "./connection.ts";
+import { toJobJson } from "./translate.ts";
 
 /** A job, or the time for which the rate limit lets none start. */
 export interface Fetched {
-  readonly job?: ClaimedJob;
+  readonly job?: { readonly record: JobRecordView; readonly json: JobJson };
   readonly throttledMs: number;
 }
 
@@ -37,7 +39,7 @@ interface Request {
 
 /** A wait at the leader. It stays open across BullMQ's calls, so that an idle worker sends no messages. */
 interface Wait {
-  readonly taker: string;
+  readonly taker: TakeRequests;
   readonly ended: AbortController;
   /**
    * True while BullMQ waits. It stops without a sign, for example after `pause(true)` or a `getNextJob` without a job.
@@ -59,16 +61,25 @@ const toRateLimit = ({ max, duration }: RateLimiterOptions): JobRateLimit => ({
   durationMs: Math.max(1, Math.floor(duration)),
 });
 
-export const toAttempt = (
-  queue: string,
-  { id, serial, taken }: Pick<ClaimedJob, "id" | "serial" | "taken">,
-): OfTakenJob => ({
+export const toAttempt = (queue: string, { id, serial, taken }: JobRecordView): OfTakenJob => ({
   queue,
   id,
   serial,
   taker: taken?.taker ?? "",
   token: taken?.token ?? 0,
 });
+
+/** Converts a job for BullMQ. Returns an error message instead if its data is invalid. */
+function toFetched({ job }: ReceivedJob): readonly [Fetched, dataProblem: string | null] {
+  try {
+    const record = { ...(job.record as JobRecordView), data: job.data };
+    const json = toJobJson(record);
+    if (job.hasStalled) JSON.parse(json.data); // With invalid JSON, BullMQ would drop the job, and it would stall again.
+    return [{ job: { record, json }, throttledMs: 0 }, null];
+  } catch (error) {
+    return [{ throttledMs: 0 }, messageOf(error)];
+  }
+}
 
 export class Fetcher {
   readonly #link: QueueLink;
@@ -103,7 +114,7 @@ export class Fetcher {
     return this.#request(label, isNew, isNew ? this.#ahead.take(label) : undefined);
   }
 
-  async #request(label: string, fillsSlots: boolean, job?: ClaimedJob): Promise<Fetched> {
+  async #request(label: string, fillsSlots: boolean, job?: ReceivedJob): Promise<Fetched> {
     this.#open++;
     try {
       return await new Promise((resolve, reject) => {
@@ -145,20 +156,19 @@ export class Fetcher {
     this.#interrupted.abort();
     this.#interrupted = new AbortController();
     this.#wait?.ended.abort();
-    if (this.#wait?.share !== undefined) this.#link.queues.waits.decline(this.#wait.taker);
+    if (this.#wait?.share !== undefined) this.#link.queues.waits.decline(this.#wait.taker.id);
     this.#wait = null;
   }
 
   #startWait(): Wait {
     const { queue, queues } = this.#link;
-    const { environment, waits } = queues;
-    const wait: Wait = { taker: environment.random.id(), ended: new AbortController() };
+    const wait: Wait = { taker: new TakeRequests(queues, queue), ended: new AbortController() };
     const { taker, ended } = wait;
-    waits.wait({ queue, taker, count: Math.min(this.#ahead.slots, MAX_TAKE_COUNT) }, ended.signal).then(
+    taker.wait(Math.min(this.#ahead.slots, MAX_TAKE_COUNT), ended.signal).then(
       (share) => {
         if (wait === this.#wait && !wait.isAwaited) this.#wait = null;
         if (wait === this.#wait) wait.share = share;
-        else waits.decline(taker);
+        else queues.waits.decline(taker.id);
         ended.abort();
       },
       (error: unknown) => {
@@ -182,12 +192,13 @@ export class Fetcher {
         const ahead =
           filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, MAX_TAKE_COUNT - labels.length);
         const wanted = [...labels, ...ahead].slice(0, Math.max(share, labels.length));
-        const { jobs, hasMore, throttledMs } = await this.#claim(taker, wanted, signal);
+        const { jobs: answered, hasMore, throttledMs } = await this.#take(taker, wanted, signal);
+        const jobs = answered.map((job) => ({ job, taker: taker.receive() }));
         // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
         await new Promise<void>(this.#link.defer);
         if (!hasMore) this.#leaveUnfilled(ahead[jobs.length - labels.length], throttledMs);
         for (const [i, request] of requests.splice(0, jobs.length).entries())
-          this.#deliver(jobs[i] as ClaimedJob, request);
+          this.#deliver(jobs[i] as ReceivedJob, request);
         if (jobs.length > labels.length) this.#ahead.keep(jobs.slice(labels.length));
         if (signal.aborted) this.#ahead.giveBack();
         if (hasMore && !signal.aborted) continue;
@@ -207,70 +218,70 @@ export class Fetcher {
     });
   }
 
-  /** Returns the id for the next command, and the most jobs that it should take. Uses up a notification. */
-  #nextTaker(): { readonly taker: string; readonly share: number } {
+  /** Returns the taker for the next command, and the most jobs that it should take. Uses up a notification. */
+  #nextTaker(): { readonly taker: TakeRequests; readonly share: number } {
     const wait = this.#wait;
-    const { random } = this.#link.queues.environment;
-    if (wait?.share === undefined) return { taker: random.id(), share: Number.POSITIVE_INFINITY };
+    const { queue, queues } = this.#link;
+    if (wait?.share === undefined) return { taker: new TakeRequests(queues, queue), share: Number.POSITIVE_INFINITY };
     this.#wait = null;
     return { taker: wait.taker, share: wait.share };
   }
 
-  async #claim(taker: string, labels: readonly string[], signal: AbortSignal): Promise<Claimed> {
-    const { queue, queues } = this.#link;
+  /** Takes a job for each label, as far as there are jobs. Waits while the cluster is unavailable. */
+  async #take(taker: TakeRequests, labels: readonly string[], signal: AbortSignal): Promise<TakeAnswer> {
     const { lockDuration, limiter, name } = this.#options;
-    const request: ClaimRequest = {
-      queue,
-      taker,
+    const terms = {
       labels,
+      needsRecords: true,
+      maxAttempts: null,
       visibilityTimeoutMs: toLockMs(lockDuration),
       processedBy: name ? String(name) : undefined,
-      rateLimit: limiter ? toRateLimit(limiter) : undefined,
+      throttle: limiter ? toRateLimit(limiter) : null,
     };
     try {
-      return await this.#link.insist(async (machine) => {
-        try {
-          return await machine.claim({ ...request, at: programTimeMs() });
-        } catch (error) {
-          if (!hasCode(translateRejection(error), "QUOTA_EXCEEDED")) throw error;
-          // One job at a time can start beyond the quota, and finishing it frees memory.
-          return machine
-            .claim({ ...request, labels: labels.slice(0, 1), at: programTimeMs() })
-            .catch((cause: unknown) => {
-              if (!hasCode(translateRejection(cause), "QUOTA_EXCEEDED")) throw cause;
-              this.#link.warn("worker-no-memory", NO_MEMORY);
-              throw new ConclaveError("BUSY", NO_MEMORY, { cause });
-            });
-        }
-      }, signal);
+      const answer = await this.#link.insist(() => taker.ask(labels.length, { ...terms, at: programTimeMs() }), signal);
+      const outcomes = answer.jobs.some(needsConfirmation) ? await taker.confirm(answer) : [];
+      if (outcomes.every((outcome) => outcome === "extended")) return answer;
+      await taker.returnUnanswered();
+      return { ...answer, jobs: [] };
     } catch (error) {
-      // A request without an answer can have got jobs.
-      for (const i of labels.keys()) void queues.openJobs.leave({ queue, taker: takerOf(taker, i) });
+      void taker.returnUnanswered();
       throw error;
     }
   }
 
-  /** Gives a job to a request. If the job must not start, the request gets none, and BullMQ asks again. */
-  #deliver(job: ClaimedJob, { resolve, reject }: Request): void {
-    if (!job.hasStalled && job.schedule === undefined && !isDamagedPayload(job.data)) resolve({ job, throttledMs: 0 });
-    else this.#prepare(job).then((mayStart) => resolve({ ...(mayStart && { job }), throttledMs: 0 }), reject);
+  /** Gives a job to a request. If the job must not start, the request asks for another job. */
+  #deliver(received: ReceivedJob, request: Request): void {
+    const { queue, queues, closed } = this.#link;
+    const { signal } = this.#interrupted;
+    const [fetched, dataProblem] = toFetched(received);
+    if (received.job.schedule === undefined && dataProblem === null) {
+      request.resolve(fetched);
+      return;
+    }
+    prepareStart(queues, queue, this.#toUnstarted(received, dataProblem), () => !closed.aborted).then((mayStart) => {
+      if (mayStart) request.resolve(fetched);
+      else if (signal.aborted || closed.aborted) request.resolve({ throttledMs: 0 });
+      else this.#add({ ...request, fillsSlots: false }, 0);
+    }, request.reject);
   }
 
-  /** Does for a rare job what `takeNext` does for Conclave's own workers. Returns false if the job must not start. */
-  async #prepare(job: ClaimedJob): Promise<boolean> {
-    const link = this.#link;
-    const attempt = toAttempt(link.queue, job);
-    if (job.schedule !== undefined) {
-      const request = await toContinuation(link.queue, job.schedule);
-      if (!(await link.insist((machine) => machine.continueSchedule(request)))) return false;
-    }
-    if (isDamagedPayload(job.data) && !job.data.isLost) {
-      link.warn("job-damaged", `Job "${job.id}" ${WAITS_FOR_COPY}`);
-      await link.insist((machine) => machine.moveToDelayed({ ...attempt, delayMs: RETURNED_MS }));
-      return false;
-    }
-    // Confirms the start, without which a further stall would not count.
-    return !job.hasStalled || (await link.insist((machine) => machine.extend(attempt))) === "extended";
+  #toUnstarted({ taker, job }: ReceivedJob, dataProblem: string | null): UnstartedJob {
+    const { queues, closed } = this.#link;
+    const { id, serial, token, schedule, data } = job;
+    const attempt = { ...taker, id, serial, token };
+    return {
+      id,
+      schedule,
+      dataProblem,
+      damage: isDamagedPayload(data) ? data : null,
+      ended: closed,
+      releaseUnstarted: () => queues.openJobs.leave(taker),
+      moveToDelayed: (delay) => queues.machine().moveToDelayed({ ...attempt, ...delay }),
+      // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
+      nack: ({ delayMs, reason }) =>
+        sendFailure(queues, { ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),
+    };
   }
 
   /**

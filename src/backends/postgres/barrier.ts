@@ -25,7 +25,6 @@ const namesOf = (...names: Name[]): ReadonlySet<string> => new Set(names);
 const UNAFFECTED = namesOf(
   ...(["take", "extend", "leave", "progress", "ack", "ackBulk", "nack", "moveToDelayed", "children"] as const),
   ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueDrain"] as const),
-  "claim",
 );
 const PUSHES = namesOf("push", "pushBulk", "add");
 const LOOKUPS = namesOf(

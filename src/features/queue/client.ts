@@ -61,7 +61,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import type { JobLimits, QueueLimits, TakeOptions } from "./records.ts";
+import { DEFAULT_ATTEMPTS, type JobLimits, type QueueLimits, type TakeOptions } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";
@@ -71,6 +71,7 @@ import type { Caller } from "./worker/taker.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
 
+const WITHOUT_MAX_ATTEMPTS = { maxAttempts: Number.MAX_SAFE_INTEGER, defaultAttempts: DEFAULT_ATTEMPTS };
 const JOB_GOES_ON = "The job is not cancelled. If it has not started, `waitingFor` of `getJob` says why.";
 
 /** The queue that `client.queue` returns. */
@@ -92,7 +93,8 @@ export class WorkQueue<T> implements Queue<T> {
     const { defaultJobOptions = {} } = options;
     this.#client = client;
     this.name = name;
-    this.#options = { visibilityTimeoutMs, maxAttempts, defaultJobOptions };
+    const attempts = maxAttempts === undefined ? WITHOUT_MAX_ATTEMPTS : { maxAttempts };
+    this.#options = { visibilityTimeoutMs, ...attempts, defaultJobOptions };
     this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
     this.#caller = { pusher: this.#pusher, isDrained: false, maxCalls: 1 };
     this.#reader = new JobReader(client, name);
@@ -112,8 +114,8 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
-    const { visibilityTimeoutMs, maxAttempts } = this.#options;
-    return takeNext<T>(this.#client, { queue: this.name, visibilityTimeoutMs, maxAttempts }, this.#caller, signal);
+    const { defaultJobOptions: _, ...options } = this.#options;
+    return takeNext<T>(this.#client, { queue: this.name, ...options }, this.#caller, signal);
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {

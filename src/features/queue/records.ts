@@ -122,24 +122,25 @@ export const byteLengthOf = (data: Stored<JobData>): number =>
 export interface TakeOptions {
   /** Another client gets the job if it is neither acknowledged nor extended within this time. */
   readonly visibilityTimeoutMs: number;
-  /** See `getAllowedAttempts`. */
-  readonly maxAttempts?: number | undefined;
+  /** No job gets more attempts, whatever its option `attempts` says. */
+  readonly maxAttempts: number;
+  /** The attempts of a job without the option `attempts`, if they are fewer than `maxAttempts`. */
+  readonly defaultAttempts?: number | undefined;
 }
 
-/** The number of attempts if neither the job nor its taker sets one. */
+/** The `defaultAttempts` that a client sends if its program has not set `maxAttempts`. */
 export const DEFAULT_ATTEMPTS = 5;
 
-/**
- * Returns the lower of the job's option `attempts` and the taker's option `maxAttempts`, of which both can be unset.
- */
-export function getAllowedAttempts(attempts: number | undefined, maxAttempts: number | undefined): number {
-  return Math.min(attempts ?? maxAttempts ?? DEFAULT_ATTEMPTS, maxAttempts ?? Number.POSITIVE_INFINITY);
+/** Returns the number of attempts that a taker allows a job with this option `attempts`. */
+export function getAllowedAttempts(attempts: number | undefined, taker: AttemptOptions): number {
+  const maxAttempts = taker.maxAttempts ?? Number.POSITIVE_INFINITY;
+  return Math.min(attempts ?? taker.defaultAttempts ?? maxAttempts, maxAttempts);
 }
 
 /** The terms on which a taker has a job. */
-export interface AttemptOptions extends Pick<TakeOptions, "visibilityTimeoutMs"> {
+export interface AttemptOptions extends Omit<TakeOptions, "maxAttempts"> {
   /** Null if the taker counts the attempts itself. The job then fails for good only when a taker says so. */
-  readonly maxAttempts?: TakeOptions["maxAttempts"] | null;
+  readonly maxAttempts: number | null;
   /** The taker's own name for the attempt. Another process that knows the name can look up the attempt, and end it. */
   readonly label?: string | undefined;
 }

@@ -82,7 +82,7 @@ test("an idle worker sends no commands, and is notified of the next job", async 
     return waitForJob(seconds);
   };
   await waited.promise;
-  assert.equal(calls, ["claim", "wait"]);
+  assert.equal(calls, ["take", "wait"]);
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
 
@@ -124,8 +124,8 @@ for (const [ending, options, expected] of [
     const isDue = eventually("the end of the back-off", async () => {
       return (await queue.getJob(id))?.attemptsMade !== 0 && (await queue.getDelayedCount()) === 0;
     });
-    hooks.set("claim", async (send) => {
-      hooks.set("claim", (next) => isDue.then(next));
+    hooks.set("take", async (send) => {
+      hooks.set("take", (next) => isDue.then(next));
       return send();
     });
     hooks.set("nack", async (send) => {
@@ -218,7 +218,7 @@ test("a worker fills its slots with one command, and gives back the jobs for slo
   const hang: Processor = ({ id = "" }, token = "") => new Promise(() => tokens.set(id, token));
   work(hang, { concurrency: 10 });
   await eventually("ten jobs", () => tokens.size === 10);
-  assert.is(calls.filter((name) => name === "claim").length, 1);
+  assert.is(calls.filter((name) => name === "take").length, 1);
   await (await queue.getJob("10"))?.moveToCompleted(null, tokens.get("10") ?? "", false);
 
   work(hang, { concurrency: 10 }).concurrency = 2;

@@ -125,7 +125,9 @@ test("a worker whose request waits for its commit is not replaced", () =>
         [leader, "client"],
         cluster.ids.filter((id) => id !== leader),
       );
-      return slow.queueContext.machine().take({ queue: "q", taker: "t", visibilityTimeoutMs: 60_000 });
+      return slow.queueContext
+        .machine()
+        .take({ queue: "q", taker: "t", first: 0, count: 1, maxAttempts: 5, visibilityTimeoutMs: 60_000 });
     });
     await untilIdle(client, 1);
     const replaced = waitSilently(next, "next").then(() => "replaced");

@@ -188,10 +188,20 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   assert.not(machine.command("ack", { ...machine.taken(job), token: job.token + 1 }));
 });
 
+test("the size of an answer counts the progress and the stacks in the records of its jobs", () => {
+  const machine = new TestQueues();
+  for (let i = 0; i < 10; i++) machine.push(`${i}`);
+  const failure = { delayMs: 0, progress: new Uint8Array(60_000), stack: "€".repeat(20_000) };
+  for (const job of machine.takeAll()) machine.command("nack", { ...machine.taken(job), ...failure });
+  const take = (taker: string, needsRecords: boolean): number =>
+    machine.command("take", { queue: "q", taker, ...TAKE_OPTIONS, count: 10, needsRecords }).jobs.length;
+  assert.equal([take("a", true), take("b", false)], [2, 8]);
+});
+
 test("a request for several jobs gets the same ones when it is repeated, and only one that is large", () => {
   const machine = new TestQueues();
   const take = (first: number): string[] => {
-    const request = { queue: "q", taker: "t", first, count: 2, ...TAKE_OPTIONS };
+    const request = { queue: "q", taker: "t", ...TAKE_OPTIONS, first, count: 2 };
     return machine.command("take", request).jobs.map(({ id }) => id);
   };
   for (const id of ["a", "b"]) machine.push(id);

@@ -11,7 +11,7 @@ import type { QueueChange } from "../../../src/features/queue/transitions.ts";
 import { TestMachine } from "../test-machine.ts";
 
 export const VISIBILITY_TIMEOUT_MS = 1_000;
-export const TAKE_OPTIONS = { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 2 };
+export const TAKE_OPTIONS = { first: 0, count: 1, visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 2 };
 export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
 
 /** The machine, with methods for commands on the queue "q". */

@@ -213,7 +213,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queue-workers"],
     caughtBy: ["mutual-exclusion", "queue-exact"],
-    edits: [{ file: "features/queue/worker/taker.ts", find: "first: this.#received", replace: "first: 0" }],
+    edits: [{ file: "features/queue/worker/take-requests.ts", find: "first: this.#received", replace: "first: 0" }],
   },
   {
     name: "unconfirmed-attempt-counts",

@@ -188,16 +188,6 @@ const SELECTION = {
 /** See the folder `primitives`. */
 const PRIMITIVE_ARGS = {
   add: args({ queue: NAME, jobs: list(LINKED_ENTRY, MAX_GROWN_FLOW_SIZE) }),
-  claim: args({
-    ...TAKER,
-    labels: v.pipe(list(PREFIX, MAX_TAKE_COUNT), v.minLength(1, "must not be empty")) as v.GenericSchema<
-      readonly string[]
-    >,
-    visibilityTimeoutMs: TTL,
-    processedBy: v.optional(PREFIX),
-    rateLimit: v.optional(RATE_LIMIT),
-    at: AT,
-  }),
   throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
   changeLimits: args({ queue: NAME, limits: plain(fields(LIMITS)) }),
   announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
@@ -246,10 +236,16 @@ export const QUEUE_ARGS = {
   deleteReceipts: args({ receipts: list(RECEIPT, MAX_RECEIPTS) }),
   take: args({
     ...TAKER,
-    first: v.optional(COUNT),
-    count: v.optional(integer(1, MAX_TAKE_COUNT)),
+    first: COUNT,
+    count: integer(1, MAX_TAKE_COUNT),
     visibilityTimeoutMs: TTL,
-    maxAttempts: v.optional(POSITIVE),
+    maxAttempts: v.nullable(POSITIVE),
+    defaultAttempts: v.optional(POSITIVE),
+    labels: v.optional(list(PREFIX, MAX_TAKE_COUNT)),
+    needsRecords: v.optional(v.boolean()),
+    processedBy: v.optional(PREFIX),
+    throttle: v.nullish(RATE_LIMIT),
+    at: AT,
   }),
   extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
   leave: args(TAKER),

@@ -168,11 +168,11 @@ export function findReported(
 }
 
 /** Returns true if a job fails for good when the attempt with this number fails. */
-function isLastAttempt(job: OpenJob, attempt: number, { maxAttempts }: AttemptOptions, isStalled: boolean): boolean {
-  if (maxAttempts === null) return false;
+function isLastAttempt(job: OpenJob, attempt: number, taker: AttemptOptions, isStalled: boolean): boolean {
+  if (taker.maxAttempts === null) return false;
   const own = job.options.attempts;
   // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
-  return attempt >= getAllowedAttempts(own !== undefined && isStalled ? own + 1 : own, maxAttempts);
+  return attempt >= getAllowedAttempts(own !== undefined && isStalled ? own + 1 : own, taker);
 }
 
 const stallRiskOf = (job: OpenJob, attempt: number, options: AttemptOptions): StallRisk => ({
@@ -198,10 +198,11 @@ export type Start = AttemptOptions & Dated & Pick<OpenJob, "processedBy">;
 
 /** Gives a waiting job to a taker, which must not have a job yet. Returns the job in its active state. */
 export function assign(queue: QueueState, job: OpenJob, taker: string, options: Start, context: Context): OpenJob {
-  const { visibilityTimeoutMs, maxAttempts, label, processedBy = job.processedBy, at = context.loggedAt } = options;
+  const { visibilityTimeoutMs, maxAttempts, defaultAttempts, label } = options;
+  const { processedBy = job.processedBy, at = context.loggedAt } = options;
   const [attempts, token] = [(job.attempts ?? 0) + 1, context.fencingToken()];
   const isUnconfirmed = needsConfirmation(stallRiskOf(job, attempts, options));
-  const taken = { taker, token, visibilityTimeoutMs, maxAttempts, isUnconfirmed, label };
+  const taken = { taker, token, visibilityTimeoutMs, maxAttempts, defaultAttempts, isUnconfirmed, label };
   const active = { ...job, taken, attempts, processedAt: at };
   if (job.starts !== undefined) active.starts = job.starts + 1;
   if (processedBy !== undefined) active.processedBy = processedBy;

@@ -29,6 +29,7 @@ import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
+import { throttle } from "./throttle.ts";
 import { wake } from "./wake.ts";
 
 /** See `State.batchSize`. The simulator runs the machine with a smaller size. */
@@ -57,6 +58,7 @@ export const queues = defineMachine({
       ...producerCommands,
       ...outboxCommands,
       take,
+      throttle,
       ...takerCommands,
       ...manageCommands,
       ...retryCommands,

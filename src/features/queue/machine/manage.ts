@@ -127,6 +127,19 @@ export const manageCommands = {
     updateStaleGroups(queue, context);
   },
 
+  /** Like `setLimits`, but keeps the limits that the request leaves out. */
+  changeLimits(state: State, { queue, limits }: OfQueue & { readonly limits: JobLimits }, context: Context): void {
+    const old = openQueue(state, queue).row.limits;
+    const { concurrency = old.concurrency, rateLimit = old.rateLimit } = limits;
+    manageCommands.setLimits(state, { queue, limits: { concurrency, rateLimit, group: old.group } }, context);
+  },
+
+  /** Sends a text to the subscribers of a queue. Returns the revision of that change. */
+  announce(state: State, { queue, text }: OfQueue & { readonly text: string }, context: Context): number {
+    notify(openQueue(state, queue), { type: "announcement", text }, context);
+    return context.revision + 1;
+  },
+
   /** Replaces the limits with which one group overrides the defaults. */
   setGroupLimits(
     state: State,

@@ -253,7 +253,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     maxAttempts:
       taken === undefined || taken.maxAttempts === null
         ? options.attempts
-        : getAllowedAttempts(options.attempts, taken.maxAttempts),
+        : getAllowedAttempts(options.attempts, taken),
     attemptsMade: taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : dueAtOf(open),
     ...{ createdAt, processedAt, finishedAt, parent },

@@ -69,7 +69,7 @@ export interface QueueRow {
   readonly throttle: Throttle | null;
 }
 
-/** The current period of a rate limit that workers bring with them, see `primitives/claim.ts`. */
+/** The current period of a rate limit that workers bring with them, see `throttle.ts`. */
 export interface Throttle {
   /** The cluster's `elapsedMs` at which the period ends. */
   readonly untilMs: number;

@@ -3,27 +3,41 @@
 import { type AssignedJob, byteLengthOf, type OfTaker, type OpenJob, takerOf } from "../records.ts";
 import { assign, cancelStalledAttempt, restartDeadline, type Start } from "./attempts.ts";
 import { availableJobs, nextJob } from "./groups.ts";
+import { type JobRecordView, recordOf } from "./inspect.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { finishCancelled } from "./steps.ts";
+import { countThrottledStart, getThrottledMs, type Throttled } from "./throttle.ts";
 
-/** The maximum size of the job data in one answer. A larger job is sent in an answer of its own. */
+/**
+ * The maximum of `bytesOf` for the jobs of one answer. A larger job is sent in an answer of its own. This also bounds
+ * the events, which have only ids and names.
+ */
 const MAX_ANSWER_BYTES = 256 * 1024;
 
-export interface TakeRequest extends OfTaker, Omit<Start, "label"> {
+export interface TakeRequest extends OfTaker, Omit<Start, "label">, Throttled {
   /** The `label` for each of the jobs. */
   readonly labels?: readonly string[] | undefined;
-  /** The maximum number of jobs to take. Default 1. */
-  readonly count?: number | undefined;
+  /** If true, each job of the answer has its `record`. */
+  readonly needsRecords?: boolean | undefined;
+  /** The maximum number of jobs to take. */
+  readonly count: number;
   /**
    * The number of the first job to take, see `takerOf`. A repeated request has the same numbers, and so gets the same
-   * jobs again. Default 0.
+   * jobs again.
    */
-  readonly first?: number | undefined;
+  readonly first: number;
+}
+
+export interface AnsweredJob extends AssignedJob {
+  /** All that is stored about the job. It does not repeat `data`. */
+  readonly record?: JobRecordView;
 }
 
 export interface TakeAnswer {
-  readonly jobs: readonly AssignedJob[];
+  readonly jobs: readonly AnsweredJob[];
+  /** The time for which the request's throttle lets no further job start; 0 if it has room. */
+  readonly throttledMs: number;
   /** True if a further request would get jobs. */
   readonly hasMore: boolean;
   /** A cancellation of these jobs has a later revision. */
@@ -31,55 +45,76 @@ export interface TakeAnswer {
 }
 
 /** Takes the next jobs, in the order that `groups.ts` decides. */
-export const take = (state: State, request: TakeRequest, context: Context): TakeAnswer =>
-  takeUpTo(state, request, Number.POSITIVE_INFINITY, context);
-
-/** Like `take`. @param maxStarts limits the jobs that start, but not those that a repeated request already holds */
-export function takeUpTo(state: State, request: TakeRequest, maxStarts: number, context: Context): TakeAnswer {
-  const { queue: name, taker, first = 0, count = 1 } = request;
+export function take(state: State, request: TakeRequest, context: Context): TakeAnswer {
+  const { queue: name, taker, first, count } = request;
   const queue = openQueue(state, name);
   context.idleWorkers?.handleTake(taker);
   context.useReserve();
   // When the memory quota is used up, one job at a time may still start, even beyond the reserve of the quota.
   // Otherwise the queue would be stuck, because only finishing jobs frees memory.
   const isOnlyJob = count === 1 && queue.takers.size === 0;
-  const jobs = takeJobs(queue, request, maxStarts, context);
+  const jobs = takeJobs(queue, request, context);
   if (isOnlyJob && jobs.length > 0) context.overdraw();
   // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
-  const hasMore = availableJobs(queue, context) > 0 || queue.takers.has(takerOf(taker, first + jobs.length));
-  return { jobs, hasMore, revision: context.revision };
+  const throttledMs = getThrottledMs(queue, request, context);
+  const canStart = throttledMs === 0 && availableJobs(queue, context) > 0;
+  const hasMore = canStart || queue.takers.has(takerOf(taker, first + jobs.length));
+  return { jobs, throttledMs, hasMore, revision: context.revision };
 }
 
 /** Assigns jobs to a taker, as many as fit into one answer. */
-function takeJobs(queue: QueueState, request: TakeRequest, maxStarts: number, context: Context): AssignedJob[] {
-  const { taker: requester, first = 0, count = 1 } = request;
+function takeJobs(queue: QueueState, request: TakeRequest, context: Context): AnsweredJob[] {
+  const { taker: requester, first, count } = request;
   // A client repeats these numbers only if it never received their jobs. If such a job has stalled in the meantime, it
   // never started, so it gets its attempt back.
   for (let i = 0; i < count && queue.stalled.size > 0; i++) cancelStalledAttempt(queue, takerOf(requester, first + i));
-  const jobs: AssignedJob[] = [];
+  const jobs: AnsweredJob[] = [];
   for (let bytes = 0; jobs.length < count; ) {
     const taker = takerOf(requester, first + jobs.length);
-    const held = heldJob(queue, taker, context);
-    const job = held ?? (jobs.length < maxStarts ? nextJob(queue, context) : undefined);
+    // Ending a cancelled job can end all its ancestors, which is much work.
+    if (endIfCancelled(queue, taker, context) && queue.state.isBatchFull) break;
+    const held = heldJob(queue, taker);
+    const job = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     if (job === undefined) break;
-    // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
-    bytes += job.hasStalled ? Number.POSITIVE_INFINITY : byteLengthOf(job.data);
-    if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
+    // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
+    bytes += job.hasStalled ? Number.POSITIVE_INFINITY : bytesOf(job, start);
+    if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
     const active = held === undefined ? assign(queue, job, taker, start, context) : job;
+    // A parent that a dependency has aborted is taken only to fail, so the throttle does not count it.
+    if (held === undefined && job.children?.abortedBy === undefined) countThrottledStart(queue, request, context);
     // Restarts the timeout also for a job that the taker already holds, because the client counts from this request.
-    jobs.push(restartDeadline(queue, active, context));
+    const assigned = restartDeadline(queue, active, context);
+    jobs.push(request.needsRecords ? { ...assigned, record: { ...recordOf(active), data: "" } } : assigned);
     if (bytes > MAX_ANSWER_BYTES) break;
   }
   return jobs;
 }
 
-/** Returns the job that a taker has got with an answer that was lost. If that job was cancelled since, ends it. */
-function heldJob(queue: QueueState, taker: string, context: Context): OpenJob | undefined {
+/** Returns the encoded size of the texts and bytes that an answer has for a job. The other fields are small. */
+function bytesOf(job: OpenJob, request: TakeRequest & Start): number {
+  const { id, data, options, progress, reason, stack, parent, children } = job;
+  const bytes = sumOfBytes([id, data, options.name, options.group, options.schedule]);
+  if (!request.needsRecords) return bytes;
+  const { taker, label, processedBy = job.processedBy } = request;
+  const links = [parent?.queue, parent?.id, children?.abortedBy?.queue, children?.abortedBy?.id];
+  return bytes + sumOfBytes([id, options.text, progress, reason, stack, taker, label, processedBy, ...links]);
+}
+
+const sumOfBytes = (values: readonly (OpenJob["data"] | undefined)[]): number =>
+  values.reduce((sum, value) => sum + byteLengthOf(value ?? ""), 0);
+
+/** Returns the job that a taker has got with an answer that was lost. */
+function heldJob(queue: QueueState, taker: string): OpenJob | undefined {
   const id = queue.takers.get(taker);
-  const job = id === undefined ? undefined : queue.job(id);
-  if (job?.taken?.isCancelled !== true) return job;
+  return id === undefined ? undefined : queue.job(id);
+}
+
+/** Ends the job that a taker holds, if it was cancelled. Returns true if it was. */
+function endIfCancelled(queue: QueueState, taker: string, context: Context): boolean {
+  const job = heldJob(queue, taker);
+  if (job?.taken?.isCancelled !== true) return false;
   finishCancelled(queue, job, context);
-  return undefined;
+  return true;
 }

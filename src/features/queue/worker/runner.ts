@@ -7,14 +7,13 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
 import type { Completions } from "./completions.ts";
-import { type Failures, type Thrown, toBriefReason, toReason, toThrown } from "./failures.ts";
+import { toSmallerOutcome } from "./endings.ts";
+import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
 import type { WorkOptions } from "./work-options.ts";
-
-const NO_ROOM = toBriefReason("A quota of the cluster is used up. Remove finished jobs, or raise the quota.");
 
 type Outcome = EncodedResult | Thrown;
 
@@ -98,19 +97,14 @@ export class Runner<T> {
         await job.complete(outcome, (ack) => completions.ack(ack, job));
         return outcome.resultError;
       } catch (error) {
-        const hasResult = outcome.result !== undefined;
-        const isFull = hasCode(error, "QUOTA_EXCEEDED");
-        if (hasResult && hasCode(error, "TOO_LARGE")) outcome = { resultError: toReason(messageOf(error)) };
-        else if (isFull && hasResult && job.hasParent) {
+        const smaller = toSmallerOutcome(outcome, error);
+        if (hasCode(error, "QUOTA_EXCEEDED") && outcome.result !== undefined && job.hasParent) {
           // The parent needs the result. Other parents free memory when they finish, so waiting is the back-pressure.
           roomDeadlineMs ??= clock.nowMs() + visibilityTimeoutMs;
           if (job.isCancelled || clock.nowMs() >= roomDeadlineMs) throw error;
           await backoff.wait(error, job.ended, roomDeadlineMs);
-        } else if (isFull) {
-          const resultError = toBriefReason(outcome.resultError ?? NO_ROOM);
-          if (resultError === outcome.resultError) throw error;
-          outcome = { resultError };
-        } else if (isRetryable(error)) await backoff.wait(error, job.ended);
+        } else if (smaller !== null) outcome = smaller;
+        else if (isRetryable(error)) await backoff.wait(error, job.ended);
         else throw hasCode(error, "ABORTED") ? job.ended.reason : error;
         job.ended.throwIfAborted(); // Stops retrying once another worker might have the job.
       }

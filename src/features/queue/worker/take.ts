@@ -9,10 +9,23 @@ import { toContinuation } from "../repetition.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { type Caller, takeJob } from "./taker.ts";
 
-export const RETURNED_MS = 1_000;
-export const WAITS_FOR_COPY =
+const RETURNED_MS = 1_000;
+const WAITS_FOR_COPY =
   "waits, because its data is damaged on the disk of the leader. The leader asks the other members for their copies, " +
   "so start those that are down.";
+
+/** The part of a taken job that `prepareStart` needs. */
+export type UnstartedJob = Pick<
+  TakenJob<unknown>,
+  "id" | "schedule" | "dataProblem" | "damage" | "ended" | "releaseUnstarted"
+> & {
+  moveToDelayed(options: { readonly delayMs: number }): Promise<unknown>;
+  nack(options: {
+    readonly delayMs: number;
+    readonly reason: string;
+    readonly isUnrecoverable: boolean;
+  }): Promise<unknown>;
+};
 
 /** @throws ConclaveError `ABORTED`, `CLOSED` */
 export async function takeNext<T>(
@@ -24,39 +37,45 @@ export async function takeNext<T>(
   for (;;) {
     const job = await takeJob<T>(client, request, caller, signal);
     if (job.schedule === undefined && job.dataProblem === null && !job.isCancelled) return job.startTrace();
-    const problem = (await continueSchedule(client, request.queue, job)) ?? job.dataProblem;
-    if (isAborted(signal) || job.interruption !== null) {
-      await job.releaseUnstarted();
-      continue; // `takeJob` rejects if the call was aborted.
-    }
-    if (problem === null) return job.startTrace();
-    if (job.damage?.isLost === false) {
-      warnOfQueue(client.environment, "job-damaged", request.queue, `Job "${job.id}" ${WAITS_FOR_COPY}`);
-      await job.moveToDelayed({ delayMs: RETURNED_MS }).catch(() => {});
-      continue;
-    }
-    warnOfQueue(client.environment, "job-invalid", request.queue, `Job "${job.id}" can't start. ${problem}`);
-    // Unless the data is lost, gives the job back, because another client might be able to run it.
-    await job.nack({ delayMs: RETURNED_MS, reason: problem, isUnrecoverable: job.damage !== null }).catch(() => {});
+    // If the call was aborted, the next `takeJob` rejects.
+    const isWanted = (): boolean => !isAborted(signal) && job.interruption === null;
+    if (await prepareStart(client, request.queue, job, isWanted)) return job.startTrace();
   }
 }
 
-/**
- * If a schedule has added this job, computes the schedule's next time and sends it to the cluster. Releases the job if
- * the cluster answers that the job is skipped. Returns an error message if this has failed, and otherwise null.
- */
-async function continueSchedule(
+/** Continues the schedule of a job, and checks its data. Returns false if it has ended the attempt instead. */
+export async function prepareStart(
   client: QueueClientOptions,
   queue: string,
-  job: TakenJob<unknown>,
-): Promise<string | null> {
-  if (job.schedule === undefined) return null;
+  job: UnstartedJob,
+  isWanted: () => boolean,
+): Promise<boolean> {
+  let [isDue, problem] = [true, job.dataProblem];
   try {
-    const request = await toContinuation(queue, job.schedule);
-    const ask = () => client.machine().continueSchedule(request, { signal: job.ended });
-    if (!(await retryUntilAvailable(client.environment, ask, job.ended))) await job.release();
-    return null;
+    isDue = await continueSchedule(client, queue, job);
   } catch (error) {
-    return messageOf(error); // This computer might not know the time zone, or the job has expired.
+    problem = messageOf(error); // This host might not know the time zone, or the job has expired.
   }
+  if (!isDue || !isWanted()) await job.releaseUnstarted();
+  else if (problem === null) return true;
+  else if (job.damage?.isLost === false) {
+    warnOfQueue(client.environment, "job-damaged", queue, `Job "${job.id}" ${WAITS_FOR_COPY}`);
+    await job.moveToDelayed({ delayMs: RETURNED_MS }).catch(() => {});
+  } else {
+    warnOfQueue(client.environment, "job-invalid", queue, `Job "${job.id}" can't start. ${problem}`);
+    // Unless the data is lost, gives the job back, because another client might be able to run it.
+    await job.nack({ delayMs: RETURNED_MS, reason: problem, isUnrecoverable: job.damage !== null }).catch(() => {});
+  }
+  return false;
+}
+
+/**
+ * If a schedule has added this job, computes the schedule's next time and sends it to the cluster. Returns false if the
+ * cluster answers that the job is skipped.
+ */
+async function continueSchedule(client: QueueClientOptions, queue: string, job: UnstartedJob): Promise<boolean> {
+  if (job.schedule === undefined) return true;
+  const request = await toContinuation(queue, job.schedule);
+  const ask = () => client.machine().continueSchedule(request, { signal: job.ended });
+  return retryUntilAvailable(client.environment, ask, job.ended);
 }

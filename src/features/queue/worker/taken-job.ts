@@ -35,7 +35,8 @@ import {
   type TakeOptions,
 } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
-import { Failures, type Thrown, toBriefReason, toReason, toThrown } from "./failures.ts";
+import { sendFailure } from "./endings.ts";
+import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { type Delivery, Hold } from "./hold.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
@@ -110,7 +111,7 @@ export class TakenJob<T> implements Job<T> {
     this.damage = isDamagedPayload(data) ? data : null;
     this.createdAt = assigned.createdAt;
     this.attempt = assigned.attempt;
-    this.maxAttempts = getAllowedAttempts(assigned.attempts, request.maxAttempts);
+    this.maxAttempts = getAllowedAttempts(assigned.attempts, request);
     this.fencingToken = token;
     this.schedule = assigned.schedule;
     this.canRepeat = request.maxAttempts !== 1;
@@ -518,10 +519,8 @@ export class TakenJob<T> implements Job<T> {
     const failure = { delayMs: toDuration(delayMs), isUnrecoverable, lacksRoom, cause };
     let state: JobState | null = null;
     try {
-      state = await this.#send((report, isBrief) => {
-        const text = isBrief ? { reason: toBriefReason(reason) } : { reason: toReason(reason), stack };
-        return this.#client.machine().nack({ ...report, ...failure, ...text }, options);
-      }, true);
+      const report = { ...this.#hold.job, progress: this.#progress?.unstored, reason: toReason(reason), stack };
+      state = await sendFailure(this.#client, { ...report, ...failure }, options);
       return state;
     } finally {
       this.#span?.end(state === null ? "lost" : state === "failed" ? "failed" : "attempt-failed", thrown.error, reason);
@@ -530,18 +529,16 @@ export class TakenJob<T> implements Job<T> {
 
   /**
    * Sends the command that ends the attempt, together with the latest progress. If the cluster has no memory for it,
-   * sends the command again without the progress, and with `isBrief` set.
-   *
-   * @param hasBriefForm true if `isBrief` makes the command smaller
+   * sends the command again without the progress.
    */
-  async #send<R>(send: (report: Report, isBrief: boolean) => Promise<R>, hasBriefForm = false): Promise<R> {
+  async #send<R>(send: (report: Report) => Promise<R>): Promise<R> {
     const { job } = this.#hold;
     const progress = this.#progress?.unstored;
     try {
-      return await translateRejections(send(progress ? { ...job, progress } : { ...job }, false));
+      return await translateRejections(send(progress ? { ...job, progress } : { ...job }));
     } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED") || (progress === undefined && !hasBriefForm)) throw error;
-      return translateRejections(send({ ...job }, true));
+      if (!hasCode(error, "QUOTA_EXCEEDED") || progress === undefined) throw error;
+      return translateRejections(send({ ...job }));
     }
   }
 

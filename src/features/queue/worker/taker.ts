@@ -8,27 +8,20 @@
  */
 
 import { abortedError, closedError } from "../../../client/errors.ts";
-import { ConclaveError, hasCode, QUOTA_REMEDY } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import { joinNames } from "../../shared/checks.ts";
-import { translateRejections } from "../../shared/rejections.ts";
 import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeAnswer } from "../machine/take.ts";
-import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions, takerOf } from "../records.ts";
+import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions } from "../records.ts";
+import { TakeRequests } from "./take-requests.ts";
 import { TakenJob } from "./taken-job.ts";
 
 /** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
 const CONFIRMATION_SHARE = 0.8;
-
-const LAST_ATTEMPT =
-  "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
-export const NO_MEMORY =
-  "A worker gets no job, because the memory quota is used up. Jobs that `removeOnComplete` or `removeOnFail` keeps " +
-  `count toward the quota, and \`queue.drain({ states: ["completed", "failed"] })\` removes them. ${QUOTA_REMEDY}`;
 
 /**
  * Returns true if the taker should ask for no other job while this job runs. That is the case for the final attempt of
@@ -67,7 +60,10 @@ export function takeJob<T>(
   signal?: AbortSignal,
 ): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
-  const key = joinNames(options.queue, `${options.visibilityTimeoutMs} ${options.maxAttempts}`);
+  const key = joinNames(
+    options.queue,
+    `${options.visibilityTimeoutMs} ${options.maxAttempts} ${options.defaultAttempts}`,
+  );
   const taker = client.openJobs.takers.get(key) ?? new Taker(client, options, key, caller);
   return taker.add(caller.pusher, signal) as Promise<TakenJob<T>>;
 }
@@ -77,15 +73,10 @@ class Taker {
   readonly #options: Options;
   readonly #key: string;
   readonly #caller: Caller;
-  /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
-  readonly #id: string;
+  readonly #requests: TakeRequests;
   /** The calls of `take` that have no job yet, the oldest first. */
   readonly #calls = new Set<Call>();
   readonly #ended = new AbortController();
-  /** The number of jobs that this taker has delivered or given back. It is also the number of its next job. */
-  #received = 0;
-  /** The number of jobs that the cluster might have assigned to this taker, and that no call has got yet. */
-  #unanswered = 0;
   /** True if the queue probably has no job for this taker, so that a request would waste a log entry. */
   #mustWait: boolean;
 
@@ -95,7 +86,7 @@ class Taker {
     this.#key = key;
     this.#caller = caller;
     this.#mustWait = caller.isDrained;
-    this.#id = client.environment.random.id();
+    this.#requests = new TakeRequests(client, options.queue);
     client.openJobs.holders.add(this);
     this.#setOpen(true);
     runSoon(() => void this.#run());
@@ -120,7 +111,7 @@ class Taker {
     if (!this.#leave()) return;
     this.#ended.abort(error);
     for (const call of this.#calls) this.#remove(call).reject(error);
-    void this.#returnUnanswered();
+    void this.#requests.returnUnanswered();
   }
 
   #abort(call: Call, signal: AbortSignal): void {
@@ -149,13 +140,13 @@ class Taker {
       signal.throwIfAborted();
       this.#setOpen(false);
       const askedMs = environment.clock.nowMs();
-      const { jobs, hasMore, revision } = await this.#ask(Math.min(this.#calls.size, share));
+      const answer = await this.#requests.ask(Math.min(this.#calls.size, share), this.#options, { signal });
       signal.throwIfAborted();
-      this.#unanswered = jobs.length;
+      const { jobs, hasMore, revision } = answer;
       const answeredMs = environment.clock.nowMs();
       const isLate = answeredMs - askedMs >= visibilityTimeoutMs / 2;
       const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
-      if (mustConfirm && !(await this.#confirm(jobs, revision))) continue;
+      if (mustConfirm && !(await this.#confirm(answer))) continue;
       const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs, revision);
       this.#mustWait = !hasMore || jobs.length >= share;
       if (!this.#mustWait || this.#calls.size > 0) this.#caller.isDrained = this.#mustWait;
@@ -167,96 +158,46 @@ class Taker {
     }
   }
 
-  /** Waits for a notification, and returns the most jobs to ask for. Another taker might still get them first. */
   #wait(): Promise<number> {
     const count = this.#caller.maxCalls; // Further calls can join during the wait.
     this.#mustWait = false;
     this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
-    return this.#client.waits.wait({ queue: this.#options.queue, taker: this.#id, count }, this.#ended.signal);
+    return this.#requests.wait(count, this.#ended.signal);
   }
 
   /**
    * Confirms the start of jobs by extending them, see `needsConfirmation`. If that does not succeed in time, gives the
    * jobs back, and returns false. A cancelled job is delivered with its signal aborted, and `takeNext` gives it back.
    */
-  async #confirm(jobs: readonly AssignedJob[], revision: number): Promise<boolean> {
-    const { environment, machine, openJobs } = this.#client;
+  async #confirm(answer: TakeAnswer): Promise<boolean> {
+    const { environment, openJobs } = this.#client;
     const { queue, visibilityTimeoutMs } = this.#options;
     const options = { timeoutMs: visibilityTimeoutMs * CONFIRMATION_SHARE, signal: this.#ended.signal };
     const deadlineMs = environment.clock.nowMs() + options.timeoutMs;
-    const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
-      // Warns before the job starts, because no worker can report the failure if the job crashes this process too.
-      if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", queue, `Job "${id}" ${LAST_ATTEMPT}`);
-      return machine()
-        .extend({ ...this.#takerOf(this.#received + i), id, token }, options)
-        .then(
-          (answer) => {
-            if (answer === "cancelled") openJobs.cancellations.cancel(token, revision);
-            return answer !== "lost";
-          },
-          () => false,
-        );
-    });
-    const isConfirmed = (await Promise.all(extensions)).every(Boolean);
+    const outcomes = await this.#requests.confirm(answer, options);
+    for (const [i, { token }] of answer.jobs.entries()) {
+      if (outcomes[i] === "cancelled") openJobs.cancellations.cancel(token, answer.revision);
+    }
     this.#ended.signal.throwIfAborted();
-    if (isConfirmed && environment.clock.nowMs() <= deadlineMs) return true;
+    if (!outcomes.includes("lost") && environment.clock.nowMs() <= deadlineMs) return true;
     const text = `Jobs can't start, because the cluster's answers are too slow for a \`visibilityTimeoutMs\` of ${visibilityTimeoutMs}.`;
     warnOfQueue(environment, "worker-too-slow", queue, `${text} Raise it, or check the network and the event loop.`);
-    await this.#returnUnanswered(); // Gives faster clients a chance to take the jobs.
+    await this.#requests.returnUnanswered(); // Gives faster clients a chance to take the jobs.
     return false;
-  }
-
-  async #ask(wanted: number): Promise<TakeAnswer> {
-    const { machine } = this.#client;
-    const before = this.#unanswered;
-    const count = Math.max(wanted, before);
-    const request = { ...this.#options, taker: this.#id, first: this.#received, count };
-    this.#unanswered = count;
-    try {
-      return await translateRejections(machine().take(request, { signal: this.#ended.signal }));
-    } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-      this.#unanswered = before;
-      // Gives back the jobs that earlier requests might have got, because each later request would otherwise have to
-      // include them.
-      void this.#returnUnanswered();
-      if (count > 1) return this.#ask(1);
-      warnOfQueue(this.#client.environment, "worker-no-memory", this.#options.queue, NO_MEMORY);
-      // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.
-      throw new ConclaveError("BUSY", error.message, { cause: error });
-    }
   }
 
   #deliver(jobs: readonly AssignedJob[], requestedMs: number, revision: number): TakenJob<unknown>[] {
     const request = { ...this.#options, requestedMs, revision };
     const delivered: TakenJob<unknown>[] = [];
     for (const call of this.#calls) {
-      const job = jobs[jobs.length - this.#unanswered];
+      const job = jobs[delivered.length];
       if (job === undefined) break;
-      this.#unanswered--;
-      const taker = this.#takerOf(this.#received++);
-      const taken = new TakenJob(this.#client, taker, job, request, call.pusher);
+      const taken = new TakenJob(this.#client, this.#requests.receive(), job, request, call.pusher);
       delivered.push(taken);
       this.#remove(call).resolve(taken);
     }
-    void this.#returnUnanswered(); // Any remaining jobs were meant for calls that have been aborted.
+    void this.#requests.returnUnanswered(); // Any remaining jobs were meant for calls that have been aborted.
     return delivered;
-  }
-
-  /**
-   * Gives back the jobs that no call has got. The last job goes first, because each returns to the front of its group,
-   * and this keeps their order.
-   */
-  #returnUnanswered(): Promise<unknown> {
-    const length = this.#unanswered;
-    this.#received += length;
-    this.#unanswered = 0;
-    const takers = Array.from({ length }, (_, i) => this.#takerOf(this.#received - 1 - i));
-    return Promise.all(takers.map((taker) => this.#client.openJobs.leave(taker)));
-  }
-
-  #takerOf(number: number): OfTaker {
-    return { queue: this.#options.queue, taker: takerOf(this.#id, number) };
   }
 
   #remove(call: Call): Call {

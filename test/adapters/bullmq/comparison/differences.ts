@@ -204,10 +204,6 @@ const DELIBERATE: readonly Difference[] = [
       await redis.del(["limiter", ...DEDUPLICATION_IDS.map((id) => `de:${id}`)].map((key) => `bull:${queue}:${key}`));
     },
   },
-  // `rateLimit` also stops the workers that have no `limiter`. Redis ignores it for them.
-  {
-    avoids: ({ name, settings }) => name === "rateLimit" && settings.limiter === undefined,
-  },
   // The cluster ends a delay as soon as it is over. In Redis, a job stays delayed until a worker asks for one.
   {
     avoids: (situation) =>

@@ -8,9 +8,8 @@
 import { readQueries } from "../inspect.ts";
 import { seriesCommands, seriesQueries } from "../series.ts";
 import { add } from "./add.ts";
-import { claimCommands } from "./claim.ts";
 import { editCommands } from "./edit.ts";
 import { sweepCommands } from "./sweep.ts";
 
-export const primitiveCommands = { add, ...claimCommands, ...editCommands, ...sweepCommands, ...seriesCommands };
+export const primitiveCommands = { add, ...editCommands, ...sweepCommands, ...seriesCommands };
 export const primitiveQueries = { ...readQueries, ...seriesQueries };

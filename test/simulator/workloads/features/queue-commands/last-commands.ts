@@ -35,10 +35,17 @@ export async function runJobs(send: Send): Promise<string | null> {
 
 /** Returns false if no job can start. */
 async function runJob(send: Send, queue: string): Promise<boolean> {
-  const request = { queue, taker: TAKER, labels: [""], visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS };
-  const [job] = (await send("claim", request)).jobs;
+  const request = {
+    queue,
+    taker: TAKER,
+    first: 0,
+    count: 1,
+    maxAttempts: null,
+    visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS,
+  };
+  const [job] = (await send("take", request)).jobs;
   if (job === undefined) return false;
-  const attempt = { queue, id: job.id, serial: job.serial, taker: takerOf(TAKER, 0), token: job.taken?.token ?? 0 };
+  const attempt = { queue, id: job.id, serial: job.serial, taker: takerOf(TAKER, 0), token: job.token };
   if (await send("ack", attempt)) return true;
   if ((await send("waitForChildren", attempt)) === "aborted") {
     await send("nack", { ...attempt, delayMs: 0, isUnrecoverable: true });

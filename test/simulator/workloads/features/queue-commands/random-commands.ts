@@ -4,7 +4,6 @@
  */
 
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
-import type { Claimed } from "../../../../../src/features/queue/machine/primitives/claim.ts";
 import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
 import { JOB_STATES, type OfTakenJob, ON_FAILURE, takerOf } from "../../../../../src/features/queue/records.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
@@ -49,7 +48,7 @@ type Used = Exclude<keyof Commands, Unused>;
 /** The frequency of each command. The compiler demands an entry for each new command. */
 // biome-ignore format: a table
 const WEIGHTS: Readonly<Record<Used, number>> = {
-  push: 6, pushBulk: 1, add: 14, take: 6, claim: 10, leave: 1, extend: 1, progress: 1,
+  push: 6, pushBulk: 1, add: 14, take: 16, leave: 1, extend: 1, progress: 1,
   ack: 6, ackBulk: 2, nack: 10, moveToDelayed: 1, waitForChildren: 6,
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
   retry: 3, retryAll: 1, requeue: 4, cancel: 3, detach: 2, remove: 2, removeTree: 2, drain: 1, sweep: 3, obliterate: 1,
@@ -87,12 +86,15 @@ export class RandomCommands {
       const ids = (result as unknown[]).filter((id) => typeof id === "string");
       this.#added = [...this.#added, ...ids].slice(-RECENT);
     }
-    if (name === "take" || name === "claim") {
+    if (name === "take") {
       const { queue, taker } = args as ArgsOf<"take">;
-      const attempts = (result as TakeAnswer | Claimed).jobs.map((job, i) => {
-        const token = "token" in job ? job.token : (job.taken?.token ?? 0);
-        return { queue, id: job.id, serial: job.serial, taker: takerOf(taker, i), token };
-      });
+      const attempts = (result as TakeAnswer).jobs.map(({ id, serial, token }, i) => ({
+        queue,
+        id,
+        serial,
+        taker: takerOf(taker, i),
+        token,
+      }));
       this.#attempts = [...this.#attempts, ...attempts].slice(-RECENT);
     }
   }
@@ -126,12 +128,13 @@ class Arguments {
       push: () => ({ queue, ...BOUNDS, ...this.#newJob() }),
       pushBulk: () => ({ queue, ...BOUNDS, jobs: [this.#newJob(), this.#newJob()] }),
       add: () => ({ queue, jobs: this.#list(prng.pick([1, 1, 4]), () => this.#entries()).flat() }),
-      take: () => ({ ...taker(), ...timeout, maxAttempts: 1 + prng.below(2) }),
-      claim: () => ({
+      take: () => ({
         ...taker(),
         ...timeout,
-        labels: this.#list(2, () => "label"),
-        ...this.#some({ rateLimit: RATE_LIMIT }),
+        first: 0,
+        count: 1 + prng.below(2),
+        maxAttempts: prng.pick([1, 2, null, null, null]),
+        ...this.#some({ labels: ["label", "label"], needsRecords: true, throttle: RATE_LIMIT }),
       }),
       leave: () => (({ queue, taker }) => ({ queue, taker }))(this.#attempt()),
       extend: () => this.#attempt(),

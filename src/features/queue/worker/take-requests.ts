@@ -1,0 +1,100 @@
+/** Sends the commands with which one taker gets its jobs. Conclave's workers and those of BullMQ both use it. */
+
+import type { CallOptions } from "../../../client/options.ts";
+import { ConclaveError, hasCode, QUOTA_REMEDY } from "../../../platform/errors.ts";
+import { translateRejections } from "../../shared/rejections.ts";
+import { type QueueClientOptions, warnOfQueue } from "../context.ts";
+import type { TakeAnswer, TakeRequest } from "../machine/take.ts";
+import { type OfTaker, takerOf } from "../records.ts";
+
+const LAST_ATTEMPT =
+  "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
+const NO_MEMORY =
+  "A worker gets no job, because the memory quota is used up. Jobs that `removeOnComplete` or `removeOnFail` keeps " +
+  `count toward the quota, and \`queue.drain({ states: ["completed", "failed"] })\` removes them. ${QUOTA_REMEDY}`;
+
+type Terms = Omit<TakeRequest, "queue" | "taker" | "first" | "count">;
+
+export class TakeRequests {
+  /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
+  readonly id: string;
+  readonly #client: QueueClientOptions;
+  readonly #queue: string;
+  /** The number of jobs that this taker has delivered or given back. It is also the number of its next job. */
+  #received = 0;
+  /** The number of jobs that the cluster might have assigned to this taker, and that no call has got yet. */
+  #unanswered = 0;
+
+  constructor(client: QueueClientOptions, queue: string) {
+    this.id = client.environment.random.id();
+    this.#client = client;
+    this.#queue = queue;
+  }
+
+  /** Waits for a notification, and returns the most jobs to ask for. Another taker might still get them first. */
+  wait(count: number, signal: AbortSignal): Promise<number> {
+    return this.#client.waits.wait({ queue: this.#queue, taker: this.id, count }, signal);
+  }
+
+  /**
+   * Asks for jobs once. It is safe to repeat. Afterwards, call `receive` for each job that is used, and then
+   * `returnUnanswered`.
+   *
+   * @throws ConclaveError `BUSY` if no job can start because of the quota; the errors of a command
+   */
+  async ask(wanted: number, terms: Terms, options: CallOptions = {}): Promise<TakeAnswer> {
+    const before = this.#unanswered;
+    const count = Math.max(wanted, before);
+    const request = { ...terms, queue: this.#queue, taker: this.id, first: this.#received, count };
+    this.#unanswered = count;
+    try {
+      const answer = await translateRejections(this.#client.machine().take(request, options));
+      this.#unanswered = answer.jobs.length;
+      return answer;
+    } catch (error) {
+      if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
+      this.#unanswered = before;
+      // Gives back the jobs that earlier requests might have got, because each later request would otherwise have to
+      // include them.
+      void this.returnUnanswered();
+      if (count > 1) return this.ask(1, terms, options); // One job at a time can start beyond the quota.
+      warnOfQueue(this.#client.environment, "worker-no-memory", this.#queue, NO_MEMORY);
+      // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.
+      throw new ConclaveError("BUSY", error.message, { cause: error });
+    }
+  }
+
+  /** Confirms the start of jobs by extending them, see `needsConfirmation`. A job without an answer counts as lost. */
+  confirm({ jobs }: TakeAnswer, options: CallOptions = {}): Promise<("extended" | "cancelled" | "lost")[]> {
+    const { environment, machine } = this.#client;
+    const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
+      // Warns before the job starts, because no worker can report the failure if the job crashes this process too.
+      if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", this.#queue, `Job "${id}" ${LAST_ATTEMPT}`);
+      const extending = machine().extend({ ...this.#takerOf(this.#received + i), id, token }, options);
+      return extending.catch(() => "lost" as const);
+    });
+    return Promise.all(extensions);
+  }
+
+  /** Hands the next job of the answer to the caller, which has to end its attempt. Returns the taker of that job. */
+  receive(): OfTaker {
+    this.#unanswered--;
+    return this.#takerOf(this.#received++);
+  }
+
+  /**
+   * Gives back the jobs that no call has got. The last job goes first, because each returns to the front of its group,
+   * and this keeps their order.
+   */
+  returnUnanswered(): Promise<unknown> {
+    const length = this.#unanswered;
+    this.#received += length;
+    this.#unanswered = 0;
+    const takers = Array.from({ length }, (_, i) => this.#takerOf(this.#received - 1 - i));
+    return Promise.all(takers.map((taker) => this.#client.openJobs.leave(taker)));
+  }
+
+  #takerOf(number: number): OfTaker {
+    return { queue: this.#queue, taker: takerOf(this.id, number) };
+  }
+}
