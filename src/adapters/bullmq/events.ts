@@ -1,9 +1,9 @@
 /** Turns the changes of a queue into the entries of BullMQ's stream of events. An entry's id is `revision-index`. */
 
-import type { Emission } from "../../client/machine-client.ts";
 import { decodeJson, resultNotStored } from "../../features/queue/data.ts";
-import type { Notice, QueueChange, Transition, TransitionDetails } from "../../features/queue/transitions.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { type FeedItem, followEvents, readRevision } from "../../features/queue/feed.ts";
+import type { Notice, Transition } from "../../features/queue/transitions.ts";
+import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { QueueLink } from "./connection.ts";
 
 /** An event as a flat list of the names and values of its fields. */
@@ -16,14 +16,34 @@ function event(name: string, values: Readonly<Record<string, unknown>> = {}): Fi
   return fields;
 }
 
-/** Returns JSON even for a value that is invalid, because BullMQ's listener would stop at an error. */
-function toJson(value: TransitionDetails["value"]): string {
+type OnError = (error: Error) => void;
+
+/** Returns the result or the progress of a transition as JSON. @throws ConclaveError if the transition lacks it */
+function toJson([type, id, , , , , , { value, isLarge, resultError } = {}]: Transition): string {
+  if (resultError !== undefined) throw resultNotStored(id, resultError);
+  if (isLarge) {
+    const remedy = "Remove jobs later, or return at most 1 KiB, which the event itself stores.";
+    throw new ConclaveError("JOB_NOT_FOUND", `Job "${id}" was removed before QueueEvents read its result. ${remedy}`);
+  }
+  const name = `${type === "completed" ? "result" : "progress"} of job "${id}"`;
   try {
-    const json = decodeJson("value", value) ?? "null";
-    JSON.parse(json);
+    const json = decodeJson(name, value) ?? "null";
+    JSON.parse(json); // Invalid JSON would stop BullMQ's listener.
     return json;
-  } catch {
-    return "null";
+  } catch (cause) {
+    if (cause instanceof ConclaveError) throw cause;
+    const problem = `The ${name} is not JSON, which BullMQ needs: ${messageOf(cause)}.`;
+    throw new ConclaveError("BAD_MESSAGE", `${problem} Let the job report a value that JSON can express.`, { cause });
+  }
+}
+
+/** Returns the field with the value of an event. A missing value is null, and `valueError` then says why. */
+function toValue(field: string, transition: Transition, onError: OnError): Record<string, string> {
+  try {
+    return { [field]: toJson(transition) };
+  } catch (error) {
+    onError(error as Error);
+    return { [field]: "null", valueError: messageOf(error) };
   }
 }
 
@@ -33,15 +53,15 @@ function toPlacement([, jobId, , , from, to, , details]: Transition): Fields[] {
   return to !== null && to !== from ? [event(to, { jobId, prev: from ?? undefined })] : [];
 }
 
-function toEvents(transition: Transition, details: TransitionDetails): Fields[] {
-  const [type, jobId, , name, prev, , attempt] = transition;
+function toEvents(transition: Transition, onError: OnError): Fields[] {
+  const [type, jobId, , name, prev, , attempt, details = {}] = transition;
   switch (type) {
     case "added":
       return [event("added", { jobId, name }), ...toPlacement(transition)];
     case "progress":
-      return [event("progress", { jobId, data: toJson(details.value) })];
+      return [event("progress", { jobId, ...toValue("data", transition, onError) })];
     case "completed":
-      return [event("completed", { jobId, returnvalue: toJson(details.value), prev })];
+      return [event("completed", { jobId, ...toValue("returnvalue", transition, onError), prev })];
     case "failed": {
       const attemptsMade = attempt - (details.stalls ?? 0);
       const exhausted = details.hasAttemptsLeft ? [] : [event("retries-exhausted", { jobId, attemptsMade })];
@@ -92,7 +112,7 @@ const MISSED =
 
 export class EventStream {
   readonly #link: QueueLink;
-  readonly #onError: (error: Error) => void;
+  readonly #onError: OnError;
   readonly #ended = new AbortController();
   /** The revision of the latest change when the stream was opened. */
   readonly opened: Promise<number>;
@@ -101,7 +121,7 @@ export class EventStream {
   /**
    * The calls that this client makes for the queue from now on wait for `opened`, so that the stream has their events.
    */
-  constructor(link: QueueLink, onError: (error: Error) => void) {
+  constructor(link: QueueLink, onError: OnError) {
     this.#link = link;
     this.#onError = onError;
     this.opened = link
@@ -131,8 +151,7 @@ export class EventStream {
   }
 
   #readRevision(): Promise<number> {
-    const { signal } = this.#ended;
-    return this.#link.insist((machine) => machine.revision({ queue: this.#link.queue }, { signal }), signal);
+    return readRevision(this.#link.queues, this.#link.queue, this.#ended.signal);
   }
 
   async *#follow(afterId: string): AsyncGenerator<StreamEntry[], void> {
@@ -144,46 +163,22 @@ export class EventStream {
       const problem = `The \`lastEventId\` "${afterId}" is not from this cluster. QueueEvents begins with the next event.`;
       this.#onError(new ConclaveError("INVALID_ARGUMENT", problem));
     }
-    for (let fromRevision = after <= latest ? Math.max(1, after) : latest + 1, wantsOldest = after === 0; ; ) {
-      try {
-        for await (const emission of queues.machine().changes({ topic: queue, fromRevision, signal })) {
-          const entries = await this.#toEntries(emission);
-          wantsOldest = false;
-          yield emission.revision === after ? entries.slice(afterIndex + 1) : entries;
-        }
-        return;
-      } catch (error) {
-        if (!hasCode(error, "COMPACTED")) throw error;
-        const { firstRevision } = error.details;
-        if (!wantsOldest) this.#onError(new ConclaveError("COMPACTED", MISSED, { cause: error }));
-        // In a busy cluster, the oldest change is gone before it is read, so only a listener that asks for it gets it.
-        fromRevision =
-          wantsOldest && typeof firstRevision === "number" ? firstRevision : (await this.#readRevision()) + 1;
-        wantsOldest = false;
-      }
+    // Reads the change of the last event again, because it can have further events.
+    const afterRevision = after === 0 ? "oldest" : after <= latest ? after - 1 : latest;
+    for await (const item of followEvents(queues, { queue, afterRevision, signal })) {
+      signal.throwIfAborted();
+      const entries = this.#toEntries(item);
+      yield item.revision === after ? entries.slice(afterIndex + 1) : entries;
     }
   }
 
-  async #toEntries({ revision, change }: Emission<QueueChange>): Promise<StreamEntry[]> {
+  #toEntries({ revision, change }: FeedItem): StreamEntry[] {
+    if (change.type === "gap") this.#onError(new ConclaveError("COMPACTED", MISSED));
     let events: Fields[] = change.type === "notice" ? toNoticeEvents(change.notice) : [];
     if (change.type === "transitions") {
-      const all = await Promise.all(change.transitions.map(async (one) => toEvents(one, await this.#readDetails(one))));
-      events = [...all.flat(), ...(change.isDrained ? [event("drained")] : [])];
+      events = change.transitions.flatMap((one) => toEvents(one, this.#onError));
+      if (change.isDrained) events.push(event("drained"));
     }
     return events.map((fields, i) => [`${revision}-${i}`, fields]);
-  }
-
-  /** Returns the details of a transition, with the value that was too large for it. */
-  async #readDetails([type, id, serial, , , , , details = {}]: Transition): Promise<TransitionDetails> {
-    if (details.resultError !== undefined) this.#onError(resultNotStored(id, details.resultError));
-    if (!details.isLarge) return details;
-    const { signal } = this.#ended;
-    const request = { queue: this.#link.queue, id, serial, isBrief: type === "completed" };
-    const { job } = await this.#link.insist((machine) => machine.job(request, { signal }), signal);
-    if (job === null)
-      this.#onError(
-        new ConclaveError("JOB_NOT_FOUND", `Job "${id}" is no longer kept, so its event "${type}" has no value.`),
-      );
-    return { value: type === "completed" ? job?.result : job?.progress };
   }
 }

@@ -409,6 +409,30 @@ test("an event has a result that is too large for the cluster's changes", async 
   assert.is((await completed)[0].returnvalue.length, 5_000);
 });
 
+test("a late listener gets the own values of a job that was retried and replaced, and learns of a missing one", async () => {
+  await using system = await start();
+  const { queue, work, listen } = system;
+  const manual = work(null);
+  const run = async (letter: string): Promise<Job> => {
+    const job = await manual.getNextJob(letter);
+    await job.updateProgress(letter.repeat(65_000));
+    await job.moveToCompleted(letter.repeat(5_000), letter, false);
+    return job;
+  };
+  await queue.add("a", {}, { jobId: "same" });
+  await (await run("a")).retry("completed");
+  await (await run("b")).remove();
+  await queue.add("a", {}, { jobId: "same" });
+  await run("c");
+  const seen: unknown[] = [];
+  listen("0")
+    .on("error", (error) => seen.push((error as ConclaveError).code))
+    .on("progress", ({ data }) => seen.push(String(data)[0]))
+    .on("completed", (event) => seen.push("valueError" in event ? "missing" : event.returnvalue?.[0]));
+  await eventually("the events", () => seen.length >= 7);
+  assert.equal(seen, ["a", "a", "b", "JOB_NOT_FOUND", "missing", "c", "c"]);
+});
+
 test("what is not supported fails with an alternative", async () => {
   await using system = await start();
   const { queue } = system;

@@ -42,7 +42,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/caller/subscription.ts",
-        find: "    callListener(this.#listeners.onGap, undefined);\n",
+        find: "callListener(listeners.onGap, undefined)",
         replace: "",
       },
     ],
@@ -52,7 +52,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "Later events wait while the large result of an event is read.",
     ...FLOWS,
     caughtBy: ["job-events"],
-    edits: [{ file: "features/queue/caller/subscription.ts", find: " && this.#waiting === 0", replace: "" }],
+    edits: [{ file: "features/queue/feed.ts", find: "first === undefined && ", replace: "" }],
   },
   {
     name: "event-lacks-large-result",
@@ -61,9 +61,9 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["job-events"],
     edits: [
       {
-        file: "features/queue/caller/subscription.ts",
-        find: "details.isLarge ? this.#readValue",
-        replace: "false ? this.#readValue",
+        file: "features/queue/feed.ts",
+        find: "lacksResult(one) ? addResult",
+        replace: "false ? addResult",
       },
     ],
   },

@@ -4,15 +4,13 @@
  */
 
 import { abortedError } from "../../../client/errors.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
-import { hasCode } from "../../../platform/errors.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import { joinNames } from "../../shared/checks.ts";
-import type { queues } from "../machine/machine.ts";
+import { type FeedClient, type FeedRequest, followChanges } from "../feed.ts";
 import type { Transition } from "../transitions.ts";
 
-type Machine = () => ClientOf<typeof queues>;
+type Source = Pick<FeedRequest, "queue" | "topic">;
 
 /** The maximum number of queues with a watch of their own. All further queues share one watch of all queues. */
 const MAX_WATCHES = 16;
@@ -41,26 +39,27 @@ interface Listener {
   wake: (() => void) | null;
 }
 
-/** One run of a watch, from a revision until it misses changes, fails, or has no listeners left. */
+/** One run of a watch, from a revision until it fails, or has no listeners left. */
 interface Run {
-  readonly afterRevision: number;
+  /** The run has missed no change after this revision. */
+  afterRevision: number;
   readonly ended: AbortController;
   error?: unknown;
 }
 
 export class JobWatches {
-  readonly #machine: Machine;
+  readonly #client: FeedClient;
   /** By the name of the queue. Null stands for all queues. */
   readonly #watches = new Map<string | null, QueueWatch>();
 
-  constructor(machine: Machine) {
-    this.#machine = machine;
+  constructor(client: FeedClient) {
+    this.#client = client;
   }
 
   /** Starts to note the transitions of a job. Call this before reading the job, so that no change falls in between. */
   open(queue: string, id: string, isWanted: Listener["isWanted"]): JobWatch {
     const topic = this.#watches.has(queue) || this.#watches.size < MAX_WATCHES ? queue : null;
-    const watch = this.#watches.get(topic) ?? new QueueWatch(this.#machine, topic);
+    const watch = this.#watches.get(topic) ?? new QueueWatch(this.#client, { queue, topic });
     this.#watches.set(topic, watch);
     const [key, listener] = [joinNames(queue, id), { isWanted, seen: null, wake: null }];
     watch.add(key, listener);
@@ -72,15 +71,15 @@ export class JobWatches {
 }
 
 class QueueWatch {
-  readonly #machine: Machine;
-  readonly #topic: string | null;
+  readonly #client: FeedClient;
+  readonly #source: Source;
   /** By the joined names of queue and job. */
   readonly #listeners = new Map<string, Set<Listener>>();
   #run: Run | null = null;
 
-  constructor(machine: Machine, topic: string | null) {
-    this.#machine = machine;
-    this.#topic = topic;
+  constructor(client: FeedClient, source: Source) {
+    this.#client = client;
+    this.#source = source;
   }
 
   add(key: string, listener: Listener): void {
@@ -102,7 +101,7 @@ class QueueWatch {
       if (signal?.aborted) throw abortedError(signal);
       if (listener.seen !== null && listener.seen.revision > revision) return listener.seen.transition;
       if (run.error !== undefined) throw run.error;
-      if (run !== this.#run || run.afterRevision > revision) return null;
+      if (run.afterRevision > revision) return null;
       const removeListener = signal && onAbort(signal, () => listener.wake?.());
       await new Promise<void>((resolve) => {
         listener.wake = resolve;
@@ -117,17 +116,24 @@ class QueueWatch {
     this.#run = run;
     // The watch outlasts the call that has started it, so it must not keep that call's async context alive.
     withoutContext(() => this.#follow(run)).catch((error: unknown) => {
-      if (!hasCode(error, "COMPACTED")) run.error = error;
+      run.error = error;
       this.#run = null;
-      for (const listeners of this.#listeners.values()) for (const { wake } of listeners) wake?.();
+      this.#wakeAll();
     });
     return run;
   }
 
-  async #follow({ afterRevision, ended }: Run): Promise<void> {
-    const topic = this.#topic !== null && { topic: this.#topic };
-    const changes = this.#machine().changes({ ...topic, fromRevision: afterRevision + 1, signal: ended.signal });
-    for await (const { revision, change } of changes) {
+  #wakeAll(): void {
+    for (const listeners of this.#listeners.values()) for (const { wake } of listeners) wake?.();
+  }
+
+  async #follow(run: Run): Promise<void> {
+    const request = { ...this.#source, afterRevision: run.afterRevision, signal: run.ended.signal };
+    for await (const { revision, change } of followChanges(this.#client, request)) {
+      if (change.type === "gap") {
+        run.afterRevision = revision;
+        this.#wakeAll();
+      }
       if (change.type !== "transitions") continue;
       for (const transition of change.transitions) {
         for (const listener of this.#listeners.get(joinNames(change.queue, transition[1])) ?? []) {

@@ -9,6 +9,7 @@ import { Backoff, retryUntilAvailable } from "../../../platform/retry.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import { ShortLivedMap } from "../../../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../../../platform/runtime/environment.ts";
+import { followChanges } from "../feed.ts";
 import type { queues } from "../machine/machine.ts";
 import type { OfTakenJob } from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
@@ -105,20 +106,23 @@ export class Cancellations {
     const { signal } = watch.ended;
     this.#watch = watch;
     const backoff = new Backoff(this.#environment);
-    for (let hasGap = false; !signal.aborted; ) {
+    const client = { environment: this.#environment, machine: this.#machine };
+    while (!signal.aborted) {
       try {
-        if (hasGap) {
-          revision = await this.#machine().revision({ queue }, { signal });
-          [watch.afterRevision, hasGap] = [revision, false];
-          for (const hold of this.#holds.values()) this.#check(hold, signal);
-        }
-        for await (const next of this.#machine().changes({ topic: CANCEL_TOPIC, fromRevision: revision + 1, signal })) {
+        for await (const next of followChanges(client, {
+          queue,
+          topic: CANCEL_TOPIC,
+          afterRevision: revision,
+          signal,
+        })) {
           revision = next.revision;
           if (next.change.type === "cancel") this.cancel(next.change.token, revision);
+          if (next.change.type !== "gap") continue;
+          watch.afterRevision = revision;
+          for (const hold of this.#holds.values()) this.#check(hold, signal);
         }
       } catch (error) {
         if (signal.aborted || hasCode(error, "CLOSED")) return;
-        hasGap ||= hasCode(error, "COMPACTED");
         await backoff.wait(error, signal);
       }
     }
