@@ -28,7 +28,7 @@ import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";
 import { IS_WINDOWS, NO_SIGNALS } from "../support/platform.ts";
-import { suite } from "../support/suite.ts";
+import { afterTest, suite } from "../support/suite.ts";
 
 const test = suite("join: one host");
 
@@ -304,8 +304,37 @@ test("after a reload, the new singleton, worker and actor replace the old ones",
     await node.close();
   }
   assert.equal(await Promise.all(singletons), [undefined, undefined, undefined]);
+  assert.match(warnings.join(), 'The earlier worker of the queue "jobs" is stopped');
   await using next = await load(dataDir);
   assert.is.not(next.client, nodes[0]?.client);
+});
+
+test("in production, a second join replaces no singleton, worker or actor", async () => {
+  const before = process.env["NODE_ENV"] ?? "";
+  afterTest(() => Object.assign(process.env, { NODE_ENV: before }));
+  process.env["NODE_ENV"] = "production";
+  const dataDir = createFolder();
+  const signals: AbortSignal[] = [];
+  const working = new Set<number>();
+  const start = async (version: number): Promise<ClusterNode> => {
+    const define = (name: string) => defineActor({ name, state: () => ({}), methods: { version: () => version } });
+    const actors = [define("common"), define(`own${version}`)];
+    const node = await load(dataDir, { actors });
+    const { client } = node;
+    void client.runSingleton("mailer", ({ signal }) => {
+      signals.push(signal);
+      return once(signal, "abort");
+    });
+    client.queue("jobs").work(() => until(() => working.add(version).size === 2), { concurrency: 1 });
+    await until(() => signals.length > 0);
+    assert.equal(await Promise.all(actors.map((one) => client.actor(one, "a", LONG_TIMEOUT).version())), [1, version]);
+    return node;
+  };
+  await using first = await start(1);
+  await using _second = await start(2);
+  assert.not(signals[0]?.aborted);
+  await first.client.queue("jobs").pushBulk([{ data: 1 }, { data: 2 }]);
+  await until(() => working.size === 2);
 });
 
 test("closing the client closes the node, and the next join returns a new one", async () => {

@@ -3,6 +3,12 @@
 import type { Reloads } from "../../features/reloads.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { linkAbort } from "../../platform/runtime/async/abort.ts";
+import { readOptionalVariable } from "../../platform/runtime/process/permissions.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
+
+const REPLACED =
+  'is stopped, because a second call of `join` counts as a hot reload. Set NODE_ENV to "production" to keep it ' +
+  'running, or to "development" to hide this warning.';
 
 interface Work {
   readonly name: string;
@@ -15,7 +21,7 @@ export class RunningWork implements Reloads {
   /** The number of calls of `join`. */
   #load = 0;
 
-  /** Marks all running work as replaceable. Each call of `join` calls this. */
+  /** Marks all running work as replaceable. Each call of `join` calls this, except in production. */
   startLoad(): void {
     this.#load++;
   }
@@ -27,7 +33,7 @@ export class RunningWork implements Reloads {
   ): Promise<T | undefined> {
     const ended = new AbortController();
     let isReplaced = false;
-    const remove = this.#add(`singleton ${name}`, () => {
+    const remove = this.#add(`singleton "${name}"`, () => {
       isReplaced = true;
       ended.abort(new ConclaveError("RELEASED", `A later call of runSingleton has replaced "${name}".`));
     });
@@ -43,7 +49,7 @@ export class RunningWork implements Reloads {
   }
 
   addWorker(queue: string, stop: () => void): () => void {
-    return this.#add(`worker ${queue}`, stop);
+    return this.#add(`worker of the queue "${queue}"`, stop);
   }
 
   /** Stops older work of this name, and registers the new work. Returns a function that removes the new work. */
@@ -51,7 +57,14 @@ export class RunningWork implements Reloads {
     const running = this.#running;
     const work = { name, load: this.#load, stop };
     if (work.load > 1) {
-      for (const old of running) if (old.name === name && old.load < work.load && running.delete(old)) old.stop();
+      for (const old of running) {
+        if (old.name !== name || old.load === work.load) continue;
+        running.delete(old);
+        old.stop();
+        // A program can run in production without NODE_ENV.
+        if (readOptionalVariable("NODE_ENV") !== "development")
+          warn("work-replaced", `The earlier ${name} ${REPLACED}`);
+      }
     }
     running.add(work);
     return () => void running.delete(work);
