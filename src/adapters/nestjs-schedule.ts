@@ -70,12 +70,15 @@ type AnyClass = new (...args: never) => object;
 interface NestModule {
   module: AnyClass;
   global: boolean;
-  providers: { provide: AnyClass; inject: AnyClass[]; useFactory: (jobs: NestRegistry) => Promise<object> }[];
-  exports: AnyClass[];
+  providers: { provide: symbol; inject: AnyClass[]; useFactory: (jobs: NestRegistry) => Promise<object> }[];
+  exports: symbol[];
 }
 
 /** NestJS identifies a module by its class. */
 class OneProcessModule {}
+
+/** The injection token. It is not a class, because the decorator can come from another copy of the package. */
+const SCHEDULER = Symbol.for("conclave.oneProcessModule");
 
 /**
  * Returns the module that `@InOneProcess` needs. Import it once, in the root module of the application.
@@ -105,8 +108,8 @@ export function oneProcessModule(options: OneProcessModuleOptions): NestModule {
         'share their jobs. Add the option `application`, such as "shop", with the same name in all its processes.',
     );
   };
-  const provider = { provide: OneProcessScheduler, inject: [registry], useFactory };
-  return { module: OneProcessModule, global: true, providers: [provider], exports: [OneProcessScheduler] };
+  const provider = { provide: SCHEDULER, inject: [registry], useFactory };
+  return { module: OneProcessModule, global: true, providers: [provider], exports: [SCHEDULER] };
 }
 
 type Method = (run: ScheduledRun) => unknown;
@@ -201,7 +204,7 @@ export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator =
     Object.defineProperty(prototype, schedulerKey, { set: setScheduler });
     const injected = (metadata.getMetadata(INJECTED, prototype.constructor) ?? []) as readonly { key: string }[];
     const others = injected.filter((property) => property.key !== schedulerKey);
-    const property = { key: schedulerKey, type: OneProcessScheduler };
+    const property = { key: schedulerKey, type: SCHEDULER };
     metadata.defineMetadata(INJECTED, [...others, property], prototype.constructor);
   };
 };
