@@ -4,20 +4,24 @@
  *
  * ```ts
  * import { setDefaultBackendFactory } from "bullmq";
+ * import { join } from "conclave";
  * import { createBackend } from "conclave/adapters/bullmq";
  *
- * setDefaultBackendFactory(createBackend(client));
+ * setDefaultBackendFactory(createBackend(() => join()));
  * ```
  *
  * The backend is one class in layers, each in a file of the folder `bullmq`: `connection.ts`, `getters.ts`,
  * `producer.ts`, `schedulers.ts`, and `backend.ts` for workers and events. `translate.ts` converts jobs and names.
+ * `deferred.ts` holds calls back until the client is there.
  */
 
 import type { BackendFactory, RedisQueueBackend } from "bullmq";
 import type { Client } from "../features/client.ts";
-import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
+import { bindContext } from "../platform/runtime/async/async-context.ts";
 import { Backend } from "./bullmq/backend.ts";
+import { DeferredBackend } from "./bullmq/deferred.ts";
+import { checkClient, SharedClient } from "./bullmq/shared-client.ts";
 
 /** The options of `createBackend`. */
 export interface BackendOptions {
@@ -31,8 +35,12 @@ export interface BackendOptions {
 /**
  * Returns a backend factory for `setDefaultBackendFactory`, or for the last argument of BullMQ's constructors.
  *
- * All of BullMQ's objects share the client, and do not use their option `connection`. Closing them leaves the client
- * open. A queue has its BullMQ name in Conclave, or `prefix:name` if its prefix is not the default.
+ * All of BullMQ's objects share the client, and do not use their option `connection`. A queue has its BullMQ name in
+ * Conclave, or `prefix:name` if its prefix is not the default.
+ *
+ * @param source a function that calls `join`, `connect` or `testCluster`. The backend calls it for the first of
+ * BullMQ's objects, and closes its result after the last. If the function fails, the waiting calls get its error, and
+ * the next call tries again. You can also pass a client, or a promise of a client, which the backend never closes
  *
  * @example
  * ```ts
@@ -44,24 +52,28 @@ export interface BackendOptions {
  * await mails.close();
  * ```
  *
- * @throws ConclaveError `NOT_SUPPORTED` for a client of etcd, which has no queues; `INVALID_ARGUMENT`
+ * @throws ConclaveError `NOT_SUPPORTED` for a client of etcd, which has no queues; `INVALID_ARGUMENT`, `CLOSED`
  */
-export function createBackend(client: Client, options: BackendOptions = {}): BackendFactory<RedisQueueBackend> {
+export function createBackend(
+  source: (() => Promise<Client | { readonly client: Client; close(): Promise<void> }>) | Client | Promise<Client>,
+  options: BackendOptions = {},
+): BackendFactory<RedisQueueBackend> {
   checkOptions("createBackend", options, { fakeTimers: "boolean?" });
   const { fakeTimers = false } = options;
-  if (typeof client?.lock !== "function") {
-    throw invalidArgument(
-      "createBackend needs a client: pass `(await join()).client`, or the result of `await connect()`.",
-    );
-  }
-  if (client.queueContext === undefined) {
-    throw new ConclaveError(
-      "NOT_SUPPORTED",
-      "A client of etcd has no queues. Use `join`, or `connect` to Conclave's nodes.",
-    );
-  }
-  const factory: BackendFactory = (name, ofObject, role = {}) =>
-    new Backend(client, name, { ...ofObject, fakeTimers }, role.withBlockingConnection === true);
+  const client = toClient(source);
+  const factory: BackendFactory = (name, ofObject, { withBlockingConnection: isWorker = false, blocking } = {}) => {
+    const all = { ...ofObject, fakeTimers };
+    if (!(client instanceof SharedClient)) return new Backend(client, name, all, isWorker);
+    const role = isWorker ? "worker" : blocking ? "listener" : "producer";
+    return new DeferredBackend(client, name, all, role) as unknown as Backend;
+  };
   // `Queue` and `Worker<Data>` default to the type of Redis's backend, and would not compile with any other type.
   return factory as BackendFactory<RedisQueueBackend>;
+}
+
+function toClient(source: Parameters<typeof createBackend>[0]): Client | SharedClient {
+  if (typeof source === "function") return new SharedClient(bindContext(source));
+  if ("then" in Object(source)) return new SharedClient(async () => ({ client: await source, close: async () => {} }));
+  checkClient(source as Client);
+  return source as Client;
 }

@@ -205,6 +205,8 @@ const OTHER_CALLBACKS = [
   /^(join|connect|Client|TestCluster\.(connect|restart)|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
   // These share `ScheduledJob` with `runInOneProcess`, call their callback from a promise of the caller, or never call it.
   /^(oneProcessModule|InOneProcess|Store\.\w+|KeyvStore\.on|bootstrap|saveBackup)\(/,
+  // See test/adapters/bullmq/setup.test.ts.
+  /^createBackend\(/,
   // The program implements these interfaces.
   /^(Clock|Network|TraceContexts|StateMachine|PostgresPool|CronerJob|OpenTelemetryApi)\./,
 ];

@@ -92,15 +92,6 @@ const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => s
 
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
   "src/guides/how-to/run-a-singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
-  "src/guides/how-to/replace-bullmq.md": [
-    {
-      begin: "// conclave.mjs",
-      after: 'await import("./main.cjs");',
-      before: `import { writeFileSync } from "node:fs";
-        writeFileSync("main.cjs", 'new (require("bullmq").Queue)("a").add("b").then(({ id }) => console.log("job", id));');`,
-      check: (_url, running) => running.text(/^job 1$/m),
-    },
-  ],
   "src/guides/how-to/replace-pg-boss.md": [
     { begin: "// reports.mjs", check: (_url, running) => running.text(/^report for 7$/m) },
   ],
@@ -255,7 +246,7 @@ const SLOW_START =
   /^.*Calls wait for the node\. .* (?:is being started by this process|does not answer yet)\.\s+(?:\(Use `node .*\n)?/;
 
 /** The tests in test/deployments run the programs that begin with their file name. */
-const NAMED_FILE = /^\/\/ \S+\.(js|test\.mjs)\n/;
+const NAMED_FILE = /^\/\/ \S+\.(c?js|test\.mjs)\n/;
 
 const codeBlocksOf = (text: string, language: string): string[] =>
   [...text.matchAll(new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "gm"))].map(([, code = ""]) => code);
@@ -275,7 +266,6 @@ test("every JavaScript program in a guide is tested", () => {
     const isTested = (code: string, all: readonly string[]): boolean =>
       NAMED_FILE.test(code) ||
       ENDING_PROGRAM.test(code) ||
-      code.startsWith("// start.mjs") || // It has only imports.
       code.includes("createRedisBackend") || // See test/adapters/bullmq/switch.test.ts.
       all.some((other) => other.includes(`"./${/^\/\/ (\S+)\n/.exec(code)?.[1]}"`)) || // Another program loads it.
       (PROGRAMS[guide] ?? []).some(({ begin }) => code.startsWith(begin));

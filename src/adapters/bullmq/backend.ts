@@ -25,11 +25,12 @@ import { nameCallers } from "../../platform/caller.ts";
 import { mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
-import type { Machine, Options } from "./connection.ts";
+import type { Machine } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { EventStream } from "./events.ts";
 import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
 import { Getters } from "./getters.ts";
+import type { Options } from "./identity.ts";
 import { Producer } from "./producer.ts";
 import { Schedulers } from "./schedulers.ts";
 import { type Retention, toDelayMs, toFailure, toKeepJobs, toQueueName } from "./translate.ts";
@@ -57,7 +58,6 @@ const ERROR_PAUSE_MS = 1_000;
 const MAX_DATA_POINTS = 60;
 
 export class Backend extends Schedulers implements IQueueBackend {
-  readonly minimumBlockTimeout = 0.001;
   readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
   readonly #completions = new Completions(this.link.queues, this.queue, this.link.defer);
   readonly #held = new Map<string, Held>();
@@ -81,13 +81,8 @@ export class Backend extends Schedulers implements IQueueBackend {
     }
   }
 
-  /** In seconds. A wait that ends without a job costs nothing, so its length only matters to `getNextJob`. */
-  get maximumBlockTimeout(): number {
-    return this.options.drainDelay ?? 5;
-  }
-
-  forQueue(name: string, prefix = this.options.prefix): IQueueBackend {
-    return new Backend(this.conclave, name, { ...this.options, ...(prefix !== undefined && { prefix }) }, false);
+  forQueue(name: string, prefix?: string): IQueueBackend {
+    return new Backend(this.conclave, name, this.optionsWith(prefix), false);
   }
 
   async disconnect(): Promise<void> {

@@ -1,7 +1,5 @@
-/** The first layer of the backend: the names of its queue, its life cycle, and its ways to call the cluster. */
+/** The first layer of the backend: its life cycle, and its ways to call the cluster. */
 
-import { EventEmitter } from "node:events";
-import type { QueueBaseOptions, WorkerOptions } from "bullmq";
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
 import { type QueueClientOptions, warnOfQueue } from "../../features/queue/context.ts";
@@ -9,17 +7,15 @@ import { isJobId } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { queues } from "../../features/queue/machine/machine.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
-import { encodeText } from "../../platform/codec/bytes.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
-import { encodeBase64 } from "../../platform/runtime/network/http.ts";
+import { claimDatabase, SHARES_JOBS } from "./databases.ts";
+import { Identity, type Options } from "./identity.ts";
 import { createRedisClient } from "./redis-client.ts";
-import { DEFAULT_PREFIX, toQueueName } from "./translate.ts";
+import { toQueueName } from "./translate.ts";
 
 export type Machine = ClientOf<typeof queues>;
-/** The options of an object of BullMQ, and those of `createBackend`. */
-export type Options = QueueBaseOptions & Partial<Omit<WorkerOptions, "connection">> & { readonly fakeTimers: boolean };
 
 /** `getJobs` asks for all its jobs at once. With 100,000 open queries, they and all other calls would time out. */
 const MAX_OPEN_READS = 64;
@@ -140,30 +136,25 @@ interface Appearance {
   readonly sinceMs: number;
 }
 
-export abstract class Connection extends EventEmitter {
-  readonly qualifiedName: string;
-  /** The keys in Redis. No job is addressed by a key here. */
-  readonly keys = {};
+export abstract class Connection extends Identity {
   closing: Promise<void> | undefined;
   protected readonly conclave: Client;
-  protected readonly options: Options;
   protected readonly isWorker: boolean;
   protected readonly link: QueueLink;
   /** The name of the queue in Conclave. */
   protected readonly queue: string;
   /** Resolves when other processes can list this worker or listener, or that has failed. */
   protected ready: Promise<unknown> = Promise.resolve();
-  readonly #name: string;
 
   constructor(client: Client, name: string, options: Options, isWorker: boolean) {
-    super();
+    super(name, options);
     this.isWorker = isWorker;
     this.conclave = client;
-    this.options = options;
-    this.#name = name;
-    this.qualifiedName = `${options.prefix ?? DEFAULT_PREFIX}:${name}`;
     this.queue = toQueueName(this.qualifiedName);
     this.link = new QueueLink(client.queueContext, this.queue);
+    if (name !== "" && !claimDatabase(client.queueContext, this.queue, options.connection)) {
+      this.link.warn("shares-jobs", SHARES_JOBS);
+    }
   }
 
   /** BullMQ's backend for Redis has its connection here. */
@@ -186,21 +177,6 @@ export abstract class Connection extends EventEmitter {
   }
 
   abstract disconnect(): Promise<void>;
-
-  toKey(type: string): string {
-    return `${this.qualifiedName}:${type}`;
-  }
-
-  parseNodeKey(key: string): { prefix: string; queueName: string; id: string } {
-    // The id of a scheduled job has colons too.
-    const [, prefix = "", queueName = "", id = ""] =
-      /^(.*):([^:]*):(repeat:.*:\d+)$/s.exec(key) ?? /^(.*):([^:]*):([^:]*)$/s.exec(key) ?? [];
-    return { prefix, queueName, id };
-  }
-
-  clientName(suffix = ""): string {
-    return `${this.options.prefix ?? DEFAULT_PREFIX}:${encodeBase64(encodeText(this.#name))}${suffix}`;
-  }
 
   /**
    * Lists this worker or listener for `getWorkers` and `getQueueEvents`, until it closes or its process dies. Resolves

@@ -438,7 +438,7 @@ test("what is not supported fails with an alternative", async () => {
   const { queue } = system;
   const reading = queue.getBackend().client.then((redis) => redis.get("key"));
   assert.equal([await codeOf(queue.trimEvents(10)), await codeOf(reading)], ["NOT_SUPPORTED", "NOT_SUPPORTED"]);
-  assert.throws(() => createBackend(Promise.resolve() as never), /needs a client/);
+  assert.throws(() => createBackend({} as never), /needs a client/);
 });
 
 test.slow("a sandboxed processor reports progress and logs, in a process and in a thread", async () => {

@@ -1,0 +1,166 @@
+/** Tests how the backend for BullMQ gets its client, and when it closes the client. */
+
+// @node-only
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import { once } from "node:events";
+import { type ConnectionOptions, FlowProducer, Queue, QueueEvents, Worker } from "bullmq";
+import { Redis } from "ioredis";
+import * as assert from "uvu/assert";
+import { createBackend } from "../../../src/adapters/bullmq.ts";
+import { type ClusterNode, ConclaveError, join } from "../../../src/index.ts";
+import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { codeOf } from "../../support/network.ts";
+import { afterTest, suite } from "../../support/suite.ts";
+import { freePort } from "../../support/systems.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
+
+const test = suite("BullMQ: the setup");
+
+const OPTIONS = { connection: {} };
+const closeAll = (...all: { close(): Promise<void> }[]) => Promise.all(all.map((one) => one.close()));
+const collectFailures = (): string[] => collectWarningsStartingWith("The backend for BullMQ can't start");
+
+/** `start` always joins with the same port and disk. `areOpen` has an item for each node that it has started. */
+async function prepare() {
+  const environment = { ...realEnvironment, disk: new MemoryDisk() };
+  const peers = { a: `ws://127.0.0.1:${await freePort()}` };
+  const nodes: ClusterNode[] = [];
+  afterTest(() => void closeAll(...nodes));
+  const start = async (): Promise<ClusterNode> => {
+    const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false });
+    nodes.push(node);
+    return node;
+  };
+  return { start, areOpen: () => nodes.map((node) => node.status().role !== "stopped") };
+}
+
+test("objects that are older than the node work, share the node, and the last one closes it", async () => {
+  const { start, areOpen } = await prepare();
+  const backend = createBackend(start);
+  const queue = new Queue("q", OPTIONS, backend);
+  const events = new QueueEvents("q", OPTIONS, backend);
+  const flows = new FlowProducer(OPTIONS, backend);
+  const worker = new Worker("q", async ({ name }) => name, OPTIONS, backend);
+  const [[added], first, second, { job }] = await Promise.all([
+    once(events, "added"),
+    queue.add("first", {}),
+    queue.add("second", {}),
+    flows.add({ queueName: "q", name: "parent", children: [{ queueName: "q", name: "child" }] }),
+  ]);
+  assert.equal([added.name, first.id, second.id], ["first", "1", "2"]);
+  assert.is(await job.waitUntilFinished(events), "parent");
+  await closeAll(worker, events, flows);
+  assert.equal(areOpen(), [true]);
+  await queue.disconnect();
+  assert.equal(areOpen(), [false]);
+});
+
+test("calls before close get their answers, and only a new queue joins again", async () => {
+  const { start, areOpen } = await prepare();
+  const backend = createBackend(start);
+  const first = new Queue("q", OPTIONS, backend);
+  await Promise.all([first.add("a", {}), first.close()]);
+  assert.is(await codeOf(first.add("b", {})), "CLOSED");
+  const second = new Queue("q", OPTIONS, backend);
+  assert.equal(await Promise.all([second.count(), second.close()]), [1, undefined]);
+  assert.equal(areOpen(), [false, false]);
+});
+
+test("a queue that is created while the node closes waits for the port of that node", async () => {
+  const { start, areOpen } = await prepare();
+  let next: Queue | undefined;
+  const warnings = collectFailures();
+  const backend = createBackend(async () => {
+    const node = await start();
+    const close = async (): Promise<void> => {
+      next ??= new Queue("q", OPTIONS, backend);
+      await node.client.put("closing", "takes time");
+      await node.close();
+    };
+    return { client: node.client, close };
+  });
+  await new Queue("q", OPTIONS, backend).close();
+  await next?.add("a", {});
+  await next?.close();
+  assert.equal([areOpen(), warnings], [[false, false], []]);
+});
+
+test("objects that are closed at once leave no node, also if the join fails", async () => {
+  const { start, areOpen } = await prepare();
+  collectFailures();
+  for (const backend of [createBackend(start), createBackend(() => Promise.reject(new Error("no disk")))]) {
+    const worker = new Worker("q", async () => {}, OPTIONS, backend).on("error", () => {});
+    const events = new QueueEvents("q", OPTIONS, backend).on("error", () => {});
+    await closeAll(worker, events, new Queue("q", OPTIONS, backend), new FlowProducer(OPTIONS, backend));
+  }
+  assert.equal(areOpen(), [false]);
+});
+
+test.slow(
+  "a failed join rejects the waiting calls, and workers and listeners continue after the next join",
+  async () => {
+    const { start } = await prepare();
+    const warnings = collectFailures();
+    let attempts = 0;
+    const backend = createBackend(() =>
+      ++attempts === 1 ? Promise.reject(new ConclaveError("DATABASE_UNREACHABLE", "It is down.")) : start(),
+    );
+    const queue = new Queue("q", OPTIONS, backend);
+    const events = new QueueEvents("q", OPTIONS, backend).on("error", () => {});
+    const worker = new Worker("q", async () => "done", OPTIONS, backend).on("error", () => {});
+    assert.is(await codeOf(queue.add("a", {})), "DATABASE_UNREACHABLE");
+    assert.match(warnings.join(), "It is down.");
+    const completed = new Promise((resolve) => events.on("completed", ({ returnvalue }) => resolve(returnvalue)));
+    await queue.add("b", {});
+    assert.equal([await completed, attempts], ["done", 2]);
+    await closeAll(worker, events, queue);
+  },
+);
+
+test("the backend closes a client that its function returns, and no other client", async () => {
+  const { client } = await (await prepare()).start();
+  collectFailures();
+  const add = (source: Parameters<typeof createBackend>[0]) => {
+    const queue = new Queue("q", OPTIONS, createBackend(source));
+    return queue.add("a", {}).finally(() => queue.close());
+  };
+  for (const source of [client, Promise.resolve(client), async () => client]) await add(source);
+  assert.match(await add(async () => client).then(String, String), "calls `join` each time");
+  assert.is(await codeOf(add(async () => undefined as never)), "INVALID_ARGUMENT");
+});
+
+test("the function does not run in the context of the request that creates the first queue", async () => {
+  const { start } = await prepare();
+  const tenant = new AsyncLocalStorage<string>();
+  let seen: unknown;
+  const backend = tenant.run("setup", createBackend, () => {
+    seen = tenant.getStore();
+    return start();
+  });
+  await tenant.run("request", () => new Queue("q", OPTIONS, backend).close());
+  assert.is(seen, "setup");
+});
+
+test("queues of one name cause a warning only if their connections name different databases", async () => {
+  const { client } = await (await prepare()).start();
+  const warnings = collectWarningsStartingWith('Queue "database');
+  const pairs: readonly [ConnectionOptions, ConnectionOptions, number][] = [
+    [{ db: 1 }, { db: 2 }, 1],
+    [{ host: "a" }, { host: "b", password: "hunter2" }, 1],
+    [{ url: "redis://:hunter2@a/1" }, { url: "redis://:hunter2@a/2" }, 1],
+    [{}, new Redis({ port: 6380, lazyConnect: true }), 1],
+    [{}, new Redis({ lazyConnect: true }), 0],
+    [{}, { host: "127.0.0.1", port: 6379, db: 0, maxRetriesPerRequest: null }, 0],
+    [{ url: "redis://ann:hunter2@a:1/2" }, { host: "a", port: 1, db: 2 }, 0],
+  ];
+  for (const [i, [first, second, count]] of pairs.entries()) {
+    const all = [{ connection: first }, { connection: second }, { connection: { db: 9 }, prefix: "database" }];
+    await closeAll(...all.map((options) => new Queue(`database${i}`, options, createBackend(client))));
+    assert.not.match(warnings.join(), "hunter2");
+    assert.is(warnings.splice(0).length, count, `pair ${i}`);
+  }
+});
+
+test.run();
