@@ -4,6 +4,7 @@
  */
 
 import type { JobJson, RateLimiterOptions } from "bullmq";
+import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { TakeAnswer } from "../../features/queue/machine/take.ts";
@@ -290,15 +291,15 @@ export class Fetcher {
    * with fake timers rely on that. Otherwise only the cluster ends delays, so a wrong clock can't start a job early.
    */
   async #endFakeDelays(): Promise<void> {
-    const due = {
-      queue: this.#link.queue,
-      state: "delayed",
-      dueUntil: programTimeMs(),
-      cursor: null,
-      limit: 1_000,
-    } as const;
+    const due = { queue: this.#link.queue, dueUntil: programTimeMs() };
     await this.#link.insist(async (machine) => {
-      if ((await machine.ids({ ...due, skip: 0 })).ids.length > 0) await machine.sweep({ ...due, action: "enqueue" });
+      const { ids } = await machine.ids({ ...due, state: "delayed", cursor: null, skip: 0, limit: 1 });
+      if (ids.length === 0) return;
+      await finishOperation(
+        machine,
+        due.queue,
+        await machine.sweep({ ...due, action: "promote", states: ["delayed"] }),
+      );
     });
   }
 }

@@ -2,9 +2,9 @@
 
 import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from "bullmq";
 import { isJobId, MAX_BULK_SIZE, MAX_LOG_LINES } from "../../features/queue/machine/arguments.ts";
-import type { DependencyView, JobRecordView } from "../../features/queue/machine/inspect.ts";
-import type { Selection } from "../../features/queue/machine/selection.ts";
-import { JOB_STATES } from "../../features/queue/records.ts";
+import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
+import { isNewestFirst, type Selection } from "../../features/queue/machine/selection.ts";
+import { type Child, JOB_STATES, kindOfChild } from "../../features/queue/records.ts";
 import { MAX_EVENT_VALUE_BYTES } from "../../features/queue/transitions.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
@@ -13,6 +13,7 @@ import { notSupported } from "./errors.ts";
 import { type GivenId, toJobJson, toJobKey, toRange, toReturnValue } from "./translate.ts";
 
 type Kind = Pick<Selection, "state" | "isPrioritized">;
+type ChildKind = keyof DependenciesOpts;
 type Dependencies = Awaited<ReturnType<IQueueBackend["getDependencies"]>>;
 
 /** Returns the jobs that one of BullMQ's types stands for. Null for `paused` and `repeat`, which have no jobs. */
@@ -26,13 +27,15 @@ export function toKind(type: string): Kind | null {
 const toState = ({ state, priority }: JobRecordView): JobState =>
   state === "waiting" && priority ? "prioritized" : state;
 
-/** BullMQ's four kinds of children. Null for a child that no longer belongs to its parent. */
-function kindOfChild({ outcome, isOptional, onFailure }: DependencyView): keyof DependenciesOpts | null {
-  if (outcome === undefined) return "unprocessed";
-  if (outcome.isDetached) return null;
-  if (outcome.state === "completed") return "processed";
-  return onFailure === "abort" || !isOptional ? "failed" : "ignored";
-}
+/** BullMQ's names for the kinds of children. */
+const CHILD_KINDS = {
+  pending: "unprocessed",
+  completed: "processed",
+  failed: "failed",
+  aborts: "failed",
+  ignored: "ignored",
+  detached: null,
+} as const;
 
 const DEFAULT_PAGE_SIZE = 20;
 const CURSORS = {
@@ -42,12 +45,12 @@ const CURSORS = {
   failed: "nextFailedCursor",
 } as const;
 
-const resultOf = ({ id, outcome }: DependencyView): string => toReturnValue(id, outcome?.result);
+const isOfKind = (child: Child, kind: ChildKind): boolean => CHILD_KINDS[kindOfChild(child)] === kind;
+const resultOf = ({ id, outcome }: Child): string => toReturnValue(id, outcome?.result);
 
-function toDependencies(kind: keyof DependenciesOpts, children: readonly DependencyView[]): Dependencies {
+function toDependencies(kind: ChildKind, children: readonly Child[]): Dependencies {
   if (kind === "unprocessed" || kind === "failed") return { [kind]: children.map(toJobKey) };
-  const toValue = (child: DependencyView) =>
-    kind === "ignored" ? (child.outcome?.reason ?? "") : JSON.parse(resultOf(child));
+  const toValue = (child: Child) => (kind === "ignored" ? (child.outcome?.reason ?? "") : JSON.parse(resultOf(child)));
   return { [kind]: Object.fromEntries(children.map((child) => [toJobKey(child), toValue(child)])) };
 }
 
@@ -153,18 +156,22 @@ export abstract class Getters extends Connection {
       const kind = toKind(type);
       const { skip, limit } = toRange(start, end, counts[i] ?? Number.MAX_SAFE_INTEGER);
       if (kind === null || limit === 0) return [];
-      const { ids } = await this.#select({ ...kind, isReversed: !asc }, skip, limit);
+      const { ids } = await this.#select(
+        { ...kind, isReversed: Boolean(asc) === isNewestFirst(kind.state) },
+        skip,
+        limit,
+      );
       // BullMQ reverses these two lists again, because Redis stores them with the newest job first.
       return asc && (kind.state === "active" || kind.isPrioritized === false) ? ids.reverse() : ids;
     });
     return (await Promise.all(ranges)) as [string][];
   }
 
-  async #select(selection: Omit<Selection, "queue" | "cursor" | "limit">, skip: number, limit: number) {
+  async #select(selection: Omit<Selection, "queue" | "cursor">, skip: number, limit: number) {
     const found = { ids: [] as string[], skipped: 0 };
     let cursor: Selection["cursor"] = null;
     do {
-      const rest: Selection & { skip: number } = {
+      const rest: Selection & { skip: number; limit: number } = {
         ...selection,
         queue: this.queue,
         cursor,
@@ -179,52 +186,60 @@ export abstract class Getters extends Connection {
     return found;
   }
 
-  /** Returns the children of a job by their kind. */
-  async #children(id: string, withResults: boolean): Promise<Record<keyof DependenciesOpts, DependencyView[]>> {
-    const byKind: Record<keyof DependenciesOpts, DependencyView[]> = {
-      processed: [],
-      unprocessed: [],
-      ignored: [],
-      failed: [],
-    };
-    for (let first = 0, count = Number(isJobId(id)); first < count; ) {
-      const answer = await this.link.read((machine) =>
-        machine.dependencies({ queue: this.queue, id, first, withResults }),
-      );
-      for (const child of answer.page) {
-        const kind = kindOfChild(child);
-        if (kind !== null) byKind[kind].push(child);
+  /**
+   * Returns up to `limit` children of one kind, or of all kinds, from the index `first` on. `next` is the index of the
+   * following such child, or 0.
+   */
+  async #children(id: string, kind: ChildKind | null, first = 0, limit = Number.POSITIVE_INFINITY) {
+    const children: Child[] = [];
+    const request = { queue: this.queue, id, withResults: kind === null || kind === "processed", limit: MAX_BULK_SIZE };
+    for (let index = first, count = isJobId(id) ? first + 1 : 0; index < count; ) {
+      const answer = await this.link.read((machine) => machine.children({ ...request, first: index }));
+      count = answer?.count ?? 0;
+      for (const child of answer?.page ?? []) {
+        if (kind === null || isOfKind(child, kind)) {
+          if (children.length >= limit) return { children, next: index };
+          children.push(child);
+        }
+        index++;
       }
-      [first, count] = [first + answer.page.length, answer.count];
     }
-    return byKind;
+    return { children, next: 0 };
   }
 
   async getDependencies(id: string, options: DependenciesOpts = {}): Promise<Dependencies> {
-    const kinds = Object.keys(CURSORS) as (keyof DependenciesOpts)[];
+    const kinds = Object.keys(CURSORS) as ChildKind[];
     const asked = kinds.filter((kind) => options[kind]);
-    const children = await this.#children(id, asked.length === 0 || asked.includes("processed"));
-    if (asked.length === 0) return Object.assign({}, ...kinds.map((kind) => toDependencies(kind, children[kind])));
-    const pages = asked.map((kind) => {
+    if (asked.length === 0) {
+      const { children } = await this.#children(id, null);
+      const ofKind = (kind: ChildKind) => children.filter((child) => isOfKind(child, kind));
+      return Object.assign({}, ...kinds.map((kind) => toDependencies(kind, ofKind(kind))));
+    }
+    const pages = asked.map(async (kind) => {
       const { cursor = 0, count = DEFAULT_PAGE_SIZE } = options[kind] ?? {};
-      const next = cursor + count < children[kind].length ? cursor + count : 0;
-      return { ...toDependencies(kind, children[kind].slice(cursor, cursor + count)), [CURSORS[kind]]: next };
+      // As in Redis, only the cursor of failed children is a number of children to skip.
+      const skip = kind === "failed" ? cursor : 0;
+      const { children, next } = await this.#children(id, kind, cursor - skip, skip + count);
+      const nextCursor = kind === "failed" && next > 0 ? cursor + count : next;
+      return { ...toDependencies(kind, children.slice(skip)), [CURSORS[kind]]: nextCursor };
     });
-    return Object.assign({}, ...pages);
+    return Object.assign({}, ...(await Promise.all(pages)));
   }
 
   async getDependencyCounts(id: string, kinds: string[]): Promise<number[]> {
-    const children = await this.#children(id, false);
-    return kinds.map((kind) => children[kind as keyof DependenciesOpts]?.length ?? 0);
+    const request = { queue: this.queue, id, first: 0, limit: 0, withResults: false };
+    const answer = isJobId(id) ? await this.link.read((machine) => machine.children(request)) : null;
+    const counts = Object.entries(answer?.counts ?? {}) as [keyof typeof CHILD_KINDS, number][];
+    return kinds.map((kind) => counts.reduce((sum, [own, count]) => sum + (CHILD_KINDS[own] === kind ? count : 0), 0));
   }
 
   async getProcessedChildrenValues(id: string): Promise<Record<string, string>> {
-    const { processed } = await this.#children(id, true);
-    return Object.fromEntries(processed.map((child) => [toJobKey(child), resultOf(child)]));
+    const { children } = await this.#children(id, "processed");
+    return Object.fromEntries(children.map((child) => [toJobKey(child), resultOf(child)]));
   }
 
   async getIgnoredChildrenFailures(id: string): Promise<Record<string, string>> {
-    return toDependencies("ignored", (await this.#children(id, false)).ignored).ignored ?? {};
+    return toDependencies("ignored", (await this.#children(id, "ignored")).children).ignored ?? {};
   }
 
   /** @param key `toKey` of a job's id with `:processed` or `:dependencies` */
@@ -235,9 +250,10 @@ export abstract class Getters extends Connection {
     const [, id, list] = /^(.*):(processed|dependencies)$/s.exec(key.slice(this.toKey("").length)) ?? [];
     if (id === undefined) throw notSupported(`paging through "${key}"`, "Use `getJobs` or `getDependencies`.");
     const isProcessed = list === "processed";
-    const all = (await this.#children(id, isProcessed))[isProcessed ? "processed" : "unprocessed"];
-    const { skip, limit } = toRange(options.start, options.end, all.length);
-    const page = all.slice(skip, skip + limit);
+    const kind = isProcessed ? "processed" : "unprocessed";
+    const [total = 0] = await this.getDependencyCounts(id, [kind]);
+    const { skip, limit } = toRange(options.start, options.end, total);
+    const page = (await this.#children(id, kind, 0, skip + limit)).children.slice(skip);
     const items = page.map((child) => ({
       id: toJobKey(child),
       ...(isProcessed && { v: JSON.parse(resultOf(child)) }),
@@ -248,7 +264,7 @@ export abstract class Getters extends Connection {
     return {
       cursor: "0",
       items,
-      total: all.length,
+      total,
       jobs: records.flatMap((one) => (one === null ? [] : [toJobJson(one)])),
     };
   }

@@ -2,15 +2,17 @@
 
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
 import type { CallOptions } from "../../client/options.ts";
-import { MAX_GROWN_FLOW_SIZE, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
+import { MAX_ADDED_JOBS, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
+import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
 import { isJobId, MAX_BULK_SIZE } from "../../features/queue/machine/arguments.ts";
+import type { Progress, SweepRequest } from "../../features/queue/machine/operation-records.ts";
 import type { Added, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
-import type { SweepRequest } from "../../features/queue/machine/primitives/sweep.ts";
 import { byteLengthOf } from "../../features/queue/records.ts";
 import { LOG_IS_FULL } from "../../features/queue/worker/log.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { MAX_TIME_MS } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Machine } from "./connection.ts";
 import { bullError, CODES, notSupported } from "./errors.ts";
@@ -59,7 +61,12 @@ function toBatches(entries: readonly LinkedEntry[]): LinkedEntry[][] {
   return batches.map(({ jobs }) => jobs);
 }
 
-const toTime = (timeMs: number): number => Math.min(Math.max(0, Math.floor(timeMs)), 8.64e15);
+/** Selects the jobs of one of BullMQ's types up to a time. A sweep never changes an active job. */
+function toSwept(type: string, timeMs: number): Pick<SweepRequest, "states" | "isPrioritized" | "until"> {
+  const { state = "active", isPrioritized } = toKind(type) ?? {};
+  const until = Math.min(Math.max(0, Math.floor(timeMs)), MAX_TIME_MS);
+  return { states: state === "active" ? [] : [state], isPrioritized, until };
+}
 
 export abstract class Producer extends Getters {
   /** The calls of `add` in this tick, which share one command. */
@@ -117,9 +124,12 @@ export abstract class Producer extends Getters {
   }
 
   async addFlow(entries: FlowEntries): Promise<[Error | null, string | number][]> {
-    if (entries.length > MAX_GROWN_FLOW_SIZE) {
-      const problem = `One call can add ${MAX_GROWN_FLOW_SIZE} jobs of flows, and this one has ${entries.length}.`;
-      throw new ConclaveError("TOO_LARGE", `${problem} Let each child do more work, or add several flows.`);
+    if (entries.length > MAX_ADDED_JOBS) {
+      const problem = `One call can add ${MAX_ADDED_JOBS} jobs of flows, and this one has ${entries.length}.`;
+      throw new ConclaveError(
+        "TOO_LARGE",
+        `${problem} Add further children with \`addBulk\` and the option \`parent\`.`,
+      );
     }
     const jobs = entries.map(({ jobData, jobId, parentKeyOpts, prefix, queueName }) => ({
       ...toLinkedEntry(jobData, jobId, parentKeyOpts.addToWaitingChildren),
@@ -204,21 +214,27 @@ export abstract class Producer extends Getters {
     options: RetryOptions = {},
   ): Promise<void> {
     const resets = { resetsAttempts: options.resetAttemptsMade, resetsStarts: options.resetAttemptsStarted };
-    const request = { queue: this.queue, id, state, isFirst: Boolean(opts.lifo && !priority), ...resets };
-    await this.#edit(id, "reprocessJob", (machine) => machine.requeue(request), state);
+    const request = { queue: this.queue, id, state, resume: { isFirst: Boolean(opts.lifo && !priority), ...resets } };
+    const retry = async (machine: Machine) => (await this.#finish(machine.retry(request))).count;
+    await this.#edit(id, "reprocessJob", retry, state);
   }
 
   async remove(given: GivenId, removeChildren: boolean): Promise<number> {
     const id = String(given);
     if (!isJobId(id)) return 1;
     const request = { queue: this.queue, id, scope: removeChildren ? "tree" : "job" } as const;
-    const answer = await this.link.sendOneInTurn((machine) => machine.removeTree(request));
-    if (answer === "scheduled") throw bullError("scheduled", id, "removeJob");
-    return Number(answer === "removed");
+    const { refusal } = await this.link.sendOneInTurn((machine) => this.#finish(machine.remove(request)));
+    if (refusal?.reason === "scheduled") throw bullError("scheduled", id, "removeJob");
+    return Number(refusal === undefined);
   }
 
   async removeUnprocessedChildren(id: string): Promise<void> {
-    await this.link.send((machine) => machine.removeTree({ queue: this.queue, id, scope: "pending-children" }));
+    const request = { queue: this.queue, id, scope: "pending-children" } as const;
+    await this.link.send((machine) => this.#finish(machine.remove(request)));
+  }
+
+  async #finish(first: Promise<Progress>): Promise<Progress> {
+    return finishOperation(this.link.queues.machine(), this.queue, await first);
   }
 
   async removeChildDependency(id: string, parentKey: string | undefined): Promise<boolean> {
@@ -252,56 +268,29 @@ export abstract class Producer extends Getters {
   }
 
   async drain(withDelayed: boolean): Promise<void> {
-    await this.link.sendInTurn(async (machine) => {
-      const { queue } = this;
-      let drain = await machine.drain({ queue, states: withDelayed ? ["waiting", "delayed"] : ["waiting"] });
-      while (!drain.isDone)
-        drain = (await machine.continueDrain({ queue, id: drain.id })) ?? { ...drain, isDone: true };
-    });
+    await this.#sweep({ action: "drain", states: withDelayed ? ["waiting", "delayed"] : ["waiting"] });
   }
 
-  /** Changes up to `limit` jobs of one type, the oldest first. Returns their ids. */
-  #sweep(type: string, request: Pick<SweepRequest, "action" | "until" | "limit">): Promise<string[]> {
-    const kind = toKind(type);
-    return this.link.sendInTurn(async (machine) => {
-      const all: string[] = [];
-      for (let cursor: SweepRequest["cursor"] = null; kind !== null && all.length < request.limit; ) {
-        const rest: SweepRequest = {
-          ...request,
-          ...kind,
-          queue: this.queue,
-          cursor,
-          limit: request.limit - all.length,
-        };
-        const { ids, next } = await machine.sweep(rest);
-        all.push(...ids);
-        if (next === null) break;
-        cursor = next;
-      }
-      return all;
-    });
+  #sweep(request: Omit<SweepRequest, "queue">): Promise<Progress> {
+    return this.link.sendInTurn((machine) => this.#finish(machine.sweep({ queue: this.queue, ...request })));
   }
 
-  async cleanJobsByState(state: string, timestamp: number, limit = 0): Promise<string[]> {
-    const ids = await this.#sweep(state, {
-      action: "remove",
-      until: toTime(timestamp),
-      limit: limit || Number.MAX_SAFE_INTEGER,
-    });
+  async cleanJobsByState(type: string, timestamp: number, limit = 0): Promise<string[]> {
+    const { ids } = await this.#sweep({ action: "clean", ...toSwept(type, timestamp), limit: limit || undefined });
     await this.publishEvent({ event: "cleaned", count: ids.length });
-    return ids;
+    return [...ids];
   }
 
   /** Retries all jobs in one call, so that a job which fails again at once is not retried twice. */
-  async retryFinishedJobs(state = "failed", _count?: number, timestamp = programTimeMs()): Promise<number> {
-    const [limit = 0] = await this.getCounts([state as "failed"]);
-    await this.#sweep(state, { action: "enqueue", until: toTime(timestamp), limit });
+  async retryFinishedJobs(type = "failed", _count?: number, timestamp = programTimeMs()): Promise<number> {
+    await this.#sweep({ action: "retry", ...toSwept(type, timestamp), resume: {} });
     return 0;
   }
 
+  /** The limit ends the call even if workers keep delaying the jobs again. */
   async promoteJobs(): Promise<number> {
-    const [limit = 0] = await this.getCounts(["delayed"]);
-    await this.#sweep("delayed", { action: "enqueue", limit });
+    const [limit] = await this.getCounts(["delayed"]);
+    if (limit) await this.#sweep({ action: "promote", states: ["delayed"], limit });
     return 0;
   }
 

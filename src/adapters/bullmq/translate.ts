@@ -13,9 +13,9 @@ import type { Entry, LinkedEntry } from "../../features/queue/machine/primitives
 import {
   type Backoff,
   DEFAULT_ATTEMPTS,
+  type DependencyRule,
   type KeepJobs,
   type OfJob,
-  type OnFailure,
   type ParentLink,
   withoutUndefined,
 } from "../../features/queue/records.ts";
@@ -58,11 +58,12 @@ export const toDelayMs = (delay: number): number => Math.max(1, toBounded(delay)
 
 const FLAGS = { abort: "fpof", continue: "cpof", ignore: "idof", detach: "rdof" } as const;
 
-const toOnFailure = (parent: ParentKeys): OnFailure =>
+const toOnFailure = (parent: ParentKeys): DependencyRule =>
   (Object.keys(FLAGS) as (keyof typeof FLAGS)[]).find((rule) => parent[FLAGS[rule]]) ?? "wait";
 
-function toParentKeys({ queue, id, isOptional, onFailure = isOptional ? "ignore" : "abort" }: ParentLink): ParentKeys {
-  return { id, queueKey: toQualifiedName(queue), ...(onFailure !== "wait" && { [FLAGS[onFailure]]: true }) };
+function toParentKeys({ queue, id, onFailure }: ParentLink): ParentKeys {
+  const rule = onFailure === "fail" ? "abort" : onFailure === "optional" ? "ignore" : onFailure;
+  return { id, queueKey: toQualifiedName(queue), ...(rule !== "wait" && { [FLAGS[rule]]: true }) };
 }
 
 /**

@@ -24,12 +24,12 @@ const namesOf = (...names: Name[]): ReadonlySet<string> => new Set(names);
 /** The calls that never wait: those of workers and of the mover, and those that continue an earlier call. */
 const UNAFFECTED = namesOf(
   ...(["take", "extend", "leave", "progress", "ack", "ackBulk", "nack", "moveToDelayed", "children"] as const),
-  ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueDrain"] as const),
+  ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueOperation"] as const),
 );
 const PUSHES = namesOf("push", "pushBulk", "add");
 const LOOKUPS = namesOf(
   ...(["job", "cancel", "remove", "changeDelay", "changePriority", "updateData", "updateProgress"] as const),
-  ...(["log", "logs", "record", "removeTree"] as const),
+  ...(["log", "logs", "record"] as const),
 );
 
 /** After this time, the message is rejected. Its client sends it again, until the timeouts of its calls have passed. */

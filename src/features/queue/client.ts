@@ -20,6 +20,7 @@ import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { MAX_BYTES, MAX_ITEMS } from "./bounds.ts";
+import { finishOperation } from "./caller/operations.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./caller/reader.ts";
 import { subscribe } from "./caller/subscription.ts";
@@ -27,8 +28,8 @@ import type { QueueClientOptions } from "./context.ts";
 import { encodeJobData } from "./data.ts";
 import type { QueueEvent } from "./events.ts";
 import type { queues } from "./machine/machine.ts";
+import type { Progress, SweepRequest } from "./machine/operation-records.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
-import type { Retried } from "./machine/retry.ts";
 import {
   type BulkJob,
   DELAY_OPTIONS,
@@ -206,29 +207,23 @@ export class WorkQueue<T> implements Queue<T> {
 
   async retry(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.retry", options, CALL_OPTIONS);
-    return this.#inOrder(options, () => this.#machine.retry({ queue: this.name, id: toId(id) }, options));
+    const request = { queue: this.name, id: toId(id), state: "failed" } as const;
+    return this.#finish(await this.#inOrder(options, () => this.#machine.retry(request, options)), options);
   }
 
   async retryAll(options: RetryAllOptions = {}): Promise<number> {
     checkOptions("queue.retryAll", options, RETRY_ALL_OPTIONS);
-    const selection = { queue: this.name, group: toAffectedGroup("queue.retryAll", options), name: options.name };
-    const retryAll = async (): Promise<number> => {
-      let [total, range]: [number, Retried["next"]] = [0, null];
-      do {
-        const step: Retried = await this.#machine.retryAll({ ...selection, range }, callOptionsOf(options));
-        [total, range] = [total + step.retried, step.next];
-      } while (range !== null);
-      return total;
-    };
-    return translateRejections(this.#client.callOrder.startSeveral(this.name, options, retryAll));
+    const filter = { group: toAffectedGroup("queue.retryAll", options), name: options.name };
+    return this.#sweep({ ...filter, action: "retry", states: ["failed"], isSelective: true }, callOptionsOf(options));
   }
 
   async cancel(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.cancel", options, CALL_OPTIONS);
     for (const job = { queue: this.name, id: toId(id) }; ; ) {
       const answer = await this.#inOrder(options, () => this.#machine.cancel(job, options));
-      if (typeof answer === "boolean") return answer;
-      await translateRejections(this.#machine.continueSchedule(await toContinuation(this.name, answer), options));
+      const { schedule } = answer;
+      if (schedule === undefined) return this.#finish(answer, options);
+      await translateRejections(this.#machine.continueSchedule(await toContinuation(this.name, schedule), options));
     }
   }
 
@@ -264,25 +259,14 @@ export class WorkQueue<T> implements Queue<T> {
 
   async remove(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.remove", options, CALL_OPTIONS);
-    return this.#inOrder(options, () => this.#machine.remove({ queue: this.name, id: toId(id) }, options));
+    const request = { queue: this.name, id: toId(id), scope: "unstarted" } as const;
+    return this.#finish(await this.#inOrder(options, () => this.#machine.remove(request, options)), options);
   }
 
   async drain(given: DrainOptions = {}): Promise<number> {
     checkOptions("queue.drain", given, DRAIN_OPTIONS);
     const states = [...new Set(given.states ?? (["waiting", "delayed", "waiting-children"] as const))];
-    const request = { queue: this.name, group: toAffectedGroup("queue.drain", given), states };
-    const options = callOptionsOf(given);
-    const drain = async (): Promise<number> => {
-      let step = await this.#machine.drain(request, options);
-      while (!step.isDone) {
-        const next = await this.#machine.continueDrain({ queue: this.name, id: step.id }, options);
-        if (next === null) break;
-        step = next;
-      }
-      return step.removed;
-    };
-    // A later `push` has to wait, because it could be taken for a duplicate of a job that is about to be removed.
-    return translateRejections(this.#client.callOrder.startSeveral(this.name, options, drain));
+    return this.#sweep({ action: "drain", group: toAffectedGroup("queue.drain", given), states }, callOptionsOf(given));
   }
 
   async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
@@ -325,6 +309,21 @@ export class WorkQueue<T> implements Queue<T> {
   /** Sends a command about jobs, after the commands of this client's earlier calls for the queue. */
   #inOrder<R>(options: CallOptions, send: () => Promise<R>): Promise<R> {
     return translateRejections(this.#client.callOrder.start(this.name, options, send));
+  }
+
+  /** Finishes the operation on a job and its descendants. Returns false if it has changed none of them. */
+  async #finish(first: Progress, options: CallOptions): Promise<boolean> {
+    return (await finishOperation(this.#machine, this.name, first, options)).count > 0;
+  }
+
+  /** Returns the number of changed jobs. */
+  #sweep(request: Omit<SweepRequest, "queue">, options: CallOptions): Promise<number> {
+    const sweep = async (): Promise<number> => {
+      const first = await this.#machine.sweep({ queue: this.name, ...request }, options);
+      return (await finishOperation(this.#machine, this.name, first, options)).count;
+    };
+    // A later `push` has to wait, because it could be taken for a duplicate of a job that is about to be removed.
+    return translateRejections(this.#client.callOrder.startSeveral(this.name, options, sweep));
   }
 
   get #machine(): ClientOf<typeof queues> {

@@ -178,8 +178,13 @@ export interface StallRisk {
 }
 
 /**
- * The rule for a parent whose child fails for good. A child with such a rule is a *dependency*: the cluster never lets
- * its parent fail, and removing it only detaches it. See `dependencies.ts`.
+ * The rule for a parent whose child fails for good. The children of `client.queue` have one of these two:
+ *
+ * - `fail`: the parent fails too. It also fails if the child is removed.
+ * - `optional`: the child counts as finished, even if it is retried.
+ *
+ * A child with one of BullMQ's rules is a *dependency*: the cluster never lets its parent fail, and removing it only
+ * detaches it. See `dependencies.ts`.
  *
  * - `wait`: the parent keeps waiting, until the child is retried and completes, or is removed.
  * - `ignore`: the child counts as finished.
@@ -187,53 +192,73 @@ export interface StallRisk {
  * - `continue`: the parent runs at once, although other children are unfinished.
  * - `abort`: like `continue`, but the parent can't complete until the child is retried.
  */
-export type OnFailure = (typeof ON_FAILURE)[number];
-export const ON_FAILURE = ["wait", "ignore", "detach", "continue", "abort"] as const;
+export type OnFailure = "fail" | "optional" | DependencyRule;
+export type DependencyRule = (typeof DEPENDENCY_RULES)[number];
+export const DEPENDENCY_RULES = ["wait", "ignore", "detach", "continue", "abort"] as const;
 
 /** The link from a child job to its parent. `queue` and `id` are those of the parent. */
 export interface ParentLink extends OfJob {
   /** `Children.key` of the parent. */
   readonly key: number;
-  /** The position of the job in `Children.jobs`. */
+  /** The position of the job among the children of the parent. */
   readonly index: number;
-  readonly isOptional: boolean;
-  readonly onFailure?: OnFailure;
+  readonly onFailure: OnFailure;
 }
 
+/** The link from a parent to one of its children. */
 export interface ChildLink extends OfJob {
   readonly name: string | undefined;
-  /** The parent does not fail if this child fails or is removed. */
-  readonly isOptional: boolean;
-  readonly onFailure?: OnFailure;
+  readonly onFailure: OnFailure;
 }
 
-/** The children of a job. How each of them has ended is in a `ChildOutcome`. */
-export interface Children {
+/** A child as its parent sees it. */
+export interface Child extends ChildLink {
+  readonly outcome: ChildOutcome | undefined;
+}
+
+export const isDependency = ({ onFailure }: Pick<ChildLink, "onFailure">): boolean =>
+  onFailure !== "fail" && onFailure !== "optional";
+
+/** The numbers of children of each kind. `failed` counts failures with the rule `fail`, and `aborts` with `abort`. */
+export type ChildCounts = Readonly<Record<"pending" | "completed" | "failed" | "aborts" | "ignored", number>>;
+
+export function kindOfChild({
+  onFailure,
+  outcome,
+}: Pick<Child, "onFailure" | "outcome">): keyof ChildCounts | "detached" {
+  if (outcome === undefined) return "pending";
+  if (outcome.isDetached) return "detached";
+  if (outcome.state === "completed") return "completed";
+  return onFailure === "fail" ? "failed" : onFailure === "abort" ? "aborts" : "ignored";
+}
+
+/** The summary of a job's children. The children themselves are in `machine/children.ts`. */
+export interface Children extends ChildCounts {
   /**
    * Identifies this set of children. Unlike the parent's `serial`, the key stays the same when the parent is retried.
    */
   readonly key: number;
-  readonly jobs: readonly ChildLink[];
-  /** The number of children that have not finished. */
-  readonly pending: number;
-  /** The number of children that have failed, and are not optional. */
-  readonly failed: number;
+  /** The number of children that were ever added, and how many of them are dependencies. */
+  readonly count: number;
+  readonly dependencies: number;
+  /** The number of levels below the parent. */
+  readonly levels: number;
   /** The delay of the parent. It starts when no child is pending. */
   readonly delayMs: number;
-  /** The memory of `jobs` and of the children's outcomes. It counts as memory of the parent. */
-  readonly bytes: number;
+  /** The memory of the children's links and outcomes. It counts as memory of the parent. */
+  readonly linkBytes: number;
+  readonly outcomeBytes: number;
   /** The size of the children's results, and how much of that is payloads. */
   readonly resultBytes: number;
   readonly payloadBytes: number;
-  /** The number of all descendants, once children were added later. Until then, `jobs.length` stands in for it. */
-  readonly descendants?: number;
   /** Set if the parent does not wait for its pending children, because it has not asked for that. */
   readonly runsAhead?: true | undefined;
-  /** The number of failed children with the rule `abort`. */
-  readonly aborts?: number;
-  /** The most recent such child. It is cleared when the parent is retried. */
+  /** The most recent child that has failed with the rule `abort`. It is cleared when the parent is retried. */
   readonly abortedBy?: OfJob | undefined;
 }
+
+/** Returns true if some of the children are no dependencies. */
+export const hasOwnChildren = ({ count, dependencies }: Children): boolean => count > dependencies;
 
 /**
  * The result or error of a finished child. The parent stores this copy, so it does not matter if the child is removed.

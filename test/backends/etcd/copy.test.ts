@@ -244,7 +244,7 @@ else {
         const refused = start("--to-etcd", url);
         assert.is((await refused.exited).code, 1);
         assert.match(refused.errors, 'carry queue "mails": 1 job. Nothing was copied.');
-        await client.machine(queues).remove({ queue: "mails", id: "1" });
+        await client.machine(queues).remove({ queue: "mails", id: "1", scope: "job" });
         const there = start(
           ...typed
             .replace("http://10.0.0.1:2379", url)

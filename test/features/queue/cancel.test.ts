@@ -64,7 +64,7 @@ test("cancelling a parent stops its unfinished children, and only retry resumes 
   assert.ok(machine.cancel("p"));
   machine.nack(running);
   assert.equal(machine.counts(), { ...EMPTY, failed: 3 });
-  assert.is(machine.command("retryAll", { queue: "q", range: null }).retried, 0);
+  assert.is(machine.retryAll().count, 0);
   assert.equal([machine.retry("p"), machine.runAll()], [true, ["runs", "waits", "p"]]);
 });
 

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { LinkedEntry } from "../../../src/features/queue/machine/primitives/add.ts";
-import type { OnFailure } from "../../../src/features/queue/records.ts";
+import type { DependencyRule } from "../../../src/features/queue/records.ts";
 import { suite } from "../../support/suite.ts";
 import { LIMITS, TestQueues } from "./test-queues.ts";
 
@@ -12,7 +12,7 @@ const ENTRY = { data: "0", delayMs: 0, createdAt: 0 };
 const CHILD = { ...LIMITS, data: "0", delayMs: 0, queue: "q", parent: -1, isOptional: false };
 
 const of = (id: string) => ({ queue: "q", id });
-const childOf = (parent: string, id: string, onFailure: OnFailure = "wait") => ({
+const childOf = (parent: string, id: string, onFailure: DependencyRule = "wait") => ({
   id,
   parent: { ...of(parent), onFailure },
 });
@@ -40,7 +40,7 @@ test("a failed parent that gets a dependency still waits for its children after 
 });
 
 test("a parent stops waiting for a failed dependency that is removed, or whose id a new job takes", () => {
-  for (const end of [(machine: TestQueues) => machine.command("remove", of("a")), (one: TestQueues) => one.push("a")]) {
+  for (const end of [(machine: TestQueues) => machine.remove("a"), (one: TestQueues) => one.push("a")]) {
     const machine = new TestQueues();
     add(machine, { id: "a", removeOnFail: {} });
     machine.cancel("a");
@@ -91,7 +91,7 @@ test("the next job of a series stays when a sweep removes its last dependency", 
   addSeries(machine, "next");
   add(machine, { ...childOf("next", "a"), delayMs: 100 });
   machine.command("waitForChildren", machine.taken(machine.takeReady("worker")));
-  machine.command("sweep", { queue: "q", state: "delayed", action: "remove", cursor: null, limit: 10 });
+  machine.command("sweep", { queue: "q", states: ["delayed"], action: "clean" });
   assert.equal(machine.ids("waiting"), ["next"]);
 });
 
@@ -102,7 +102,7 @@ test("removing a tree skips a job that the failure of the tree's parent has push
   add(machine, { ...childOf("a", "b", "ignore"), removeOnFail });
   machine.cancel("b");
   machine.advance(60_000); // Otherwise the history would keep its error.
-  assert.is(machine.command("removeTree", { ...of("a"), scope: "tree" }), "removed");
+  assert.ok(machine.remove("a", "tree"));
   assert.equal(machine.ids("failed"), ["parent"]);
 });
 

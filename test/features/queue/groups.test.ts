@@ -168,8 +168,8 @@ test("an ordered group goes on after a job has failed for good or is removed, an
   machine.add("-4", { ...ORDERED, delayMs: 100 });
   machine.add("-5", { ...ORDERED, priority: 0 });
   machine.nack(machine.takeReady("1"));
-  machine.command("remove", { queue: "q", id: "-2" });
-  machine.command("retry", { queue: "q", id: "-1" });
+  machine.remove("-2");
+  machine.retry("-1");
   assert.equal(machine.runAll(), ["-3"]);
   machine.advance(100);
   assert.equal([machine.runAll(), machine.counts()], [["-4", "-5", "-1"], EMPTY]);

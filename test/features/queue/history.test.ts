@@ -71,7 +71,7 @@ test("a kept job stays under another id when a new job takes its id, and is not 
   const earlier = `earlier:${first.serial}:a`;
   assert.equal([machine.ids("failed"), machine.job("a", first.serial)?.data], [[earlier], "1"]);
   assert.throws(() => machine.push(earlier), /INVALID_ARGUMENT/);
-  assert.equal([machine.retry(earlier), machine.command("remove", { queue: "q", id: earlier })], [false, true]);
+  assert.equal([machine.retry(earlier), machine.remove(earlier)], [false, true]);
   assert.equal([machine.ids("failed"), machine.runAll()], [[], ["a"]]);
 });
 
@@ -93,7 +93,7 @@ test("jobs that are kept as data take no more memory after their end than they w
 
 test("one command removes a bounded number of expired jobs, and a timer removes the others", () => {
   const machine = new TestQueues();
-  for (let i = 0; i < 250; i++) complete(machine, `${i}`);
+  for (let i = 0; i < 550; i++) complete(machine, `${i}`);
   machine.advance(DAY_MS, 1);
   assert.is(machine.ids("completed").length, 50);
   machine.advance(0);
@@ -128,7 +128,7 @@ test("after any additions and removals, waiting jobs are listed and taken by pri
       const jobs = script.map(({ priority }, i) => ({ id: `${i}`, priority: isFifo ? 0 : priority }));
       for (const { id, priority } of jobs) machine.pushWithPriority(id, priority);
       const removed = script.map(({ removed }) => `${removed}`);
-      for (const id of removed) machine.command("remove", { queue: "q", id });
+      for (const id of removed) machine.remove(id);
       const sorted = jobs.toSorted((a, b) => a.priority - b.priority).map(({ id }) => id);
       const expected = sorted.filter((id) => !removed.includes(id));
       assert.equal(machine.ids("waiting", 3), expected);

@@ -26,7 +26,7 @@ test("a job is deduplicated until the other one has finished, or for a time that
   assert.is(push("g", { ttlMs: 100 }), "d");
   machine.advance(1);
   assert.is(push("h", { ttlMs: 100 }), "h");
-  machine.command("remove", { queue: "q", id: "h" });
+  machine.remove("h");
   assert.is(push("i"), "i", "a job that is removed prevents no other");
 });
 
@@ -116,7 +116,7 @@ test("a failed job is not retried once a newer job has replaced it, so that old 
     machine.nack(machine.takeReady(id));
   }
   assert.not(machine.retry("1"));
-  assert.is(machine.command("retryAll", { queue: "q", range: null }).retried, 1);
+  assert.is(machine.retryAll().count, 1);
   assert.equal(machine.ids("waiting"), ["3"]);
 });
 

@@ -25,7 +25,7 @@ function tableBytesOf(machine: TestQueues): number {
 
 const emptied = new TestQueues();
 emptied.push("a");
-emptied.command("remove", { queue: "q", id: "a" });
+emptied.remove("a");
 
 const id = fc.constantFrom(..."abcdefgh");
 const group = fc.constantFrom("x", "y");
@@ -83,9 +83,7 @@ const steps = fc.oneof(
   endAttempt((machine, job) => machine.ack(job, Uint8Array.of(job.token % 256))),
   { arbitrary: endAttempt((machine, job) => machine.nack(job, 100 * (job.token % 2))), weight: 2 },
   step([taker], (machine, _, taker) => machine.giveBack(taker)),
-  step([fc.constantFrom("retry", "retry", "remove", "cancel"), id], (machine, _, name, id) =>
-    machine.command(name, { queue: "q", id }),
-  ),
+  step([fc.constantFrom("retry", "retry", "remove", "cancel"), id], (machine, _, name, id) => machine[name](id)),
   step([limits, limits], (machine, _, own, group) =>
     machine.command("setLimits", { queue: "q", limits: { ...own, group } }),
   ),
@@ -105,10 +103,10 @@ const steps = fc.oneof(
     }),
     weight: 2,
   },
-  step([], (machine) => machine.command("retryAll", { queue: "q", range: null })),
+  step([], (machine) => machine.retryAll()),
   step(
     [group, fc.subarray(["waiting", "delayed", "waiting-children", "failed"] as const)],
-    (machine, _, group, states) => machine.command("drain", { queue: "q", group, states }),
+    (machine, _, group, states) => machine.command("sweep", { queue: "q", action: "drain", group, states }),
   ),
   step([fc.option(group, { nil: undefined })], (machine, _, group) =>
     machine.command("pause", { queue: "q", group, durationMs: 300 }),
@@ -122,7 +120,7 @@ function outcomeOf(step: Step, machine: TestQueues, taken: Map<string, AssignedJ
   try {
     return step(machine, taken);
   } catch (error) {
-    assert.match(String(error), /INVALID_ARGUMENT|JOB_NOT_FOUND/);
+    assert.match(String(error), /INVALID_ARGUMENT/);
     assert.is(machine.content, content);
     return String(error);
   }

@@ -185,7 +185,7 @@ test("a flow grows to 100 levels, and no further", () =>
     assert.is(await queue.result(await queue.push(1)), "TOO_LARGE at 100");
   }));
 
-test.slow("a flow grows to 10,000 jobs, whose parent reads its children in pages of a bounded size", () => {
+test.slow("a flow grows beyond 10,000 jobs, and its parent reads its children in pages of a bounded size", () => {
   const machine = new TestQueues();
   machine.push("p");
   const options = { ...LIMITS, queue: "q", data: "0", delayMs: 0, parent: -1, isOptional: false };
@@ -193,14 +193,13 @@ test.slow("a flow grows to 10,000 jobs, whose parent reads its children in pages
     const descendants = Array.from({ length: 999 }, (_, i) => ({ ...options, id: `${step} ${i}`.padEnd(500) }));
     return machine.command("waitForChildren", { ...machine.taken(job), descendants });
   };
-  for (let step = 0; step < 10; step++) {
+  for (let step = 0; step < 11; step++) {
     wait(machine.takeReady("parent"), step);
     for (let i = 0; i < 999; i++) machine.ack(machine.takeReady("child"));
   }
   const parent = machine.takeReady("parent");
-  assert.throws(() => wait(parent, 10), /TOO_LARGE/);
-  const answer = machine.query("children", { queue: "q", id: "p", serial: parent.serial, first: 0 });
-  assert.equal([answer?.count, Number(answer?.page.length) < 2_500], [9_990, true]);
+  const answer = machine.query("children", { queue: "q", id: "p", serial: parent.serial, first: 0, withResults: true });
+  assert.equal([answer?.count, Number(answer?.page.length) < 2_500], [10_989, true]);
 });
 
 test.virtual.slow("children are added once, wherever the connection or the leader fails", () =>

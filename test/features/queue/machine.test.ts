@@ -76,19 +76,19 @@ test("a job has failed after too many attempts, until it is retried or removed",
   const ids = machine.ids("failed");
   assert.equal(ids.toSorted(), ["a", "b", "c"]);
   assert.equal(machine.ids("failed", 2), ids);
-  assert.ok(machine.command("remove", { queue: "q", id: "b" }));
-  assert.not(machine.command("retry", { queue: "q", id: "b" }));
+  assert.ok(machine.remove("b"));
+  assert.not(machine.retry("b"));
   assert.equal(
     machine.ids("failed"),
     ids.filter((id) => id !== "b"),
   );
   assert.is(machine.take("1"), null);
-  assert.ok(machine.command("retry", { queue: "q", id: "a" }));
+  assert.ok(machine.retry("a"));
   assert.is(machine.takeReady("1").id, "a");
   assert.is(machine.takeReady("1").attempt, 1);
-  assert.ok(machine.command("retry", { queue: "q", id: "c" }));
+  assert.ok(machine.retry("c"));
   assert.is(machine.takeReady("2").id, "c");
-  assert.not(machine.command("remove", { queue: "q", id: "c" }));
+  assert.not(machine.remove("c"));
 });
 
 test("a delayed job is ready after its delay, however long that is", () => {
@@ -132,7 +132,7 @@ test("jobs with a lower priority number are taken first, and those with the same
 
 test("a job that no taker has can be removed, and its id used again", () => {
   const machine = new TestQueues();
-  const remove = (id: string): boolean => machine.command("remove", { queue: "q", id });
+  const remove = (id: string): boolean => machine.remove(id);
   for (const id of ["a", "b", "c"]) machine.push(id);
   machine.push("late", 100);
   assert.ok(remove("b"));
@@ -218,9 +218,9 @@ test("jobs store only the options in which they differ from the first one, and k
   }
   assert.ok(machine.bytes < plain.bytes + 100, `${machine.bytes} and ${plain.bytes} bytes`);
   machine.nack(machine.takeReady("1"));
-  for (let i = 1; i < 100; i++) machine.command("remove", { queue: "q", id: `${i}` });
+  for (let i = 1; i < 100; i++) machine.remove(`${i}`);
   machine.push("first");
-  machine.command("retry", { queue: "q", id: "0" });
+  machine.retry("0");
   assert.equal([machine.takeReady("1").backoff, machine.takeReady("2").backoff], [undefined, backoff]);
 });
 
@@ -265,7 +265,7 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(push("c", small, { maxItems: 2 }), /BUSY/);
   assert.throws(push("c", small, { maxBytes: 32 }), /BUSY/);
   assert.ok(push("c", small, { maxItems: 3, maxBytes: 33 })());
-  machine.command("remove", { queue: "q", id: "x" });
+  machine.remove("x");
   assert.ok(push("d", small, { maxItems: 3, maxBytes: 33 })());
   assert.throws(push("e", new Uint8Array(1024 * 1024 + 1)), /TOO_LARGE/);
   assert.throws(push("e", small, { delayMs: -1 }), /INVALID_ARGUMENT/);

@@ -35,10 +35,10 @@ type Listener = (event: ObservedMachineEvent, machine: MachineReader) => void;
 type Machine = ReturnType<typeof createMachine>;
 
 /** Keeps few changes, because they would be most of each snapshot. */
-function createMachine({ batchSize, historyBytes }: QueueSizes) {
+function createMachine({ historyBytes, ...sizes }: QueueSizes) {
   const changes = { ...queues.changes, maxCount: 32 } as NonNullable<typeof queues.changes>;
   const queries = { ...queues.queries, brokenRules };
-  const machine = new TestMachine({ ...queues, changes, queries, state: () => new State(batchSize) });
+  const machine = new TestMachine({ ...queues, changes, queries, state: () => new State(sizes) });
   machine.quota = { ...machine.quota, room: { ...machine.quota.room, historyBytes } };
   return machine;
 }
@@ -51,7 +51,7 @@ function viewOf(machine: Machine, queue: string): unknown[] {
       .query("jobs", selection)
       .jobs.map(({ id, serial }) => [
         machine.query("job", { queue, id, isForFlow: true }),
-        machine.query("children", { queue, id, serial, first: 0 }),
+        machine.query("children", { queue, id, serial, first: 0, withResults: true }),
       ]);
     return [jobs, machine.query("ids", { ...selection, skip: 0, isPrioritized: true })];
   });
@@ -139,7 +139,11 @@ async function runSteps(states: States, mix: number, seeds: readonly number[]): 
 }
 
 test("random commands on a few ids keep the rules, also after a snapshot, and leave no job that can't finish", async () => {
-  const sizes = fc.record({ batchSize: fc.constantFrom(2_000, 4), historyBytes: fc.constantFrom(1e9, 8_000) });
+  const sizes = fc.record({
+    batchSize: fc.constantFrom(2_000, 4),
+    flowBatchSize: fc.constantFrom(2_000, 1),
+    historyBytes: fc.constantFrom(1e9, 8_000),
+  });
   const seed = fc.noBias(fc.noShrink(fc.nat()));
   const seeds = fc.array(seed, { maxLength: 150, size: "max" });
   await fc.assert(

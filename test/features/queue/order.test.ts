@@ -1,7 +1,6 @@
 /** The order of jobs through operations that take several commands, and the order of flows. */
 
 import * as assert from "uvu/assert";
-import type { Retried } from "../../../src/features/queue/machine/retry.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
@@ -12,6 +11,7 @@ const test = suite("queue: order");
 
 const BATCH_SIZE = 5;
 const IDS = [..."abcdefghijkl"];
+const DONE = { isDone: true, ids: [], refusal: undefined };
 const OPEN = ["waiting", "delayed", "waiting-children"] as const;
 
 test("while many delays end, no job starts, and no new job gets between the delayed jobs", () => {
@@ -29,13 +29,13 @@ test("while many delays end, no job starts, and no new job gets between the dela
 test("no ordered job starts during a drain, and the drain ends without its client", () => {
   const machine = new TestQueues(BATCH_SIZE);
   for (const id of IDS) machine.pushWith(id, { ordered: true, delayMs: id === "a" ? 60_000 : 0 });
-  const { id, isDone } = machine.command("drain", { queue: "q", states: OPEN });
+  const { id, isDone } = machine.command("sweep", { queue: "q", action: "drain", states: OPEN });
   machine.pushWith("new", { ordered: true });
   assert.equal([isDone, machine.takeAll()], [false, []]);
   machine.advance(0);
   assert.equal(machine.runAll(), ["new"]);
-  assert.equal(machine.command("continueDrain", { queue: "q", id }), { id, removed: IDS.length, isDone: true });
-  assert.is(machine.command("continueDrain", { queue: "q", id }), null);
+  assert.equal(machine.command("continueOperation", { queue: "q", id }), { ...DONE, id, count: IDS.length });
+  assert.is(machine.command("continueOperation", { queue: "q", id }), null);
 });
 
 /** Each returns a step that moves the job "old" to a place that a drain has already passed. */
@@ -62,14 +62,14 @@ for (const [change, prepare] of Object.entries(MOVES)) {
     // The first command only skips the jobs of another group, in its search for the job "delayed".
     for (const id of IDS) machine.pushWith(`other ${id}`, { group: "other", delayMs: 60_000 });
     machine.pushWith("delayed", { delayMs: 120_000 });
-    const { id } = machine.command("drain", { queue: "q", states: OPEN, group: "" });
-    machine.command("remove", { queue: "q", id: "delayed" });
+    const { id } = machine.command("sweep", { queue: "q", action: "drain", states: OPEN, group: "" });
+    machine.remove("delayed");
     // The second command ends among these new jobs, and has removed nothing either.
     for (const id of IDS) machine.pushWithPriority(id, 1);
-    machine.command("continueDrain", { queue: "q", id });
+    machine.command("continueOperation", { queue: "q", id });
     move();
     machine.advance(0);
-    assert.equal(machine.command("continueDrain", { queue: "q", id }), { id, removed: 1, isDone: true });
+    assert.equal(machine.command("continueOperation", { queue: "q", id }), { ...DONE, id, count: 1 });
     assert.equal(machine.ids("waiting"), IDS);
   });
 }
@@ -79,7 +79,7 @@ test("jobs start while finished jobs are drained, and stay when they finish", ()
   for (const id of IDS) machine.push(id);
   machine.runAll();
   machine.push("new");
-  assert.not(machine.command("drain", { queue: "q", states: ["completed"] }).isDone);
+  assert.not(machine.command("sweep", { queue: "q", action: "drain", states: ["completed"] }).isDone);
   assert.equal(machine.runAll(), ["new"]);
   machine.advance(0);
   assert.equal(machine.ids("completed"), ["new"]);
@@ -89,9 +89,9 @@ test("retryAll adds the jobs in the order in which they failed, and leaves those
   const machine = new TestQueues(BATCH_SIZE);
   for (const id of IDS) machine.pushWith(id, { ordered: true, attempts: 1 });
   for (const id of IDS) machine.nack(machine.takeReady(id));
-  let step: Retried = machine.command("retryAll", { queue: "q", range: null });
+  const first = machine.retryAll();
   machine.nack(machine.takeReady("again"));
-  while (step.next !== null) step = machine.command("retryAll", { queue: "q", range: step.next });
+  machine.finish(first);
   assert.equal([machine.runAll(), machine.ids("failed")], [IDS.slice(1), ["a"]]);
 });
 

@@ -22,10 +22,7 @@ test("a schedule adds one job for each time, which the client that takes the las
   assert.equal(machine.counts(), { ...EMPTY, waiting: 1 });
   machine.pass(5 * MINUTE_MS);
   assert.equal(machine.counts(), { ...EMPTY, waiting: 1 }, "jobs do not accumulate");
-  assert.not(
-    machine.command("remove", { queue: "q", id: `schedule:s:${START_MS + MINUTE_MS}` }),
-    "this would end the schedule",
-  );
+  assert.not(machine.remove(`schedule:s:${START_MS + MINUTE_MS}`), "this would end the schedule");
   const job = machine.takeReady("1");
   assert.equal([job.id, [...(job.data as Uint8Array)]], [`schedule:s:${START_MS + MINUTE_MS}`, [4]]);
   const pending = { id: "s", cron: "* * * * *", timeZone: "UTC", lastMs: START_MS + MINUTE_MS };
@@ -97,7 +94,7 @@ test("retryAll repeats only the newest failed job of a schedule", () => {
     machine.pass(MINUTE_MS, MINUTE_MS);
     machine.nack(start(machine));
   }
-  machine.command("retryAll", { queue: "q", range: null });
+  machine.retryAll();
   assert.equal(machine.ids("waiting"), [`schedule:s:${START_MS + 3 * MINUTE_MS}`]);
 });
 
@@ -188,7 +185,7 @@ test("a client whose clock is late does not repeat a time, also if the schedule 
   const unschedule = (): boolean => machine.command("unschedule", { queue: "q", id: "s" });
   assert.ok(unschedule());
   assert.not(unschedule());
-  machine.command("remove", { queue: "q", id: job.id });
+  machine.remove(job.id);
   assert.is(machine.timers, 0);
   assert.is(machine.schedule(firstMs), firstMs, "the job of that time is done");
   assert.equal(machine.query("list", { queue: "", after: "", limit: 10 }).items, []);

@@ -108,7 +108,7 @@ test("100 queues have a label, the others share one, and only an empty and idle 
   assert.equal([queues.map(({ name }) => name), queueCount], [["q", "(other)", "q0"], 152]);
   assert.equal([queues[0]?.activity, sumOf(others?.recent ?? [])], [null, [0, 1, 0]]);
 
-  machine.command("remove", { queue: "q7", id: "a" });
+  machine.command("remove", { queue: "q7", id: "a", scope: "job" });
   machine.advance(HOUR_MS / 2);
   machine.push("b", 0, "q120");
   assert.equal([waiting("q7"), waiting("q120")], [0, undefined]);

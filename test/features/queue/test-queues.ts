@@ -2,6 +2,7 @@
 
 import type { Cursor } from "../../../src/features/queue/machine/job-list.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
+import type { Progress, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { ScheduleRequest } from "../../../src/features/queue/machine/schedules.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
@@ -22,7 +23,9 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   /** @param batchSize a small size makes small queues need several commands */
   constructor(batchSize?: number) {
-    super(batchSize === undefined ? queues : { ...queues, state: () => new State(batchSize) });
+    super(
+      batchSize === undefined ? queues : { ...queues, state: () => new State({ batchSize, flowBatchSize: batchSize }) },
+    );
     this.onQueueChange = (queue) => this.#reported.add(queue);
   }
 
@@ -38,12 +41,28 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
       .map(([type, id]) => `${type} ${id}`);
   }
 
-  cancel(id: string) {
-    return this.command("cancel", { queue: "q", id });
+  /** Continues an operation to its end. */
+  finish(first: Progress, queue = "q"): Progress {
+    let progress = first;
+    while (!progress.isDone) progress = this.command("continueOperation", { queue, id: first.id }) as Progress;
+    return progress;
+  }
+
+  cancel(id: string): boolean {
+    return this.finish(this.command("cancel", { queue: "q", id })).count > 0;
+  }
+
+  remove(id: string, scope: RemovalScope = "unstarted"): boolean {
+    return this.finish(this.command("remove", { queue: "q", id, scope })).count > 0;
   }
 
   retry(id: string): boolean {
-    return this.command("retry", { queue: "q", id });
+    return this.finish(this.command("retry", { queue: "q", id, state: "failed" })).count > 0;
+  }
+
+  /** Sends only the first command. */
+  retryAll(): Progress {
+    return this.command("sweep", { queue: "q", action: "retry", states: ["failed"], isSelective: true });
   }
 
   /** Adds a flow whose children are in the queue "q" too. */

@@ -23,7 +23,9 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "A parent waits for all its children.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/children.ts", find: "pending: jobs.length,", replace: "pending: 1," }],
+    edits: [
+      { file: "features/queue/machine/children.ts", find: "pending: children.pending + 1,", replace: "pending: 1," },
+    ],
   },
   {
     name: "parent-ignores-its-delay",
@@ -40,8 +42,8 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/queries.ts",
-        find: "job.children, index) as",
-        replace: "job.children, jobs.length - 1 - index) as",
+        find: "get(queue, key, index)",
+        replace: "get(queue, key, count - 1 - index)",
       },
     ],
   },
@@ -70,13 +72,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "A parent runs although an optional child has failed.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [
-      {
-        file: "features/queue/machine/children.ts",
-        find: " && children.jobs[index]?.isOptional === false",
-        replace: "",
-      },
-    ],
+    edits: [{ file: "features/queue/machine/producers.ts", find: "child.isOptional ?", replace: "false ?" }],
   },
   {
     name: "parent-waits-for-removed-child",
@@ -84,11 +80,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      {
-        file: "features/queue/machine/manage.ts",
-        find: "  reportRemoval(queue, job, context);\n",
-        replace: "",
-      },
+      { file: "features/queue/machine/removal.ts", find: "  reportRemoval(queue, job, context);\n", replace: "" },
     ],
   },
   {
@@ -110,11 +102,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      {
-        file: "features/queue/machine/retry.ts",
-        find: "other === undefined ? addAgain(state, link, context) : 0",
-        replace: "0",
-      },
+      { file: "features/queue/machine/retry.ts", find: "other === undefined ? addAgain", replace: "false ? addAgain" },
     ],
   },
   {
@@ -132,11 +120,8 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      {
-        file: "features/queue/machine/retry.ts",
-        find: "of causes) addAgain",
-        replace: "of causes.length > 0 ? [of] : []) addAgain",
-      },
+      { file: "features/queue/machine/retry.ts", find: "=> failed > 0", replace: "=> false" },
+      { file: "features/queue/machine/retry.ts", find: "job.children?.failed || ", replace: "" },
     ],
   },
   {
@@ -145,11 +130,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     ...FLOWS,
     caughtBy: ["flows-exact"],
     edits: [
-      {
-        file: "features/queue/machine/manage.ts",
-        find: "  let removed = 1;",
-        replace: "  let removed = 1;\n  return removed;",
-      },
+      { file: "features/queue/machine/removal.ts", find: "undefined || isPending(visit) ?", replace: "undefined ?" },
     ],
   },
   {
@@ -160,8 +141,8 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "job.id);\n    if (job.children !== undefined) dropOutcomes",
-        replace: "job.id);\n    if (false) dropOutcomes",
+        find: "if (job.children !== undefined) this.#children",
+        replace: "if (false) this.#children",
       },
     ],
   },
@@ -170,9 +151,6 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "Draining a group removes no job of another.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [
-      { file: "features/queue/machine/drain.ts", find: "isSelected && isOld ?", replace: "isOld ?" },
-      { file: "features/queue/machine/queries.ts", find: "if (isByGroup && !isSelected) return;", replace: "" },
-    ],
+    edits: [{ file: "features/queue/machine/operations.ts", find: "...sweep.filter, ", replace: "" }],
   },
 ];

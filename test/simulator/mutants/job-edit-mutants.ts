@@ -12,7 +12,11 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
     ...EDITS,
     caughtBy: ["flows-exact", "job-events"],
     edits: [
-      { file: "features/queue/machine/late-children.ts", find: "index: children.jobs.length", replace: "index: 0" },
+      {
+        file: "features/queue/machine/producers.ts",
+        find: "index: children.count",
+        replace: "index: children.count - before.count",
+      },
     ],
   },
   {
@@ -33,7 +37,13 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
     rule: "The log of a job stays through `retry`.",
     ...EDITS,
     caughtBy: ["jobs-exact"],
-    edits: [{ file: "features/queue/machine/steps.ts", find: "job.log = failed.log;", replace: "{}" }],
+    edits: [
+      {
+        file: "features/queue/machine/retry.ts",
+        find: "traceparent, parent, log },",
+        replace: "traceparent, parent },",
+      },
+    ],
   },
   {
     name: "parent-completes-before-dependency",

@@ -118,7 +118,13 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "Cancelling a job also stops its descendants.",
     ...FLOWS,
     caughtBy: ["jobs-stop"],
-    edits: [{ file: "features/queue/machine/manage.ts", find: "as const, ...descendants]", replace: "as const]" }],
+    edits: [
+      {
+        file: "features/queue/machine/removal.ts",
+        find: "  change({ queue, job }) {",
+        replace: "  enters: () => false,\n  change({ queue, job }) {",
+      },
+    ],
   },
   {
     name: "cancelled-job-retried",
@@ -140,7 +146,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["jobs-stop"],
     edits: [
       {
-        file: "features/queue/machine/manage.ts",
+        file: "features/queue/machine/removal.ts",
         find: 'context.emit({ type: "cancel"',
         replace: 'void ({ type: "cancel"',
       },

@@ -47,7 +47,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     ...GROUPS,
     caughtBy: ["order-kept"],
     edits: [
-      { file: "features/queue/machine/drain.ts", find: "isDone ? RESULT_KEPT_MS : 0", replace: "RESULT_KEPT_MS" },
+      { file: "features/queue/machine/operations.ts", find: "if (hasTimer) context", replace: "if (false) context" },
     ],
   },
   {
@@ -55,7 +55,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     rule: "Jobs that are added during a drain stay.",
     ...GROUPS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/drain.ts", find: "isSelected && isOld ?", replace: "isSelected ?" }],
+    edits: [{ file: "features/queue/machine/operations.ts", find: "isSelected && isOld ?", replace: "isSelected ?" }],
   },
   {
     name: "job-starts-under-old-limits",
@@ -77,9 +77,9 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     caughtBy: ["order-kept"],
     edits: [
       {
-        file: "features/queue/machine/retry.ts",
-        find: "return { retried, next: { after, last } };",
-        replace: "return { retried, next: null };",
+        file: "features/queue/machine/operations.ts",
+        find: "count, walk, sweep };",
+        replace: 'count, walk, sweep: action === "retry" ? null : sweep };',
       },
     ],
   },

@@ -230,9 +230,13 @@ function pickQueueSizes({ prng }: WorkloadContext, features: readonly string[]):
   const canLackMemory =
     features.length === 1 &&
     ["queue-commands", "queue-edits", "queue-flows", "queue-groups"].includes(features[0] ?? "");
+  const batchSize = prng.pick(BATCH_SIZES);
+  // The model of the other workloads expects a small flow to change in one command.
+  const canSplitFlows = features.filter(isQueueFeature).every((name) => name === "queue-commands");
   return {
     ...REAL_SIZES,
-    batchSize: prng.pick(BATCH_SIZES),
+    batchSize,
+    ...(canSplitFlows && { flowBatchSize: Math.ceil(batchSize / 4) }),
     ...(canLackMemory && { historyBytes: prng.pick(HISTORY_BYTES) }),
   };
 }

@@ -13,7 +13,7 @@ import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
-import type { FailureCause, JobState, WaitingFor } from "../records.ts";
+import type { Child, FailureCause, JobState, OfJob, WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
@@ -130,43 +130,36 @@ export class JobReader<T> {
   }
 
   async getFlow(id: string, { fromRoot, ...options }: GetFlowOptions): Promise<FlowNode | null> {
-    const read = async (queue: string, id: string): Promise<JobView | null> =>
-      (await this.#read({ queue, id, isBrief: true, isForFlow: true }, options)).job;
-    const toNode = async (queue: string, job: JobView, optional: boolean): Promise<FlowNode> => {
-      const { id, name = "", state, waitingFor, reason = null, links = [] } = job;
-      const children = links.map(async ({ queue, id, name = "", isOptional, state: known }): Promise<FlowNode> => {
-        const child = await read(queue, id);
-        if (child !== null && child.parent?.key === job.children?.key) return toNode(queue, child, isOptional);
-        const end = known ?? (state === "completed" && !isOptional ? state : null);
-        return {
-          queue,
-          id,
-          name,
-          state: end,
-          waitingFor: null,
-          failedReason: null,
-          optional: isOptional,
-          children: [],
-        };
-      });
-      return {
-        queue,
-        id,
-        name,
-        state,
-        waitingFor,
-        failedReason: reason,
-        optional,
-        children: await Promise.all(children),
-      };
-    };
+    const read = (queue: string, id: string) => this.#readInFlow({ queue, id }, options);
     let [queue, root] = [this.#queue, isJobId(id) ? await read(this.#queue, id) : null];
     while (fromRoot && root?.parent !== undefined) {
       const parent = await read(root.parent.queue, root.parent.id);
       if (parent?.children?.key !== root.parent.key) break; // An unrelated job might have reused the parent's id.
       [queue, root] = [root.parent.queue, parent];
     }
-    return root && toNode(queue, root, false);
+    return root && this.#toFlowNode(queue, root, false, options);
+  }
+
+  async #readInFlow({ queue, id }: OfJob, options: ReadOptions): Promise<JobView | null> {
+    return (await this.#read({ queue, id, isBrief: true, isForFlow: true }, options)).job;
+  }
+
+  /** Reads the descendants of a job, one page of children at a time. */
+  async #toFlowNode(queue: string, job: JobView, optional: boolean, options: ReadOptions): Promise<FlowNode> {
+    const { id, serial, name = "", state, waitingFor, reason = null } = job;
+    const children: FlowNode[] = [];
+    while (children.length < (job.children?.count ?? 0)) {
+      const request = { queue, id, serial, first: children.length, limit: MAX_PAGE_SIZE, withResults: false };
+      const answer = await translateRejections(this.#client.machine().children(request, options));
+      if (answer === null) break;
+      const jobs = await Promise.all(answer.page.map((link) => this.#readInFlow(link, options)));
+      for (const [i, link] of answer.page.entries()) {
+        const child = jobs[i];
+        if (!child || child.parent?.key !== job.children?.key) children.push(toMissingNode(link, state));
+        else children.push(await this.#toFlowNode(link.queue, child, link.onFailure !== "fail", options));
+      }
+    }
+    return { queue, id, name, state, waitingFor, failedReason: reason, optional, children };
   }
 
   async *watchJob(id: string, signal: AbortSignal): AsyncGenerator<JobInfo<T>, void, undefined> {
@@ -228,6 +221,13 @@ export class JobReader<T> {
 }
 
 type ExistingJob = JobAnswer & { readonly job: JobView };
+
+/** Returns the node for a child that is no longer kept. */
+function toMissingNode({ queue, id, name = "", onFailure, outcome }: Child, parentState: JobState): FlowNode {
+  const optional = onFailure !== "fail";
+  const state = outcome?.state ?? (parentState === "completed" && !optional ? parentState : null);
+  return { queue, id, name, state, waitingFor: null, failedReason: null, optional, children: [] };
+}
 
 const isEnd = ([type]: Transition): boolean => ["completed", "failed", "removed", "skipped"].includes(type);
 

@@ -21,10 +21,10 @@ import {
 import { isName, MAX_NAME_LENGTH, NAME_RULE } from "../../shared/checks.ts";
 import { PAGE } from "../../shared/named-page.ts";
 import {
+  MAX_ADDED_JOBS,
   MAX_BYTES,
   MAX_DATA_BYTES,
   MAX_FLOW_SIZE,
-  MAX_GROWN_FLOW_SIZE,
   MAX_ITEMS,
   MAX_LINE_LENGTH,
   MAX_METADATA_LENGTH,
@@ -33,12 +33,12 @@ import {
   MAX_TEXT_LENGTH,
 } from "../bounds.ts";
 import {
+  DEPENDENCY_RULES,
   EARLIER,
   JOB_STATES,
   type JobData,
   jobIdOf,
   type KeepJobs,
-  ON_FAILURE,
   SCHEDULED,
   type SimilarJob,
 } from "../records.ts";
@@ -170,37 +170,21 @@ const ENTRY = {
 const LINKED_ENTRY = fields({
   ...ENTRY,
   queue: v.optional(NAME),
-  parent: v.optional(fields({ ...JOB, onFailure: oneOf(ON_FAILURE) })),
+  parent: v.optional(fields({ ...JOB, onFailure: oneOf(DEPENDENCY_RULES) })),
   awaitsChildren: FLAG,
   deduplication: v.optional(fields({ ...DEDUPLICATION, followsActive: FLAG, reschedules: FLAG })),
 });
-const SELECTION = {
-  queue: NAME,
-  state: oneOf(JOB_STATES),
-  isPrioritized: FLAG,
-  isReversed: FLAG,
-  until: AT,
-  dueUntil: AT,
-  cursor: v.nullable(CURSOR),
-  limit: POSITIVE,
-};
+const FILTER = { ...GROUP, name: v.optional(text(MAX_JOB_ID_LENGTH)), isPrioritized: FLAG, until: AT, dueUntil: AT };
+const SELECTION = { ...FILTER, state: oneOf(JOB_STATES), isReversed: FLAG, cursor: v.nullable(CURSOR) };
+const RESUME = v.optional(plain(fields({ resetsAttempts: FLAG, resetsStarts: FLAG, isFirst: FLAG })));
 
 /** See the folder `primitives`. */
 const PRIMITIVE_ARGS = {
-  add: args({ queue: NAME, jobs: list(LINKED_ENTRY, MAX_GROWN_FLOW_SIZE) }),
+  add: args({ queue: NAME, jobs: list(LINKED_ENTRY, MAX_ADDED_JOBS) }),
   throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
   changeLimits: args({ queue: NAME, limits: plain(fields(LIMITS)) }),
   announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
-  requeue: args({
-    ...JOB,
-    state: oneOf(["failed", "completed"]),
-    resetsAttempts: FLAG,
-    resetsStarts: FLAG,
-    isFirst: FLAG,
-  }),
   detach: args({ ...JOB, parent: fields(JOB) }),
-  removeTree: args({ ...JOB, scope: oneOf(["job", "tree", "pending-children"]) }),
-  sweep: args({ ...SELECTION, action: oneOf(["remove", "enqueue"]) }),
   obliterate: args({ queue: NAME, force: BOOLEAN }),
   addToSeries: args({
     ...SCHEDULE,
@@ -211,9 +195,8 @@ const PRIMITIVE_ARGS = {
   }),
   removeSeries: args(SCHEDULE),
   record: args(JOB),
-  ids: args({ ...SELECTION, skip: COUNT }),
+  ids: args({ ...SELECTION, limit: POSITIVE, skip: COUNT }),
   tally: args({ queue: NAME, priorities: list(COUNT, MAX_BULK_SIZE) }),
-  dependencies: args({ ...JOB, first: COUNT, withResults: BOOLEAN }),
   series: args(SCHEDULE),
   seriesPage: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
   ends: args({ queue: NAME }),
@@ -276,17 +259,19 @@ export const QUEUE_ARGS = {
   changePriority: args({ ...JOB, priority: PRIORITY, isFirst: FLAG }),
   releaseDeduplication: args({ queue: NAME, id: NAME, job: v.optional(NAME) }),
   deduplication: args({ queue: NAME, id: NAME }),
-  retry: args(JOB),
-  retryAll: args({
-    ...GROUP,
-    name: v.optional(text(MAX_NAME_LENGTH)),
-    range: v.nullable(fields({ after: COUNT, last: COUNT })),
-  }),
+  retry: args({ ...JOB, state: oneOf(["failed", "completed"]), resume: RESUME }),
   cancel: args(JOB),
   changeDelay: args({ ...JOB, delayMs: DURATION, onlyDelayed: FLAG, at: AT }),
-  remove: args(JOB),
-  drain: args({ ...GROUP, states: list(oneOf(JOB_STATES.filter((state) => state !== "active")), JOB_STATES.length) }),
-  continueDrain: args({ queue: NAME, id: NAME }),
+  remove: args({ ...JOB, scope: oneOf(["job", "unstarted", "tree", "pending-children"]) }),
+  sweep: args({
+    ...FILTER,
+    action: oneOf(["drain", "clean", "retry", "promote"]),
+    states: list(oneOf(JOB_STATES.filter((state) => state !== "active")), JOB_STATES.length),
+    limit: v.optional(POSITIVE),
+    resume: RESUME,
+    isSelective: FLAG,
+  }),
+  continueOperation: args({ queue: NAME, id: NAME }),
   pause: args({ ...GROUP, durationMs: v.optional(DURATION) }),
   resume: args(GROUP),
   setLimits: args({ queue: NAME, limits: plain(fields({ ...LIMITS, group: v.optional(plain(fields(LIMITS))) })) }),
@@ -314,15 +299,8 @@ export const QUEUE_ARGS = {
   overview: args({ limit: integer(1, 100) }),
   limits: args({ queue: NAME }),
   groups: args({ queue: NAME, prefix: v.optional(PREFIX), ...PAGE }),
-  children: args({ ...JOB, serial: COUNT, first: COUNT }),
+  children: args({ ...JOB, serial: v.optional(COUNT), first: COUNT, limit: v.optional(COUNT), withResults: BOOLEAN }),
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
-  jobs: args({
-    ...GROUP,
-    state: oneOf(JOB_STATES),
-    cursor: v.nullable(CURSOR),
-    limit: PAGE.limit,
-    name: v.optional(text(MAX_JOB_ID_LENGTH)),
-    isBrief: v.optional(BOOLEAN),
-  }),
+  jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG }),
 };

@@ -122,6 +122,7 @@ function ackAll(
   const answers = acks.map((ack) => {
     const { id, serial, token, result, resultError, at } = ack;
     checkBytes("result", result);
+    state.batch.checkOutput();
     const [queue, active] = findReported(state, name, ack, context);
     if (active === undefined) {
       // If the answer to an acknowledgement was lost, the client repeats it. The repetition must succeed too.

@@ -1,81 +1,187 @@
 /**
- * The results and errors that a parent stores of its finished children, called their outcomes. Outcomes are deleted when
- * the parent is deleted. They are already deleted when it completes, unless it has dependencies.
+ * The children of all parents. Each child has a row with its link, and once it has finished, a row with its outcome.
+ * The parent's own row has only counters, so adding or finishing a child costs the same in a flow of any size.
+ *
+ * The rows are stored under the parent's queue, and their size counts as the parent's size. Rows that their parent no
+ * longer needs are *garbage*, which is deleted in batches.
  */
 
-import { sizeOf } from "../../../machine/size.ts";
-import type { Row, Table } from "../../../machine/typed/tables.ts";
+import type { CommandContext } from "../../../machine/typed/definition.ts";
+import { NO_NAME, type Row, sizeOfRow, type Table, type Tables } from "../../../machine/typed/tables.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
-import type { ChildLink, ChildOutcome, Children } from "../records.ts";
+import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
+import { type Child, type ChildLink, type ChildOutcome, type Children, isDependency, kindOfChild } from "../records.ts";
+import type { Batch } from "./batch.ts";
 
-type Outcomes = Table<ChildOutcome & Row>;
+type Context = CommandContext<never>;
 
-/** Memory estimates: a `Children` object without its list of jobs, and the table entry of one outcome. */
-const CHILDREN_BYTES = 100;
-const ENTRY_BYTES = 56;
-
-const idOf = ({ key }: Children, index: number): string => `${key} ${index}`;
-const sizeOfOutcome = (row: ChildOutcome | undefined): number => (row === undefined ? 0 : ENTRY_BYTES + sizeOf(row));
-
-export function newChildren(key: number, jobs: readonly ChildLink[], delayMs: number): Children {
-  return {
-    key,
-    jobs,
-    pending: jobs.length,
-    failed: 0,
-    delayMs,
-    bytes: CHILDREN_BYTES + sizeOf(jobs),
-    resultBytes: 0,
-    payloadBytes: 0,
-  };
+interface LinkRow extends Row, Omit<ChildLink, "id"> {
+  readonly job: string;
 }
 
-/** Returns the children of a job with more children, none of which has finished. */
-export const withMoreChildren = (children: Children, jobs: readonly ChildLink[]): Children => ({
-  ...children,
-  jobs: children.jobs.concat(jobs),
-  pending: children.pending + jobs.length,
-  bytes: children.bytes + sizeOf(jobs),
-});
-
-/** Returns how the child at an index has ended, or undefined if it has not. @param queue the queue of the parent */
-export const outcomeOf = (
-  table: Outcomes,
-  queue: string,
-  children: Children,
-  index: number,
-): ChildOutcome | undefined => table.get(queue, idOf(children, index));
-
-/** Sets the outcome of a child, or deletes it. Returns the new `children` of the parent. */
-export function setOutcome(
-  table: Outcomes,
-  queue: string,
-  children: Children,
-  index: number,
-  outcome: ChildOutcome | undefined,
-): Children {
-  const id = idOf(children, index);
-  const [before, after] = [table.get(queue, id), outcome && { id, ...outcome }];
-  if (after === undefined) table.delete(queue, id);
-  else table.put(queue, after);
-  const failuresOf = (row: ChildOutcome | undefined): number =>
-    Number(row?.state === "failed" && children.jobs[index]?.isOptional === false);
-  const abortsOf = (row: ChildOutcome | undefined): number =>
-    Number(row?.state === "failed" && !row.isDetached && children.jobs[index]?.onFailure === "abort");
-  const aborts = abortsOf(after) - abortsOf(before);
-  return {
-    ...children,
-    ...(aborts !== 0 && { aborts: (children.aborts ?? 0) + aborts }),
-    pending: children.pending + Number(after === undefined) - Number(before === undefined),
-    failed: children.failed + failuresOf(after) - failuresOf(before),
-    bytes: children.bytes + sizeOfOutcome(after) - sizeOfOutcome(before),
-    resultBytes: children.resultBytes + (after?.result?.byteLength ?? 0) - (before?.result?.byteLength ?? 0),
-    payloadBytes: children.payloadBytes + payloadBytesOf(after?.result) - payloadBytesOf(before?.result),
-  };
+interface OutcomeRow extends Row, ChildOutcome {
+  readonly failsParent?: true;
 }
 
-/** Deletes all outcomes that a parent has stored. Returns the parent's new `children`, which only list the jobs. */
-export function dropOutcomes(table: Outcomes, queue: string, children: Children): Children {
-  for (const index of children.jobs.keys()) table.delete(queue, idOf(children, index));
-  return { ...newChildren(children.key, children.jobs, 0), pending: 0 };
+/** The rows of a parent in one table, with an index below `count`. The sizes are those of these rows. */
+interface GarbageRow extends Row, Pick<Children, "key" | "count" | "payloadBytes"> {
+  readonly queue: string;
+  readonly table: "links" | "outcomes";
+  readonly bytes: number;
+}
+
+/** The memory of a `Children` object. */
+export const CHILDREN_BYTES = 160;
+/** The time after which garbage that was still in use is checked again. */
+const IN_USE_MS = 1_000;
+// biome-ignore format: one line for each kind of field
+const NO_OUTCOMES = {
+  pending: 0, completed: 0, failed: 0, aborts: 0, ignored: 0,
+  outcomeBytes: 0, resultBytes: 0, payloadBytes: 0,
+};
+
+const idOf = (key: number, index: number): string => `${key} ${index}`;
+
+export function newChildren(key: number, delayMs: number): Children {
+  return { key, delayMs, count: 0, dependencies: 0, levels: 0, linkBytes: 0, ...NO_OUTCOMES };
+}
+
+export class ChildTables {
+  readonly links: Table<LinkRow>;
+  readonly outcomes: Table<OutcomeRow>;
+  readonly garbage: Table<GarbageRow>;
+  readonly #batch: Batch;
+  /** The ids of the outcomes that have made their parents fail. */
+  readonly #failures = emptyTree<string, undefined>();
+  /** By `Children.key`: the number of unfinished walks that are among these children, and so need their rows. */
+  readonly #walks = new Map<number, number>();
+
+  constructor(tables: Tables, batch: Batch) {
+    this.#batch = batch;
+    this.links = tables.addTable({ sizeOf: () => 0, isExempt: true });
+    this.outcomes = tables.addTable({
+      sizeOf: () => 0,
+      isExempt: true,
+      onChange: (_, before, after) => {
+        if (before?.failsParent) this.#failures.delete(before.id);
+        if (after?.failsParent) this.#failures.set(after.id, undefined);
+      },
+    });
+    this.garbage = tables.addTable({
+      sizeOf: ({ bytes }) => bytes,
+      payloadBytesOf: ({ payloadBytes }) => payloadBytes,
+      isExempt: true,
+    });
+  }
+
+  /** @param queue the queue of the parent, as in all methods */
+  get(queue: string, key: number, index: number): Child {
+    const { job, ...link } = this.links.get(queue, idOf(key, index)) as LinkRow;
+    return { ...link, id: job, outcome: this.outcomeOf(queue, key, index) };
+  }
+
+  /** Returns how a child has ended, or undefined if it has not. */
+  outcomeOf(queue: string, key: number, index: number): ChildOutcome | undefined {
+    return this.outcomes.get(queue, idOf(key, index));
+  }
+
+  /** Returns one of the children that have made their parent fail. */
+  findFailed(queue: string, key: number): Child | undefined {
+    const [found, index] = this.#failures.nextHigherKey(`${key} `)?.split(" ") ?? [];
+    return Number(found) === key ? this.get(queue, key, Number(index)) : undefined;
+  }
+
+  /**
+   * Adds a pending child at the index `children.count`. Returns the new `children` of the parent.
+   *
+   * @param levels the number of levels below the child
+   */
+  add(queue: string, children: Children, link: ChildLink, levels: number): Children {
+    const row = { ...link, id: idOf(children.key, children.count), job: link.id };
+    this.links.put(queue, row);
+    return {
+      ...children,
+      count: children.count + 1,
+      pending: children.pending + 1,
+      dependencies: children.dependencies + Number(isDependency(link)),
+      levels: Math.max(children.levels, levels + 1),
+      linkBytes: children.linkBytes + sizeOfRow(row),
+    };
+  }
+
+  /** Sets the outcome of a child, or deletes it. Returns the new `children` of the parent. */
+  setOutcome(queue: string, children: Children, index: number, outcome: ChildOutcome | undefined): Children {
+    const id = idOf(children.key, index);
+    const { onFailure } = this.links.get(queue, id) as LinkRow;
+    const next = { ...children };
+    const count = (row: OutcomeRow | undefined, sign: 1 | -1): void => {
+      const kind = kindOfChild({ onFailure, outcome: row });
+      if (kind !== "detached") next[kind] += sign;
+      if (row === undefined) return;
+      next.outcomeBytes += sign * sizeOfRow(row);
+      next.resultBytes += sign * (row.result?.byteLength ?? 0);
+      next.payloadBytes += sign * payloadBytesOf(row.result);
+    };
+    const failsParent = kindOfChild({ onFailure, outcome }) === "failed";
+    count(this.outcomes.get(queue, id), -1);
+    if (outcome === undefined) this.outcomes.delete(queue, id);
+    else this.outcomes.put(queue, { id, ...outcome, ...(failsParent && { failsParent }) });
+    count(this.outcomes.get(queue, id), 1);
+    return next;
+  }
+
+  /** Discards the outcomes that a parent has stored. Returns its new `children`, which only list the jobs. */
+  discardOutcomes(queue: string, children: Children, context: Context): Children {
+    const { key, count, outcomeBytes: bytes, payloadBytes } = children;
+    this.#addGarbage({ queue, table: "outcomes", key, count, bytes, payloadBytes }, context);
+    return { ...children, ...NO_OUTCOMES };
+  }
+
+  /** Discards all rows of a parent that is deleted. */
+  discard(queue: string, children: Children, context: Context): void {
+    const { key, count, linkBytes: bytes } = this.discardOutcomes(queue, children, context);
+    this.#addGarbage({ queue, table: "links", key, count, bytes, payloadBytes: 0 }, context);
+  }
+
+  get garbageCount(): number {
+    return this.garbage.countOf(NO_NAME);
+  }
+
+  /** Deletes one batch of garbage, the oldest first. Sets a timer for the rest. */
+  deleteGarbage(context: Context): void {
+    let stepsLeft = this.#batch.sizes.flowBatchSize;
+    for (const garbage of this.garbage.valuesOf(NO_NAME)) {
+      if (!this.#walks.has(garbage.key)) stepsLeft -= this.#deleteRows(garbage, stepsLeft);
+      if (stepsLeft === 0) break;
+    }
+    if (this.garbageCount > 0) context.setTimer("garbage", stepsLeft === 0 ? 0 : IN_USE_MS, "deleteGarbage");
+  }
+
+  /** Counts one unfinished walk more or less among the children with this key. */
+  countWalk(key: number, sign: 1 | -1): void {
+    const count = (this.#walks.get(key) ?? 0) + sign;
+    if (count === 0) this.#walks.delete(key);
+    else this.#walks.set(key, count);
+  }
+
+  #addGarbage(garbage: Omit<GarbageRow, "id">, context: Context): void {
+    if (garbage.bytes > 0) this.garbage.put(NO_NAME, { id: `${context.fencingToken()}`, ...garbage });
+  }
+
+  /** Returns the number of steps. */
+  #deleteRows(garbage: GarbageRow, maxSteps: number): number {
+    const { queue, key } = garbage;
+    const table = this[garbage.table];
+    let { count, bytes, payloadBytes } = garbage;
+    while (count > Math.max(0, garbage.count - maxSteps)) {
+      const row = table.get(queue, idOf(key, --count));
+      if (row === undefined) continue;
+      table.delete(queue, row.id);
+      bytes -= sizeOfRow(row);
+      if ("result" in row) payloadBytes -= payloadBytesOf(row.result);
+    }
+    if (count === 0) this.garbage.delete(NO_NAME, garbage.id);
+    else this.garbage.put(NO_NAME, { ...garbage, count, bytes, payloadBytes });
+    return garbage.count - count;
+  }
 }

@@ -117,7 +117,8 @@ export function endDeduplication(
   context.clearTimer(timerOf(name, key));
 }
 
-export function restartTtl({ name }: QueueState, key: string, ttlMs: number, context: Context): void {
+export function restartTtl({ state, name }: QueueState, key: string, ttlMs: number, context: Context): void {
+  state.batch.countOutput(name, key);
   context.setTimer(timerOf(name, key), ttlMs, "deduplicationExpired", { queue: name, id: key });
 }
 
@@ -142,7 +143,7 @@ export function releaseKey(queue: QueueState, key: string, context: Context): vo
   for (let job = jobWithKey(queue, key, "newest"); job !== undefined; job = jobWithKey(queue, key, "newest")) {
     const released = { ...job, deduplicationId: undefined, hasSuccessor: undefined };
     amend(queue, { ...released, isBehind: queue.hasEarlierJob(released) || undefined }, context);
-    if (job.options.mayOverlap && state.isBatchFull) return;
+    if (job.options.mayOverlap && state.batch.isFull) return;
   }
 }
 

@@ -10,126 +10,96 @@ import { invalid } from "../../shared/checks.ts";
 import {
   type ChildLink,
   type Children,
+  type DependencyRule,
   type FinishedJob,
+  hasOwnChildren,
+  isDependency,
   isFinished,
-  type OnFailure,
+  type OfJob,
   type ParentLink,
   type StoredJob,
   stateOf,
 } from "../records.ts";
-import { newChildren, outcomeOf, setOutcome, withMoreChildren } from "./children.ts";
-import { findChild, findParent, findWaitingParent } from "./flows.ts";
-import { ancestorsOf, checkFlow, type Growth, growFlow } from "./late-children.ts";
+import { newChildren } from "./children.ts";
+import { ancestorsOf, findParent, findWaitingParent } from "./flows.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { reportRemoval, reportToParent } from "./steps.ts";
+import { deepenFlow, reportRemoval, reportToParent } from "./steps.ts";
 import { amend } from "./transition.ts";
 
-/** A job with its queue. */
-export type Placed = readonly [queue: QueueState, job: StoredJob];
-
-export interface NewDependency {
-  readonly queue: string;
-  readonly id: string;
-  readonly name: string | undefined;
-  readonly onFailure: OnFailure;
-}
-
-/** The dependencies that one parent gets from a command. */
-interface Batch {
-  readonly queue: QueueState;
-  readonly id: string;
-  readonly links: ChildLink[];
-  size: number;
-  depth: number;
+/** The job that is to become the parent of a dependency. */
+export interface NewParent extends OfJob {
+  readonly onFailure: DependencyRule;
 }
 
 /**
- * Adds dependencies to parents. It writes each parent once, in `flush`, because each write copies the parent's list of
- * children, and the command keeps all copies until it ends. No linked job may end before `flush`.
- */
-export class Linker {
-  readonly #context: Context;
-  /** By `Children.key`. */
-  readonly #batches = new Map<number, Batch>();
-  readonly #completed: (readonly [QueueState, FinishedJob])[] = [];
-
-  constructor(context: Context) {
-    this.#context = context;
-  }
-
-  /** Returns the link that the caller has to store in the child. */
-  link([queue, parent]: Placed, child: NewDependency, growth: Growth = { size: 1, depth: 1 }): ParentLink {
-    const before = parent.children ?? newChildren(this.#context.fencingToken(), [], 0);
-    if (parent.children === undefined) amend(queue, { ...parent, children: before }, this.#context);
-    const batch = this.#batches.get(before.key) ?? { queue, id: parent.id, links: [], size: 0, depth: 0 };
-    this.#batches.set(before.key, batch);
-    const index = before.jobs.length + batch.links.push({ ...child, isOptional: true }) - 1;
-    batch.size += growth.size;
-    batch.depth = Math.max(batch.depth, growth.depth);
-    return { queue: queue.name, id: parent.id, key: before.key, index, isOptional: true, onFailure: child.onFailure };
-  }
-
-  /** Links a job that exists, and has no parent. If it has completed, the parent gets its result. */
-  adopt(parent: Placed, [queue, job]: Placed, onFailure: OnFailure): void {
-    const { state, name } = queue;
-    const line = [[parent[0].name, parent[1]] as const, ...ancestorsOf(state, parent[1])];
-    if (line.some(([of, { id }]) => of === name && id === job.id)) {
-      throw invalid(`Job "${job.id}" can't be its own descendant. Give the child another id.`);
-    }
-    const growth = measure(state, job);
-    checkFlow(line.length + growth.depth, growth.size);
-    const child = { queue: name, id: job.id, name: job.options.name, onFailure };
-    const linked = { ...job, parent: this.link(parent, child, growth) };
-    amend(queue, linked, this.#context);
-    if (isFinished(linked) && linked.state === "completed") this.#completed.push([queue, linked]);
-  }
-
-  /** @throws Rejection `TOO_LARGE` */
-  flush(): void {
-    for (const { queue, id, links, size, depth } of this.#batches.values()) {
-      const parent = queue.state.findJob({ queue: queue.name, id }) as StoredJob;
-      const children = withMoreChildren(growFlow(queue, parent, { size, depth }, this.#context), links);
-      storeChildren([queue, parent], children, this.#context);
-    }
-    this.#batches.clear();
-    for (const [queue, job] of this.#completed.splice(0)) {
-      const { result, resultError } = job;
-      reportToParent(queue, job, { state: "completed", result, resultError }, this.#context);
-    }
-  }
-}
-
-/**
- * Returns the size and the depth of a job with its descendants.
+ * Adds a dependency to a parent that exists. Returns the link that the caller has to store in the child.
  *
- * @throws Rejection `INVALID_ARGUMENT` if one of them could wait for the new parent, which would wait for it in turn
+ * @param child has the number of `levels` below it
+ * @throws Rejection `TOO_LARGE`
  */
-function measure(state: State, job: StoredJob): Growth {
+export function linkDependency(
+  state: State,
+  { queue, id, onFailure }: NewParent,
+  { levels, ...child }: Omit<ChildLink, "onFailure"> & Pick<Children, "levels">,
+  context: Context,
+): ParentLink {
+  const parent = state.findJob({ queue, id }) as StoredJob;
+  const before = parent.children ?? newChildren(context.fencingToken(), 0);
+  const children = state.children.add(queue, before, { ...child, onFailure }, levels);
+  storeChildren(openQueue(state, queue), parent, children, context);
+  deepenFlow(state, parent, children.levels, context);
+  return { queue, id, key: before.key, index: before.count, onFailure };
+}
+
+/**
+ * Links a job that exists, and has no parent. If it has completed, the parent gets its result.
+ *
+ * @throws Rejection `INVALID_ARGUMENT` if the job or a descendant could wait for the parent, which waits for it in turn
+ */
+export function adopt(queue: QueueState, job: StoredJob, parent: NewParent, context: Context): void {
+  const { state, name } = queue;
   const { id, options, children } = job;
-  if (options.ordered || (!isFinished(job) && job.isBehind)) {
-    throw invalid(`Job "${id}" waits for earlier jobs, so it can't join a flow later. Give the child another id.`);
+  const lowest = state.findJob(parent) as StoredJob;
+  if (lowest === job || [...ancestorsOf(state, lowest)].some(([, ancestor]) => ancestor === job)) {
+    throw invalid(`Job "${id}" can't be its own descendant. Give the child another id.`);
   }
-  let [size, depth] = [1, 1];
-  for (const link of children?.jobs ?? []) {
-    const child = findChild(state, children as Children, link);
-    const below = child === undefined ? { size: 1, depth: 0 } : measure(state, child);
-    [size, depth] = [size + below.size, Math.max(depth, below.depth + 1)];
+  if (options.ordered || (!isFinished(job) && job.isBehind) || (children !== undefined && hasOwnChildren(children))) {
+    throw invalid(`Job "${id}" can wait for earlier jobs, so it can't join a flow later. Give the child another id.`);
   }
-  return { size, depth };
+  const child = { queue: name, id, name: options.name, levels: children?.levels ?? 0 };
+  const linked = { ...job, parent: linkDependency(state, parent, child, context) };
+  amend(queue, linked, context);
+  if (!isFinished(linked) || linked.state !== "completed") return;
+  const { result, resultError } = linked;
+  reportToParent(queue, linked, { state: "completed", result, resultError }, context);
+}
+
+/** The command that takes an unfinished dependency from its parent. */
+export function detach(state: State, request: OfJob & { readonly parent: OfJob }, context: Context) {
+  const job = state.findJob(request);
+  if (job?.data === undefined) return "no-job";
+  if (state.findJob(request.parent)?.data === undefined) return "no-parent";
+  const isNamed = job.parent?.queue === request.parent.queue && job.parent.id === request.parent.id;
+  if (!isNamed || findWaitingParent(state, job) === undefined) return "not-pending";
+  const queue = openQueue(state, request.queue);
+  context.useReserve();
+  amend(queue, { ...job, parent: undefined }, context);
+  reportRemoval(queue, job, context);
+  return "detached";
 }
 
 /** Makes a finished dependency count as unfinished again, because it is retried. */
 export function reopenDependency(state: State, { parent: link }: FinishedJob, context: Context): void {
-  const parent = link?.onFailure && findParent(state, link);
-  if (link === undefined || parent === undefined) return;
-  if (outcomeOf(state.childOutcomes, link.queue, parent.children, link.index)?.isDetached) return;
-  const children = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);
-  storeChildren([openQueue(state, link.queue), parent], children, context);
+  if (link === undefined || !isDependency(link)) return;
+  const parent = findParent(state, link);
+  if (parent === undefined || state.children.outcomeOf(link.queue, link.key, link.index)?.isDetached) return;
+  const children = state.children.setOutcome(link.queue, parent.children, link.index, undefined);
+  storeChildren(openQueue(state, link.queue), parent, children, context);
 }
 
 /** Stores the children of a parent without changing its state, although more of them might be unfinished. */
-function storeChildren([queue, parent]: Placed, children: Children, context: Context): void {
+function storeChildren(queue: QueueState, parent: StoredJob, children: Children, context: Context): void {
   const runsAhead = isFinished(parent) || stateOf(parent) === "waiting-children" ? children.runsAhead : true;
   amend(queue, { ...parent, children: { ...children, runsAhead } }, context);
 }

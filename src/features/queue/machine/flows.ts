@@ -3,6 +3,7 @@
 import {
   type Children,
   type FinishedJob,
+  isDependency,
   isFinished,
   type JobData,
   type OfJob,
@@ -11,7 +12,6 @@ import {
   type Stored,
   type StoredJob,
 } from "../records.ts";
-import { outcomeOf } from "./children.ts";
 import type { Context, State } from "./state.ts";
 
 /** Up to this size, the result and the progress of a job take less memory than the end of its attempt frees. */
@@ -24,40 +24,36 @@ export type Parent = (OpenJob | (FinishedJob & { readonly data: Stored<JobData> 
 export function findParent(state: State, link: ParentLink): Parent | undefined {
   const job = state.findJob(link);
   const isCompleted = job !== undefined && isFinished(job) && job.state === "completed";
-  return job?.children?.key === link.key && (!isCompleted || link.onFailure) ? (job as Parent) : undefined;
+  return job?.children?.key === link.key && (!isCompleted || isDependency(link)) ? (job as Parent) : undefined;
 }
 
 /** Returns the parent of a dependency, if that parent has no outcome of it yet. */
 export function findWaitingParent(state: State, { parent: link }: StoredJob): Parent | undefined {
-  if (link?.onFailure === undefined) return undefined;
+  if (link === undefined || !isDependency(link)) return undefined;
   const parent = findParent(state, link);
-  return parent && !outcomeOf(state.childOutcomes, link.queue, parent.children, link.index) ? parent : undefined;
+  return parent && !state.children.outcomeOf(link.queue, link.key, link.index) ? parent : undefined;
 }
-
-export const hasDependencies = ({ jobs }: Children): boolean => jobs.some(({ onFailure }) => onFailure !== undefined);
 
 /** Returns true if a job keeps its position when it waits again: a job of a flow does, and a dependency does not. */
 export const keepsPosition = ({ parent, children }: StoredJob): boolean =>
-  parent === undefined ? children !== undefined && !hasDependencies(children) : parent.onFailure === undefined;
+  parent === undefined ? children?.dependencies === 0 : !isDependency(parent);
 
 /**
- * Returns a child, unless the history has dropped it, or another job has taken its id.
- *
- * @param link one of `children.jobs`. A dependency that has joined its parent twice is found only by the later link
+ * Returns a child, unless the history has dropped it, or another job has taken its id. A dependency that has joined its
+ * parent twice is found only at the later index.
  */
-export function findChild(state: State, children: Children, link: OfJob): StoredJob | undefined {
+export function findChild(state: State, link: OfJob, key: number, index: number): StoredJob | undefined {
   const job = state.findJob(link);
-  const isChild = job?.parent?.key === children.key && children.jobs[job.parent.index] === link;
-  return isChild && job.data !== undefined ? job : undefined;
+  return job?.parent?.key === key && job.parent.index === index && job.data !== undefined ? job : undefined;
 }
 
-/** Yields the unfinished descendants of a job, each before its own children. The caller may change the jobs in between. */
-export function* openDescendants(state: State, { children }: StoredJob): Generator<readonly [queue: string, OpenJob]> {
-  for (const link of children?.jobs ?? []) {
-    const child = findChild(state, children as Children, link);
-    if (child === undefined) continue;
-    if (!isFinished(child)) yield [link.queue, child];
-    yield* openDescendants(state, child);
+/** Yields the parent of a job, the parent of that, and so on. Completed parents count too, unlike in `findParent`. */
+export function* ancestorsOf(state: State, job: StoredJob) {
+  for (let link = job.parent; link !== undefined; ) {
+    const parent = state.findJob(link);
+    if (parent?.children?.key !== link.key) return;
+    yield [link.queue, parent as Parent] as const;
+    link = parent.parent;
   }
 }
 
@@ -79,7 +75,7 @@ export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context)
 function storesResults(state: State, job: StoredJob | undefined): boolean {
   if (job === undefined) return false;
   const { children, parent } = job;
-  if (children !== undefined && children.resultBytes > SMALL_RESULT_BYTES * (children.jobs.length - children.pending))
+  if (children !== undefined && children.resultBytes > SMALL_RESULT_BYTES * (children.count - children.pending))
     return true;
   return parent !== undefined && storesResults(state, findParent(state, parent));
 }

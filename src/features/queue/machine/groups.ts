@@ -96,7 +96,7 @@ export function countStart(queue: QueueState, group: GroupRow, context: Context)
 /** Applies changed default limits to the groups, as far as one command can. */
 export function updateStaleGroups(queue: QueueState, context: Context): void {
   let { staleAfter } = queue.row;
-  while (staleAfter !== null && !queue.state.isBatchFull) {
+  while (staleAfter !== null && !queue.state.batch.isFull) {
     staleAfter = queue.groupIds.nextHigherKey(staleAfter) ?? null;
     if (staleAfter !== null) updateGroup(queue, groupRow(queue, staleAfter), context);
   }

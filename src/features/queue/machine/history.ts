@@ -19,8 +19,9 @@ import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
 import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
-import { type ChildOutcome, earlierIdOf, type FinishedJob, type KeepJobs, keepOf, type OfSerial } from "../records.ts";
-import { dropOutcomes } from "./children.ts";
+import { earlierIdOf, type FinishedJob, isDependency, type KeepJobs, keepOf, type OfSerial } from "../records.ts";
+import { type Batch, MAX_PLAIN_EVENT_BYTES } from "./batch.ts";
+import type { ChildTables } from "./children.ts";
 import { compareTexts, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
 import { newJobFormat, payloadBytesOfJob, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
 
@@ -62,8 +63,10 @@ const OPTIONAL_LISTS = {
 } as const;
 /** The list `completed` has at most this size of payloads, so that a drained backlog gives its disk space back. */
 const MAX_COMPLETED_PAYLOAD_BYTES = 32 * 1024 * 1024;
-/** The maximum number of rows that one call deletes, so that it does not block the node. A timer continues the work. */
-const MAX_STEPS = 200;
+/** The number of jobs that one command deletes, so that it does not block the node. A timer continues the work. */
+const MAX_STEPS = 500;
+/** The number of further jobs that it deletes to free its own growth. They have the size of the largest message. */
+const MAX_EXTRA_STEPS = 16_000;
 /** The expiry timer of a list fires at most this often, so that many jobs expire with one log entry. */
 const EXPIRY_INTERVAL_MS = 1_000;
 /** Memory estimates: the smallest job, the row of a list with its indexes, and the timer and table entries of a list. */
@@ -74,25 +77,28 @@ const LIST_EXTRA_BYTES = 1_100;
 export class JobHistory {
   /**
    * The number of failed jobs by queue that the running command has deleted before their 14 days were over. This is not
-   * an index: `settle.ts` reports and clears it.
+   * an index: `settle.ts` reports it.
    */
   readonly evictions = new Map<string, number>();
   /**
    * The failed dependencies that the running command has deleted or renamed, and for which their parents might still
-   * wait. This is not an index either: `dependencies.ts` tells the parents, and `settle.ts` clears it.
+   * wait. This is not an index either: `dependencies.ts` tells the parents.
    */
   readonly awaited: (readonly [queue: string, FinishedJob])[] = [];
   /** The jobs in optional lists, and the jobs that count as data. */
   readonly #optional: Table<FinishedJob>;
   readonly #kept: Table<FinishedJob>;
   readonly #rows: Table<ListRow>;
-  readonly #childOutcomes: Table<ChildOutcome & Row>;
+  readonly #children: ChildTables;
+  readonly #batch: Batch;
+  /** The number of jobs that the running command may still delete. Each job that it adds allows more. */
+  #stepsLeft = MAX_STEPS;
   readonly #queues = new Map<string, QueueHistory>();
   /** The optional lists, by each of their two sizes. */
   readonly #byMemory = new ListsBySize("bytes");
   readonly #byPayloads = new ListsBySize("payloadBytes");
 
-  constructor(tables: Tables & { readonly childOutcomes: Table<ChildOutcome & Row> }) {
+  constructor(tables: Tables, children: ChildTables, batch: Batch) {
     const onChange = (queue: string, before: FinishedJob | undefined, after: FinishedJob | undefined): number =>
       (before === undefined ? 0 : this.#index(queue, before, -1)) +
       (after === undefined ? 0 : this.#index(queue, after, 1));
@@ -100,7 +106,8 @@ export class JobHistory {
     this.#optional = tables.addTable({ ...options, sizeOf: sizeOfOptional, isExempt: true });
     this.#kept = tables.addTable({ ...options, sizeOf: sizeOfFinished });
     this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
-    this.#childOutcomes = tables.childOutcomes;
+    this.#children = children;
+    this.#batch = batch;
   }
 
   /** The memory of all optional lists. */
@@ -136,8 +143,9 @@ export class JobHistory {
 
   /** Adds a job that has just finished, and removes the jobs that then exceed the limits of its list. */
   add(queue: string, job: FinishedJob, context: Context): void {
+    this.#stepsLeft += 2; // One for its own list, and one for the list `removed`.
     if (keepOf(job, job.state)?.count === 0) {
-      if (isAwaited(job)) this.awaited.push([queue, job]);
+      this.#unlink(queue, job, context);
       this.#keepOutcome(queue, job, context);
     } else {
       const options = this.#queues.get(queue)?.options.get(job.options.text) ?? job.options;
@@ -165,7 +173,7 @@ export class JobHistory {
       this.delete(queue, job, context);
       if (isRecent(job, context)) this.#keepOutcome(queue, earlier, context);
     } else {
-      if (isAwaited(job)) this.awaited.push([queue, job]);
+      this.#leaveParent(queue, job);
       this.#kept.delete(queue, id);
       this.#kept.put(queue, earlier);
     }
@@ -174,9 +182,8 @@ export class JobHistory {
   /** Deletes a finished job entirely, without keeping its result in the list `removed`. */
   delete(queue: string, job: FinishedJob, context: Context): void {
     const list = listIdOf(job);
-    if (isAwaited(job)) this.awaited.push([queue, job]);
+    this.#unlink(queue, job, context);
     this.#tableOf(job).delete(queue, job.id);
-    if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
     if (this.#queues.get(queue)?.lists.has(list)) return;
     this.#rows.delete(queue, list);
     context.clearTimer(timerOf(queue, list));
@@ -202,15 +209,40 @@ export class JobHistory {
     const maxBytes = Math.min(context.historyBytes, Math.max(historyBytesOnDisk(context), before.bytes));
     const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes);
     const growth = Math.max(0, this.bytes - before.bytes) + Math.max(0, this.payloadBytes - before.payloadBytes);
-    for (let stepsLeft = MAX_STEPS + (2 * growth) / MIN_JOB_BYTES; ; ) {
+    this.#stepsLeft += Math.min((2 * growth) / MIN_JOB_BYTES, MAX_EXTRA_STEPS);
+    for (;;) {
       const largest = this.#byMemory.largestAbove(maxBytes) ?? this.#byPayloads.largestAbove(maxPayloadBytes);
       if (largest === undefined) return;
-      if (stepsLeft <= 0) {
+      if (!this.#mayDelete) {
         context.setTimer("history", 0, "historyFull");
         return;
       }
-      stepsLeft -= this.#removeOldest(largest, context);
+      this.#removeOldest(largest, context);
     }
+  }
+
+  /** Called after each command. */
+  reset(): void {
+    this.evictions.clear();
+    this.awaited.length = 0;
+    this.#stepsLeft = MAX_STEPS;
+  }
+
+  get #mayDelete(): boolean {
+    return this.#stepsLeft > 0 && !this.#batch.isOutputFull;
+  }
+
+  /** Takes a job that is deleted out of its flow. */
+  #unlink(queue: string, job: FinishedJob, context: Context): void {
+    this.#leaveParent(queue, job);
+    if (job.children !== undefined) this.#children.discard(queue, job.children, context);
+  }
+
+  #leaveParent(queue: string, job: FinishedJob): void {
+    const { state, data, parent } = job;
+    if (parent === undefined || !isDependency(parent) || state !== "failed" || data === undefined) return;
+    this.awaited.push([queue, job]);
+    this.#batch.bytes += MAX_PLAIN_EVENT_BYTES; // The parent gets its event when the batch can no longer stop.
   }
 
   #get(queue: string, id: string): FinishedJob | undefined {
@@ -235,33 +267,33 @@ export class JobHistory {
     const { count = NO_LIMIT, ageMs = NO_LIMIT } = keep;
     const maxPayloadBytes = id === "completed" ? MAX_COMPLETED_PAYLOAD_BYTES : NO_LIMIT;
     const nowMs = context.elapsedMs;
-    for (let steps = 0, oldest = jobs.last; oldest !== undefined; oldest = jobs.last) {
+    for (let oldest = jobs.last; oldest !== undefined; oldest = jobs.last) {
       const leftMs = jobs.size > count || list.payloadBytes > maxPayloadBytes ? 0 : ageMs - (nowMs - oldest.sinceMs);
-      if (leftMs <= 0 && steps < MAX_STEPS) {
-        steps += this.#removeOldest(list, context);
+      if (leftMs <= 0 && this.#mayDelete) {
+        this.#removeOldest(list, context);
         continue;
       }
       const delayMs = leftMs <= 0 ? 0 : Math.max(leftMs, EXPIRY_INTERVAL_MS);
       if (nowMs + delayMs >= (this.#rows.get(queue, id) as ListRow).dueMs) return;
       this.#rows.put(queue, { id, dueMs: nowMs + delayMs });
+      this.#batch.countOutput(queue, id);
       context.setTimer(timerOf(queue, id), delayMs, "historyExpired", { queue, list: id });
       return;
     }
   }
 
-  /** Removes a job, but keeps its result if it is recent. Returns an upper bound of the number of deleted rows. */
-  #removeOldest({ queue, id, jobs }: List, context: Context): number {
+  /** Removes a job, but keeps its result if it is recent. */
+  #removeOldest({ queue, id, jobs }: List, context: Context): void {
+    this.#stepsLeft--;
     const job = jobs.last as FinishedJob;
     if (id === "failed" && context.elapsedMs - job.sinceMs < OPTIONAL_LISTS.failed.ageMs) {
       this.evictions.set(queue, (this.evictions.get(queue) ?? 0) + 1);
     }
     this.delete(queue, job, context);
     if (job.data !== undefined && isRecent(job, context)) this.#keepOutcome(queue, job, context);
-    return 1 + (job.children?.jobs.length ?? 0);
   }
 
   #keepOutcome(queue: string, job: FinishedJob, context: Context): void {
-    if (job.children !== undefined) dropOutcomes(this.#childOutcomes, queue, job.children);
     const [position, sinceMs] = [context.fencingToken(), context.elapsedMs];
     this.#addToList(
       queue,
@@ -349,8 +381,6 @@ function listIdOf(job: FinishedJob): string {
 /** Counts the options in full, so that removing any job of an optional list frees its whole size. */
 const sizeOfOptional = (job: FinishedJob): number => sizeOfFinished(job) + sizeOfOptions(job.options);
 const isOptional = (job: FinishedJob): boolean => job.data === undefined || keepOf(job, job.state) === undefined;
-const isAwaited = ({ state, data, parent }: FinishedJob): boolean =>
-  parent?.onFailure !== undefined && state === "failed" && data !== undefined;
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < OPTIONAL_LISTS.removed.ageMs;
 const timerOf = (queue: string, list: string): string => `history ${joinNames(queue, list)}`;

@@ -2,9 +2,6 @@
 
 import type { QueryContext } from "../../../machine/typed/definition.ts";
 import {
-  byteLengthOf,
-  type ChildLink,
-  type ChildOutcome,
   createdAtOf,
   type FinishedJob,
   type OfJob,
@@ -13,7 +10,6 @@ import {
   stateOfAny,
   withoutUndefined,
 } from "../records.ts";
-import { outcomeOf } from "./children.ts";
 import { type Cursor, cursorOf } from "./job-list.ts";
 import { nextRoomMs } from "./limits.ts";
 import { countsOf } from "./queries.ts";
@@ -24,9 +20,7 @@ import { seriesOf } from "./statistics.ts";
 type OfQueue = Pick<OfJob, "queue">;
 
 export type JobRecordView = ReturnType<typeof recordOf>;
-export type DependencyView = ChildLink & { readonly outcome: ChildOutcome | undefined };
 
-const MAX_PAGE_BYTES = 512 * 1024;
 const MAX_PAGE_VISITS = 5_000;
 const MAX_PAGE_IDS = 1_000;
 
@@ -38,7 +32,7 @@ export const readQueries = {
   },
 
   /** The ids of selected jobs after the first `skip` of them. With `next`, the client asks for more. */
-  ids(state: State, request: Selection & { readonly skip: number }) {
+  ids(state: State, request: Selection & { readonly skip: number; readonly limit: number }) {
     const ids: string[] = [];
     const page = (next: Cursor | null) => ({ ids, skipped, next });
     let [skipped, visits] = [0, 0];
@@ -73,26 +67,6 @@ export const readQueries = {
           ? { starts: throttle.starts, leftMs: throttle.untilMs - nowMs }
           : null,
     };
-  },
-
-  /**
-   * A page of a job's children from the index `first` on, each with its outcome, and the number of all its children.
-   */
-  dependencies(state: State, request: OfJob & { readonly first: number; readonly withResults: boolean }) {
-    const children = state.findJob(request)?.children;
-    const page: DependencyView[] = [];
-    if (children === undefined) return { page, count: 0 };
-    for (let bytes = 0, index = request.first; index < children.jobs.length && bytes < MAX_PAGE_BYTES; index++) {
-      const link = children.jobs[index] as ChildLink;
-      const stored = outcomeOf(state.childOutcomes, request.queue, children, index);
-      const outcome = request.withResults ? stored : stored && { ...stored, result: undefined };
-      page.push({ ...link, outcome });
-      bytes += [link.queue, link.id, link.name, outcome?.result, outcome?.reason].reduce(
-        (sum, part) => sum + byteLengthOf(part ?? ""),
-        100,
-      );
-    }
-    return { page, count: children.jobs.length };
   },
 
   /**

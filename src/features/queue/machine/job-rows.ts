@@ -16,6 +16,7 @@ import {
   type Stored,
   type StoredOptions,
 } from "../records.ts";
+import { CHILDREN_BYTES } from "./children.ts";
 import { hasIdentity } from "./job-list.ts";
 
 /** The options of a job before they are stored. */
@@ -130,7 +131,9 @@ function sizeOfDetails(job: OpenJob | FinishedJob): number {
   const { attempts, progress, reason, stack, deduplicationId, traceparent, parent, children, log } = job;
   if ((attempts ?? reason ?? progress ?? deduplicationId ?? traceparent ?? parent ?? children ?? log) === undefined)
     return 0;
-  const flowBytes = (parent === undefined ? 0 : sizeOf(parent)) + (children?.bytes ?? 0);
+  const flowBytes =
+    (parent === undefined ? 0 : sizeOf(parent)) +
+    (children === undefined ? 0 : CHILDREN_BYTES + children.linkBytes + children.outcomeBytes);
   const textBytes = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
   const reportBytes = shallowSizeOf(progress) + shallowSizeOf(job.processedBy) + (log?.bytes ?? 0);
   return DETAILS_BYTES + flowBytes + textBytes + reportBytes + shallowSizeOf(traceparent);

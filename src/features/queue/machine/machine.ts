@@ -13,18 +13,18 @@ import type { QueueChange } from "../transitions.ts";
 import { QUEUE_ARGS } from "./arguments.ts";
 import { takerCommands } from "./attempts.ts";
 import { deduplicationCommands } from "./deduplication.ts";
-import { releaseWaitingParents } from "./dependencies.ts";
-import { drainCommands } from "./drain.ts";
+import { detach, releaseWaitingParents } from "./dependencies.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
+import { obliterate } from "./obliterate.ts";
+import { operationCommands } from "./operations.ts";
 import { overview } from "./overview.ts";
 import { primitiveCommands, primitiveQueries } from "./primitives/index.ts";
 import { producerCommands } from "./producers.ts";
 import { queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
-import { retryCommands } from "./retry.ts";
 import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
@@ -32,19 +32,18 @@ import { take } from "./take.ts";
 import { throttle } from "./throttle.ts";
 import { wake } from "./wake.ts";
 
-/** See `State.batchSize`. The simulator runs the machine with a smaller size. */
-const BATCH_SIZE = 2_000;
-
 /** The state machine of `client.queue`. */
 export const queues = defineMachine({
   ...QUEUE_MACHINE,
   version: 1,
-  state: () => new State(BATCH_SIZE),
+  state: () => new State(),
   timerCommands: [
     "wake",
     "jobExpired",
     "scheduleDue",
-    "drainDue",
+    "operationDue",
+    "operationExpired",
+    "deleteGarbage",
     "deduplicationExpired",
     "historyExpired",
     "historyFull",
@@ -61,14 +60,17 @@ export const queues = defineMachine({
       throttle,
       ...takerCommands,
       ...manageCommands,
-      ...retryCommands,
-      ...drainCommands,
+      ...operationCommands,
       ...scheduleCommands,
       ...deduplicationCommands,
       ...logCommands,
       ...primitiveCommands,
       waitForChildren,
+      detach,
+      obliterate,
       wake,
+
+      deleteGarbage: (state: State, _: undefined, context: Context): void => state.children.deleteGarbage(context),
 
       historyExpired(state: State, { queue, list }: { queue: string; list: string }, context: Context): void {
         state.history.expire(queue, list, context);

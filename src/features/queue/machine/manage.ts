@@ -1,4 +1,4 @@
-/** The commands of operators: they delay, cancel and remove jobs, and pause and limit queues. */
+/** The commands of operators: they change the delays and priorities of jobs, and pause and limit queues. */
 
 import { invalid } from "../../shared/checks.ts";
 import {
@@ -7,23 +7,14 @@ import {
   isFinished,
   type JobLimits,
   type OfJob,
-  type OpenJob,
-  type PendingSchedule,
   type QueueLimits,
-  type StoredJob,
   stateOf,
-  stateOfAny,
 } from "../records.ts";
-import { CANCEL_TOPIC } from "../transitions.ts";
-import { pendingSchedule } from "./attempts.ts";
-import { dropOutcomes } from "./children.ts";
-import { endDeduplication } from "./deduplication.ts";
-import { findWaitingParent, hasDependencies, openDescendants } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
 import { notify, openQueue } from "./settle.ts";
-import type { Context, Pause, QueueState, State } from "./state.ts";
-import { enqueued, finishCancelled, newPosition, reportRemoval, toDueMs } from "./steps.ts";
+import type { Context, Pause, State } from "./state.ts";
+import { enqueued, newPosition, toDueMs } from "./steps.ts";
 import { transition } from "./transition.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
@@ -69,38 +60,6 @@ export const manageCommands = {
     const position = isWaiting ? newPosition(request.isFirst, context) : job.position;
     transition(queue, "updated", { ...job, options, position }, context);
     return true;
-  },
-
-  /**
-   * Cancels a job and its descendants. Returns false if none of them is unfinished.
-   *
-   * If the job's schedule still waits for its next time, changes nothing, and returns that schedule. The client has to
-   * send `continueSchedule` first, because the schedule would otherwise stop.
-   */
-  cancel(state: State, of: OfJob, context: Context): boolean | PendingSchedule {
-    const job = state.findJob(of);
-    if (job === undefined) return false;
-    const schedule = isFinished(job) ? null : pendingSchedule(openQueue(state, of.queue), job, context);
-    if (schedule !== null) return schedule;
-    if (continuesSeries(state, of.queue, job)) {
-      throw invalid("This is the next job of a job scheduler, which would stop with it. Remove the scheduler instead.");
-    }
-    const descendants = [...openDescendants(state, job)].filter(([name, one]) => !continuesSeries(state, name, one));
-    const all = isFinished(job) ? descendants : [[of.queue, job] as const, ...descendants];
-    context.skipQuota(); // Cancelling must work when the quota is used up. Its reason is brief.
-    for (const [name, { id }] of all) cancelJob(openQueue(state, name), id, context);
-    return all.length > 0;
-  },
-
-  /**
-   * Deletes a job. Returns false if the job is unknown or active, or if its schedule still waits for it to be taken.
-   */
-  remove(state: State, of: OfJob, context: Context): boolean {
-    const job = state.findJob(of);
-    if (job === undefined) return false;
-    if (job.data !== undefined || !isFinished(job)) return removeWithDescendants(state, of.queue, job, context) > 0;
-    state.history.delete(of.queue, job, context); // The job was already removed, and only its result was left.
-    return false;
   },
 
   /** Stops giving jobs to workers, for a time or until `resume`. Never shortens a pause. */
@@ -168,80 +127,4 @@ function changePause(state: State, of: OfGroup, change: (old: Pause | null) => P
   }
   queue.update({ pause: change(queue.row.pause) });
   notify(queue, { type: queue.row.pause === null ? "resumed" : "paused" }, context);
-}
-
-/** Returns true if the worker of this job has to add the next job of a series. */
-export const continuesSeries = ({ queues }: State, queue: string, job: StoredJob): boolean =>
-  !isFinished(job) && queues.get(queue)?.seriesJobs.has(job.id) === true;
-
-/**
- * Lets a job fail. An active job stays active until its taker has stopped it, or its visibility timeout has passed, so
- * that no later job of its group or identity runs beside it.
- */
-function cancelJob(queue: QueueState, id: string, context: Context): void {
-  const job = queue.job(id) as OpenJob;
-  const { taken } = job;
-  endDeduplication(queue, job, context);
-  if (taken === undefined) finishCancelled(queue, job, context);
-  else if (!taken.isCancelled) {
-    transition(queue, "cancelling", { ...job, taken: { ...taken, isCancelled: true } }, context);
-    context.emit({ type: "cancel", token: taken.token }, CANCEL_TOPIC);
-  }
-}
-
-/**
- * Deletes a job, and its descendants that neither run nor have finished. Returns the number of these jobs.
- *
- * @param isIncidental true if the job is one of many that a command clears away
- */
-export function removeWithDescendants(
-  state: State,
-  name: string,
-  job: StoredJob,
-  context: Context,
-  isIncidental = false,
-): number {
-  const queue = openQueue(state, name);
-  if (!isRemovable(queue, job, context)) return 0;
-  let removed = 1;
-  if (isIncidental) removed = clearAway(queue, job, context);
-  else deleteJob(queue, job, context);
-  // A parent of dependencies can be waiting before they have finished, and they can be in queues that are not cleared.
-  if (isIncidental && job.children !== undefined && hasDependencies(job.children)) return removed;
-  for (const [ofName, descendant] of openDescendants(state, job)) {
-    const of = openQueue(state, ofName);
-    if (!isRemovable(of, descendant, context)) continue;
-    deleteJob(of, descendant, context, isIncidental);
-    removed++;
-  }
-  return removed;
-}
-
-export const isRemovable = (queue: QueueState, job: StoredJob, context: Context): boolean =>
-  isFinished(job) ||
-  (job.taken === undefined && pendingSchedule(queue, job, context) === null && !queue.seriesJobs.has(job.id));
-
-/**
- * Deletes a job as one of many. If it is the last dependency for which a parent in the same queue waits, deletes that
- * parent too, because clearing a queue must not make jobs in it start. Returns the number of deleted jobs.
- */
-export function clearAway(queue: QueueState, job: StoredJob, context: Context): number {
-  const parent = job.parent?.queue === queue.name ? findWaitingParent(queue.state, job) : undefined;
-  const isLast = parent?.children.pending === 1 && stateOfAny(parent) === "waiting-children";
-  const parents = isLast && isRemovable(queue, parent, context) ? clearAway(queue, parent, context) : 0;
-  deleteJob(queue, job, context, true);
-  return parents + 1;
-}
-
-/** Deletes one job in any state, and tells its parent. */
-export function deleteJob(queue: QueueState, { id }: StoredJob, context: Context, isIncidental = false): void {
-  // Deleting an earlier job can have made a parent fail, and that can have pushed this job out of the history.
-  const job = queue.state.findJob({ queue: queue.name, id });
-  if (job?.data === undefined) return;
-  context.skipQuota(); // Removing must work when the quota is used up.
-  transition(queue, "removed", job, context, isIncidental ? { isIncidental } : undefined);
-  if (isFinished(job)) return;
-  endDeduplication(queue, job, context);
-  if (job.children !== undefined) dropOutcomes(queue.state.childOutcomes, queue.name, job.children);
-  reportRemoval(queue, job, context);
 }

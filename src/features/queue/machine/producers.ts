@@ -4,7 +4,7 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { full, invalid } from "../../shared/checks.ts";
 import { MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_PROGRESS_BYTES, TOO_DEEP } from "../bounds.ts";
 import {
-  type ChildLink,
+  type Children,
   depthOf,
   type JobData,
   type OfJob,
@@ -152,14 +152,9 @@ function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context
   if (queue.job(id) !== undefined) return { id, isDuplicate: true };
   const other = deduplication && deduplicate(queue, added, deduplication, context);
   if (other !== undefined) return other;
-  if (descendants.length > 0) addFlow(queue, added, descendants, context);
+  if (descendants.length > 0) new FlowAdder(descendants, added.traceparent, context).add(queue, added, -1);
   else addJob(queue, added, context);
   return { id, isDuplicate: false };
-}
-
-function addFlow(queue: QueueState, root: AddedJob, descendants: readonly Descendant[], context: Context): void {
-  if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
-  new FlowAdder(descendants, root.traceparent, context).add(queue, root, -1);
 }
 
 /**
@@ -172,6 +167,7 @@ export class FlowAdder {
   readonly #context: Context;
 
   constructor(descendants: readonly Descendant[], traceparent: string | undefined, context: Context) {
+    if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
     this.#traceparent = traceparent;
     this.#context = context;
     for (const [position, child] of descendants.entries()) {
@@ -184,29 +180,33 @@ export class FlowAdder {
   /** Adds a job with its descendants. @param position its position among the descendants; -1 for the root */
   add(queue: QueueState, job: AddedJob, position: number, parent?: ParentLink): void {
     const context = this.#context;
-    const key = context.fencingToken();
-    const links = this.addChildren(queue, { id: job.id, key, index: 0 }, position);
+    const children = this.#byParent.has(position)
+      ? this.addChildren(queue, job.id, newChildren(context.fencingToken(), job.delayMs), position)
+      : undefined;
     if (queue.job(job.id) !== undefined) {
       throw invalid(
         `The queue "${queue.name}" has another job with the id "${job.id}". Give each job of the flow an unused id.`,
       );
     }
-    const children = links.length > 0 ? newChildren(key, links, job.delayMs) : undefined;
     // Looks the options up again, because a descendant might have just stored equal options that this job should share.
     addJob(queue, { ...job, options: queue.optionsOf(job.options, context.loggedAt), parent, children }, context);
+    queue.state.batch.checkOutput();
   }
 
-  /** Adds the descendants of a job, and returns the links to its children. @param first the link of the first child */
-  addChildren(queue: QueueState, first: Pick<ParentLink, "id" | "key" | "index">, position: number): ChildLink[] {
+  /** Adds the descendants of a job. Returns its new `children`, which the caller has to store. */
+  addChildren({ state, name }: QueueState, parentId: string, before: Children, position: number): Children {
     const context = this.#context;
-    return (this.#byParent.get(position) ?? []).map(([child, at], i) => {
-      const { queue: name, id, isOptional } = child;
-      const of = openQueue(queue.state, name);
-      const link = { queue: queue.name, id: first.id, key: first.key, index: first.index + i, isOptional };
+    let children = before;
+    for (const [child, at] of this.#byParent.get(position) ?? []) {
+      const of = openQueue(state, child.queue);
+      const onFailure = child.isOptional ? "optional" : "fail";
+      const parent: ParentLink = { queue: name, id: parentId, key: children.key, index: children.count, onFailure };
       const options = of.optionsOf(child, context.loggedAt);
       const added = toAddedJob({ ...child, traceparent: this.#traceparent }, options, context);
-      withinBounds(of, child, () => this.add(of, added, at, link));
-      return { queue: name, id, name: child.name, isOptional };
-    });
+      withinBounds(of, child, () => this.add(of, added, at, parent));
+      const link = { queue: of.name, id: child.id, name: child.name, onFailure } as const;
+      children = state.children.add(name, children, link, of.job(child.id)?.children?.levels ?? 0);
+    }
+    return children;
   }
 }

@@ -4,13 +4,11 @@ import type { QueryContext } from "../../../machine/typed/definition.ts";
 import { type PageRequest, pageOf } from "../../shared/named-page.ts";
 import {
   byteLengthOf,
-  type ChildLink,
-  type ChildOutcome,
+  type Child,
   createdAtOf,
   dueAtOf,
   type FinishedJob,
   getAllowedAttempts,
-  groupOf,
   isFinished,
   type JobData,
   type JobLimits,
@@ -23,11 +21,12 @@ import {
   type Stored,
   stateOfAny,
 } from "../records.ts";
-import { outcomeOf } from "./children.ts";
+import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
 import { availableJobs, groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
-import { type Cursor, cursorOf, type JobList, sortKeyOf, startOf } from "./job-list.ts";
+import { type Cursor, cursorOf } from "./job-list.ts";
 import { hasEnded } from "./schedules.ts";
+import { type Selection, select } from "./selection.ts";
 import type { Pause, QueueState, State } from "./state.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
@@ -68,12 +67,12 @@ export interface QueueSummary extends QueueStatus {
 }
 
 /** A job as clients get it. */
-export type JobView = ReturnType<typeof viewOf> & { readonly links?: ReturnType<typeof linksOf> };
+export type JobView = ReturnType<typeof viewOf>;
 
 export interface JobRequest extends OfSerial {
   /** If true, the answer leaves out the job's data and progress. */
   readonly isBrief?: boolean | undefined;
-  /** If true, the answer has `links` to the job's children, and leaves out its result and stack. */
+  /** If true, the answer also leaves out the job's result and stack. */
   readonly isForFlow?: boolean | undefined;
 }
 
@@ -100,18 +99,15 @@ export interface GroupsRequest extends OfQueue, PageRequest {
   readonly prefix?: string | undefined;
 }
 
-/** The jobs of a queue in one state, after a cursor. */
-export interface JobSelection extends OfQueue {
-  readonly state: JobState;
-  readonly cursor: Cursor | null;
-  /** Selects only the jobs of this group. "" selects the jobs without a group. */
-  readonly group?: string | undefined;
+export interface ChildrenRequest extends OfSerial {
+  /** The index of the first child, and the maximum number of children. */
+  readonly first: number;
+  readonly limit?: number | undefined;
+  readonly withResults: boolean;
 }
 
-export interface JobsRequest extends JobSelection {
+export interface JobsRequest extends Selection {
   readonly limit: number;
-  /** Only jobs with this name. */
-  readonly name?: string | undefined;
   /** Without data, progress and results that are larger than `MAX_BRIEF_BYTES`. */
   readonly isBrief?: boolean | undefined;
 }
@@ -179,23 +175,21 @@ export const queueQueries = {
       return { id, ...repetition, ...end, count, hasEnded: isEnded, nextAt: isAdded || isEnded ? null : timeMs };
     }),
 
-  /**
-   * Returns a page of a job's children with their outcomes, starting at the index `first`. Returns null if the job has
-   * finished, or still waits for children.
-   */
-  children(state: State, { queue, id, serial, first }: OfSerial & { readonly first: number }) {
-    const job = state.jobs.get(queue, id);
-    if (job?.children?.pending !== 0 || job.serial !== serial) return null;
-    const { jobs } = job.children;
-    const page: (ChildLink & ChildOutcome)[] = [];
-    for (let bytes = 0, index = first; index < jobs.length && bytes < MAX_PAGE_BYTES; index++) {
-      const outcome = outcomeOf(state.childOutcomes, queue, job.children, index) as ChildOutcome;
-      const link = jobs[index] as ChildLink;
-      page.push({ ...outcome, ...link });
-      const parts = [link.queue, link.id, link.name, outcome.result, outcome.resultError, outcome.reason];
-      for (const part of parts) bytes += byteLengthOf(part ?? "");
+  /** Returns a page of a job's children with their outcomes, and the counts of all. Null if there is no such parent. */
+  children(state: State, request: ChildrenRequest) {
+    const { queue, first, limit = MAX_PAGE_VISITS, withResults } = request;
+    const job = state.findJob(request);
+    if (job?.children === undefined || job.serial !== (request.serial ?? job.serial)) return null;
+    const { key, count, pending, completed, failed, aborts, ignored } = job.children;
+    const end = Math.min(count, first + Math.min(limit, MAX_PAGE_VISITS));
+    const page: Child[] = [];
+    for (let bytes = 0, index = first; index < end && bytes < MAX_PAGE_BYTES; index++) {
+      const { outcome: stored, ...link } = state.children.get(queue, key, index);
+      const outcome = withResults ? stored : stored && { ...stored, result: undefined };
+      page.push({ ...link, outcome });
+      bytes += sizeOfItem(link.queue, link.id, link.name, outcome?.result, outcome?.resultError, outcome?.reason);
     }
-    return { page, count: jobs.length };
+    return { page, count, counts: { pending, completed, failed, aborts, ignored }, isFinished: isFinished(job) };
   },
 
   job: findJob,
@@ -207,9 +201,9 @@ export const queueQueries = {
   jobs(state: State, request: JobsRequest) {
     const jobs: (JobView & { readonly cursor: Cursor })[] = [];
     let [bytes, visits] = [0, 0];
-    for (const [job, isSelected] of jobsAfter(state, request)) {
+    for (const [job, isSelected] of select(state, request)) {
       const cursor = cursorOf(job);
-      if (isSelected && (request.name === undefined || request.name === job.options.name)) {
+      if (isSelected) {
         const whole = viewOf(state, request.queue, job.id, job);
         const view = request.isBrief === true ? withoutLargeData(whole) : whole;
         jobs.push({ ...view, cursor });
@@ -229,7 +223,7 @@ function findJob(state: State, request: JobRequest, { revision }: QueryContext):
   const found = isOpen ? open : state.history.find(request);
   if (found === undefined) return { job: null, revision };
   const view = viewOf(state, queue, id, found);
-  const ofFlow = request.isForFlow && { links: linksOf(state, queue, found), result: undefined, stack: undefined };
+  const ofFlow = request.isForFlow && { result: undefined, stack: undefined };
   const job = { ...view, ...(isBrief && { data: undefined, progress: undefined }), ...ofFlow };
   return { job, revision };
 }
@@ -257,16 +251,8 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     attemptsMade: taken === undefined ? attempts : attempts - 1,
     dueAt: open?.dueMs === undefined ? undefined : dueAtOf(open),
     ...{ createdAt, processedAt, finishedAt, parent },
-    children: children && { key: children.key, count: children.jobs.length, pending: children.pending },
+    children: children && { key: children.key, count: children.count, pending: children.pending },
   };
-}
-
-/** Returns the children of a job, each with its final state if the job still stores the child's outcome. */
-function linksOf(state: State, queue: string, { children }: OpenJob | FinishedJob) {
-  return children?.jobs.map((link, i) => ({
-    ...link,
-    state: outcomeOf(state.childOutcomes, queue, children, i)?.state,
-  }));
 }
 
 const ifBrief = <T extends Stored<JobData>>(part: T | undefined): T | undefined =>
@@ -277,30 +263,12 @@ const withoutLargeData = (job: JobView): JobView => ({
   ...{ data: ifBrief(job.data), progress: ifBrief(job.progress), result: ifBrief(job.result) },
 });
 
-const sizeOfView = ({ data, progress, result, reason, stack }: JobView): number =>
-  [data, progress, result, reason, stack].reduce((sum, part) => sum + byteLengthOf(part ?? ""), 0);
+/** Returns the size of an element of a page, by its texts and values. */
+const sizeOfItem = (...parts: readonly (Stored<JobData> | undefined)[]): number =>
+  parts.reduce((sum, part) => sum + byteLengthOf(part ?? ""), ITEM_BYTES);
 
-/**
- * Yields the jobs of a list after a cursor, each with whether it is in the selected group. It is safe to change the
- * list during the iteration.
- */
-export function* jobsAfter(
-  { queues, history }: State,
-  { queue, state, cursor, group }: JobSelection,
-): Generator<readonly [OpenJob | FinishedJob, isSelected: boolean]> {
-  const isOpen = state !== "completed" && state !== "failed";
-  const list: JobList<OpenJob | FinishedJob> | undefined = isOpen
-    ? queues.get(queue)?.lists[state]
-    : history.listOf(queue, state);
-  const isByGroup = state === "waiting" && group !== undefined;
-  const start = cursor === null ? (isByGroup ? startOf(group) : null) : sortKeyOf(cursor);
-  for (let job = start === null ? list?.first : list?.after(start); job !== undefined; job = list?.after(job)) {
-    if (isOpen && group !== undefined && queues.get(queue)?.countsOf(group)[state] === 0) return;
-    const isSelected = group === undefined || group === groupOf(job);
-    if (isByGroup && !isSelected) return;
-    yield [job, isSelected];
-  }
-}
+const sizeOfView = ({ id, name, group, parent, data, progress, result, resultError, reason, stack }: JobView): number =>
+  sizeOfItem(id, name, group, parent?.queue, parent?.id, data, progress, result, resultError, reason, stack);
 
 export function* namesOf({ queues, history }: State): Generator<string> {
   yield* queues.keys();

@@ -1,83 +1,56 @@
-/** The commands that add failed jobs again. */
+/** Adds finished jobs again. `operations.ts` has the commands. */
 
-import { Rejection } from "../../../machine/typed/definition.ts";
 import {
-  type ChildLink,
-  type Children,
   createdAtOf,
   EARLIER,
   type FinishedJob,
-  groupOf,
-  type JobData,
-  type OfJob,
-  type Stored,
+  hasOwnChildren,
+  isDependency,
+  kindOfChild,
+  type OpenJob,
   type StoredJob,
+  stateOfAny,
+  withoutUndefined,
 } from "../records.ts";
-import { outcomeOf, setOutcome } from "./children.ts";
 import { reopenDependency } from "./dependencies.ts";
-import { findChild, findParent, type Parent } from "./flows.ts";
-import { hasIdentity, positionOf } from "./job-list.ts";
+import { findParent, type Parent } from "./flows.ts";
+import { hasIdentity } from "./job-list.ts";
+import type { Refusal, Resumption, RetryOptions } from "./operation-records.ts";
 import { openQueue } from "./settle.ts";
-import type { Context, State } from "./state.ts";
-import { addJob, toParentReason } from "./steps.ts";
+import type { Context, QueueState, State } from "./state.ts";
+import { toParentReason } from "./steps.ts";
+import { transition } from "./transition.ts";
+import type { Visit, Visitor } from "./walk.ts";
 
-/** The positions in the list of failed jobs that a call of `retryAll` still has to visit. */
-interface Range {
-  readonly after: number;
-  readonly last: number;
+const SKIPPED: Refusal = { reason: "skipped" };
+
+/** Retries a job. For a parent that has failed because of descendants, retries those descendants instead. */
+export function createRetrier(state: State, { resume, isSelective }: RetryOptions, context: Context): Visitor {
+  const resumptionOf = (job: StoredJob) => (isInOwnFlow(job) ? undefined : resume);
+  return {
+    isOldestFirst: true,
+    includes: ({ link }) => link === undefined || kindOfChild(link) === "failed",
+    enters: ({ failed }) => failed > 0,
+    check(visit) {
+      const { queue, job, link } = visit;
+      if (isSelective && (wouldPileUp(state, queue, job) || isCancelled(state, job))) return SKIPPED;
+      return link === undefined ? refuseRetry(state, visit, resumptionOf(job)) : undefined;
+    },
+    checkMissing: ({ queue, id, ...link }) =>
+      kindOfChild(link) === "failed" ? { reason: "no-child", job: { queue, id } } : undefined,
+    change(visit) {
+      const { queue, job } = visit;
+      if (job.children?.failed || refuseRetry(state, visit, resumptionOf(job)) !== undefined) return 0;
+      return addAgain(openQueue(state, queue), job as FinishedJob, resumptionOf(job), context);
+    },
+  };
 }
 
-export interface RetryAllRequest extends Pick<OfJob, "queue"> {
-  readonly group?: string | undefined;
-  readonly name?: string | undefined;
-  /** Null in the first command, which selects all jobs that have failed so far. */
-  readonly range: Range | null;
-}
-
-export interface Retried {
-  readonly retried: number;
-  /** The range for the next command; null at the end. */
-  readonly next: Range | null;
-}
-
-export const retryCommands = {
-  /**
-   * Adds a failed job again. For a parent that has failed because of descendants, adds those descendants instead.
-   * Returns false if the history has no failed job with this id, or if a newer job has taken its place.
-   */
-  retry(state: State, of: OfJob, context: Context): boolean {
-    const job = state.history.find(of);
-    if (job?.data === undefined || job.state !== "failed") return false;
-    const causes = planRetry(state, of);
-    if (causes instanceof Rejection) throw causes;
-    for (const cause of causes) addAgain(state, cause, context);
-    return causes.length > 0;
-  },
-
-  /**
-   * Retries jobs in the order in which they have failed, up to the limits of one command. Skips the jobs that were
-   * cancelled or can't be retried. Of each identity, retries only the newest job.
-   */
-  retryAll(state: State, { queue, group, name, range }: RetryAllRequest, context: Context): Retried {
-    let { after, last } = range ?? { after: 0, last: context.fencingToken() };
-    let retried = 0;
-    for (let visits = 0; visits < state.batchSize && !state.isBatchFull; visits++) {
-      const job = state.history.listOf(queue, "failed")?.before({ options: {}, serial: after });
-      if (job === undefined || positionOf(job) > last) return { retried, next: null };
-      after = positionOf(job);
-      if ((group ?? groupOf(job)) !== groupOf(job) || (name ?? job.options.name) !== job.options.name) continue;
-      if (wouldPileUp(state, queue, job)) continue;
-      const causes = planRetry(state, { queue, id: job.id });
-      visits += job.children?.jobs.length ?? 0;
-      if (causes instanceof Rejection || causes.some((cause) => isCancelled(state, state.findJob(cause)))) continue;
-      for (const cause of causes) retried += addAgain(state, cause, context);
-    }
-    return { retried, next: { after, last } };
-  },
-};
+const isInOwnFlow = ({ parent, children }: StoredJob): boolean =>
+  (parent !== undefined && !isDependency(parent)) || (children !== undefined && hasOwnChildren(children));
 
 /** Returns true if the identity of a failed job has a newer failed job, or an unfinished job. */
-function wouldPileUp({ queues, history }: State, queue: string, job: FinishedJob): boolean {
+function wouldPileUp({ queues, history }: State, queue: string, job: StoredJob): boolean {
   if (!hasIdentity(job) || job.options.mayOverlap === true) return false;
   const open = queues.get(queue)?.identified.ofIdentity(job, "newest");
   return open !== undefined || history.newestFailed(queue, job)?.serial !== job.serial;
@@ -88,87 +61,72 @@ function isCancelled(state: State, job: StoredJob | undefined): boolean {
   return job?.cause === "cancelled" || (job?.parent !== undefined && isCancelled(state, findParent(state, job.parent)));
 }
 
-/**
- * Returns the jobs whose own attempts have failed, and so made this job fail: the job itself, or descendants of it.
- * Returns no job if a retry would add a job that is outdated, and an error if the flow can't resume.
- */
-function planRetry(state: State, of: OfJob): readonly OfJob[] | Rejection {
-  let root = { queue: of.queue, job: state.history.find(of) as FinishedJob | Parent };
-  for (let link = root.job.parent; link !== undefined && !link.isOptional; link = root.job.parent) {
-    const job = findParent(state, link);
-    if (job === undefined) return notResumable(of.id, "ancestor", link);
-    root = { queue: link.queue, job };
-  }
-  if (isOutdated(state, root.queue, root.job)) return [];
-  const causes: OfJob[] = [];
-  for (const pending = [of]; pending.length > 0; ) {
-    const next = pending.pop() as OfJob;
-    const { children } = state.history.find(next) as FinishedJob;
-    const failed = children === undefined ? [] : [...failedChildren(state, next.queue, children)];
-    if (failed.length === 0) causes.push(next);
-    for (const { link } of failed.reverse()) {
-      if (findChild(state, children as Children, link) === undefined) return notResumable(of.id, "child", link);
-      pending.push(link);
-    }
-  }
-  return causes;
+/** Returns undefined if a job may run again, and so may the ancestors that it has made fail. */
+function refuseRetry(state: State, { queue, job }: Visit, resume: Resumption | undefined): Refusal | undefined {
+  const end = stateOfAny(job);
+  if (job.id.startsWith(EARLIER) || (end !== "failed" && !(resume && end === "completed"))) return SKIPPED;
+  const link = job.parent;
+  if (link?.onFailure !== "fail") return resume === undefined && isOutdated(state, queue, job) ? SKIPPED : undefined;
+  const parent = findParent(state, link);
+  if (parent === undefined) return { reason: "no-ancestor", job: { queue: link.queue, id: link.id } };
+  return refuseRetry(state, { queue: link.queue, job: parent }, undefined);
 }
 
-/** Returns true if a newer job with the same id or deduplication id has replaced a job, or will do the same work. */
-function isOutdated({ queues }: State, queue: string, job: FinishedJob | Parent): boolean {
-  if (job.id.startsWith(EARLIER)) return true;
+/** Returns true if a newer job with the same deduplication id has replaced a job, or will do the same work. */
+function isOutdated({ queues }: State, queue: string, job: StoredJob): boolean {
   if (job.deduplicationId === undefined) return false;
   const hasSimilar = queues.get(queue)?.identified.ofIdentity(job, "newest") !== undefined;
   return job.hasSuccessor === true || (hasSimilar && job.options.mayOverlap !== true);
 }
 
 /**
- * Yields the failed children that are not optional, each with its outcome.
- *
- * @param first the index at which the search starts. It wraps around at the end
- */
-function* failedChildren(state: State, queue: string, children: Children, first = 0) {
-  const { jobs, failed } = children;
-  for (let i = 0; i < jobs.length && failed > 0; i++) {
-    const index = (first + i) % jobs.length;
-    const link = jobs[index] as ChildLink;
-    const outcome = outcomeOf(state.childOutcomes, queue, children, index);
-    if (outcome?.state === "failed" && !link.isOptional) yield { link, outcome };
-  }
-}
-
-function notResumable(id: string, relation: string, gone: OfJob): Rejection {
-  const why = `its ${relation} "${gone.id}" in the queue "${gone.queue}" was removed or replaced, or is no longer kept (see \`removeOnFail\`)`;
-  const remedy = "Remove what is left of the flow, and add it again.";
-  return new Rejection("JOB_NOT_FOUND", undefined, `Job "${id}" can't be retried, because ${why}. ${remedy}`);
-}
-
-/**
- * Adds a failed job again. If its parent has no other failed child, adds the parent again too. Returns the number of
+ * Adds a finished job again. If its parent has no other failed child, adds the parent again too. Returns the number of
  * added jobs.
  */
-function addAgain(state: State, of: OfJob, context: Context): number {
-  const failed = state.history.find(of) as FinishedJob;
-  const { id, data, deduplicationId, traceparent, parent: link, children } = failed;
-  const queue = openQueue(state, of.queue);
-  const options = queue.optionsOf(failed.options, createdAtOf(failed));
-  const added = {
-    id,
-    data: data as Stored<JobData>,
-    options,
-    delayMs: 0,
-    deduplicationId,
-    traceparent,
-    parent: link,
-    children: children?.abortedBy ? { ...children, abortedBy: undefined } : children,
+function addAgain(queue: QueueState, job: FinishedJob, resume: Resumption | undefined, context: Context): number {
+  const { state } = queue;
+  const fresh = toFreshJob(queue, job, context);
+  const again = resume === undefined ? fresh : toResumedJob(queue, fresh, job, resume);
+  transition(
+    queue,
+    "retried",
+    withoutUndefined({ ...again, isBehind: queue.hasEarlierJob(again) || undefined }),
+    context,
+  );
+  reopenDependency(state, job, context);
+  const link = job.parent;
+  if (link?.onFailure !== "fail") return 1;
+  const before = findParent(state, link) as Parent & FinishedJob;
+  const children = state.children.setOutcome(link.queue, before.children, link.index, undefined);
+  const other = state.children.findFailed(link.queue, link.key);
+  const parent = { ...before, children, reason: other ? toParentReason(other, other.outcome?.reason) : before.reason };
+  state.history.replace(link.queue, parent);
+  return 1 + (other === undefined ? addAgain(openQueue(state, link.queue), parent, undefined, context) : 0);
+}
+
+/** Returns a finished job as it was before its first attempt, at the end of its group. It keeps its log. */
+function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): OpenJob {
+  const { id, createdMs, deduplicationId, traceparent, parent, children, log } = job;
+  return {
+    ...{ id, createdMs, deduplicationId, traceparent, parent, log },
+    data: job.data as OpenJob["data"],
+    options: queue.optionsOf(job.options, createdAtOf(job)),
+    serial: context.fencingToken(),
+    dueAfterMs: context.loggedAt - createdAtOf(job),
+    children: children && { ...children, abortedBy: undefined },
   };
-  addJob(queue, added, context, failed);
-  reopenDependency(state, failed, context);
-  if (link === undefined || link.isOptional) return 1;
-  const parent = findParent(state, link) as Parent & FinishedJob;
-  const ofParent = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, undefined);
-  const [other] = failedChildren(state, link.queue, ofParent, link.index);
-  const reason = other === undefined ? parent.reason : toParentReason(other.link, other.outcome.reason);
-  state.history.replace(link.queue, { ...parent, children: ofParent, reason });
-  return 1 + (other === undefined ? addAgain(state, link, context) : 0);
+}
+
+function toResumedJob({ state, name }: QueueState, fresh: OpenJob, job: FinishedJob, resume: Resumption): OpenJob {
+  const { id, progress, stack, stalls, processedBy, deduplicationId: key } = job;
+  return {
+    ...fresh,
+    ...{ progress, stack, stalls, processedBy },
+    deduplicationId: key !== undefined && state.deduplications.get(name, key)?.job === id ? key : undefined,
+    reason: job.state === "completed" ? job.reason : undefined,
+    position: resume.isFirst ? -fresh.serial : undefined,
+    attempts: resume.resetsAttempts ? (stalls ?? 0) : job.attempts,
+    starts: resume.resetsStarts ? 0 : (job.starts ?? job.attempts),
+    children: fresh.children && { ...fresh.children, runsAhead: true },
+  };
 }

@@ -7,8 +7,8 @@
  */
 
 import { type OfJob, type OpenJob, stateOf } from "../records.ts";
-import { deleteJob } from "./manage.ts";
 import { type Entry, toAddedJob, toId } from "./primitives/add.ts";
+import { deleteJob } from "./removal.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, SeriesRow, State } from "./state.ts";
 import { addJob } from "./steps.ts";
@@ -66,6 +66,7 @@ export const seriesCommands = {
     const row = state.series.get(name, id);
     if (row === undefined) return false;
     const queue = openQueue(state, name);
+    context.skipQuota(); // Removing must work when the quota is used up.
     state.series.delete(name, id);
     const job = queue.job(row.job);
     if (job?.dueMs !== undefined) deleteJob(queue, job, context);

@@ -29,6 +29,7 @@ const NEW_QUEUE: QueueRow = {
 export function openQueue(state: State, name: string): QueueState {
   if (!state.queues.has(name)) state.queueRows.put(name, NEW_QUEUE);
   const queue = state.queues.get(name) as QueueState;
+  if (!state.opened.has(queue)) state.batch.countOutput(name, name); // Its last change, and its timer.
   state.opened.add(queue);
   return queue;
 }
@@ -49,17 +50,19 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
     (state, args, context) => {
       try {
         const { bytes, payloadBytes } = state.history;
+        const { garbageCount } = state.children;
         const result = run(state, args, context);
         state.history.makeRoom({ bytes, payloadBytes }, context);
         afterDeletions(state, context);
+        if (state.children.garbageCount > garbageCount) state.children.deleteGarbage(context);
         for (const queue of state.opened) settle(queue, context);
         reportEvictions(state, context);
         return result;
       } finally {
         for (const queue of state.opened) queue.transitions.length = queue.emitted = 0;
         state.opened.clear();
-        state.history.evictions.clear();
-        state.history.awaited.length = 0;
+        state.history.reset();
+        state.batch.reset();
       }
     };
   return Object.fromEntries(Object.entries(commands).map(([name, run]) => [name, wrap(run)])) as Commands;
@@ -67,6 +70,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
 
 /** Tells the subscribers of an open queue about something, after the transitions that came before it. */
 export function notify(queue: QueueState, notice: Notice, context: Context): void {
+  queue.state.batch.countOutput(queue.name, ...Object.values(notice));
   emitTransitions(queue, false, context);
   context.emit({ type: "notice", notice }, queue.name);
 }
@@ -144,7 +148,7 @@ function nextWakeMs({ row, lists, sleeping }: QueueState): number {
 
 function isEmpty({ state, name, row }: QueueState): boolean {
   // The table `jobs` needs no check, because each job keeps a row in `groups`. Jobs without a group keep the row "".
-  const tables = [state.groups, state.deduplications, state.schedules, state.series, state.drains];
+  const tables = [state.groups, state.deduplications, state.schedules, state.series, state.operations];
   if (row.pause !== null || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
   return Object.values(row.limits).every((limit) => limit === undefined);
 }

@@ -7,12 +7,10 @@ import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree
 import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,
-  type ChildOutcome,
   groupOf,
   isInFlow,
   type JobData,
   type JobLimits,
-  type JobState,
   type OfJob,
   type OpenJob,
   type OpenState,
@@ -24,8 +22,10 @@ import {
   stateOf,
 } from "../records.ts";
 import type { QueueChange, Transition } from "../transitions.ts";
+import { Batch, type BatchSizes } from "./batch.ts";
+import { ChildTables } from "./children.ts";
 import { JobHistory } from "./history.ts";
-import { type Cursor, compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
+import { compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
 import {
   type JobSettings,
   newJobFormat,
@@ -36,6 +36,7 @@ import {
   toOptionsText,
 } from "./job-rows.ts";
 import type { Starts } from "./limits.ts";
+import type { Operation } from "./operation-records.ts";
 import { Statistics } from "./statistics.ts";
 
 export type Context = CommandContext<QueueChange>;
@@ -133,21 +134,6 @@ interface DeduplicationRow extends Row {
   readonly releasesJob?: true;
 }
 
-/** A call of `drain` that takes several commands, see `drain.ts`. */
-export interface DrainRow extends Row {
-  /** Jobs that were added or have finished after the drain began have a larger serial or position, and stay. */
-  readonly lastSerial: number;
-  readonly group: string | undefined;
-  readonly states: readonly JobState[];
-  /** The drain continues in `states[index]`, after `cursor`. */
-  readonly index: number;
-  readonly cursor: Cursor | null;
-  readonly removed: number;
-  /** True if the drain needs another pass through its states, because a job might have moved behind the cursor. */
-  readonly mustRepeat: boolean;
-  readonly isDone: boolean;
-}
-
 /** The numbers of a group's jobs in each state. `behind` and `inFlow` count some of the waiting jobs. */
 export type GroupCounts = Record<OpenState | "behind" | "inFlow" | "all", number>;
 
@@ -174,16 +160,12 @@ const sizeOfGroup = ({ id, limits, starts }: GroupRow): number =>
   GROUP_BYTES + sizeOfText(id) + (limits === null ? 0 : LIMITS_BYTES) + START_BYTES * starts.length;
 
 /** Returns true if a drain is still removing jobs that could start. */
-const holdsJobs = (drain: DrainRow | undefined): boolean =>
-  drain?.isDone === false && drain.states.some((state) => state !== "completed" && state !== "failed");
+const holdsJobs = ({ action, sweep }: Operation): boolean =>
+  action === "drain" && sweep?.states.some((state) => state !== "completed" && state !== "failed") === true;
 
 /** The tables of all queues. A table addresses a row by a name and an id, and here the name is the row's queue. */
 export class State extends Tables {
-  /**
-   * A command interrupts long work after it has visited or written this many rows, so that it does not block the node. A
-   * later command continues the work.
-   */
-  readonly batchSize: number;
+  readonly batch = new Batch(this);
   /** The size of the results that all unfinished parents store of their children: in memory, and as payloads. */
   childResultBytes = 0;
   childPayloadBytes = 0;
@@ -213,17 +195,16 @@ export class State extends Tables {
   });
   readonly deduplications: Table<DeduplicationRow> = this.addTable();
   readonly schedules: Table<ScheduleRow> = this.addTable();
-  readonly drains: Table<DrainRow> = this.addTable({
+  /** The operations that take several commands, see `operations.ts`. */
+  readonly operations: Table<Operation> = this.addTable({
     isExempt: true,
     onChange: (name, before, after) => {
-      this.#queue(name).drains += Number(holdsJobs(after)) - Number(holdsJobs(before));
+      if (before !== undefined) this.#indexOperation(name, before, -1);
+      if (after !== undefined) this.#indexOperation(name, after, 1);
     },
   });
-  /**
-   * Stored under the parent's queue, see `children.ts`. Their size here is 0, because it counts as the parent's size.
-   */
-  readonly childOutcomes: Table<ChildOutcome & Row> = this.addTable({ sizeOf: () => 0, isExempt: true });
-  readonly history = new JobHistory(this);
+  readonly children = new ChildTables(this, this.batch);
+  readonly history = new JobHistory(this, this.children, this.batch);
   readonly statistics = new Statistics(this);
   /**
    * The time of each schedule's most recent job. It outlasts the schedule, so that recreating a schedule repeats no
@@ -243,19 +224,19 @@ export class State extends Tables {
   /** The most recent number that a queue has used as a job id. It outlasts the queue's jobs, so that no id repeats. */
   readonly numbers: Table<Row & { readonly last: number }> = this.addTable();
 
-  constructor(batchSize: number) {
+  constructor(sizes: Partial<BatchSizes> = {}) {
     super();
-    this.batchSize = batchSize;
-  }
-
-  /** True if the running command has to leave the rest of its work to a later command. */
-  get isBatchFull(): boolean {
-    return this.writes >= this.batchSize;
+    Object.assign(this.batch.sizes, sizes);
   }
 
   /** Returns a job in any state. A recently removed job is returned without its data. */
   findJob({ queue, id }: OfJob): StoredJob | undefined {
     return this.jobs.get(queue, id) ?? this.history.find({ queue, id });
+  }
+
+  #indexOperation(name: string, operation: Operation, sign: 1 | -1): void {
+    if (holdsJobs(operation)) this.#queue(name).drains += sign;
+    for (const { key } of operation.walk?.path ?? []) this.children.countWalk(key, sign);
   }
 
   #queue(name: string): QueueState {

@@ -1,7 +1,7 @@
 /** The steps that several commands share. Each builds the next version of a job, and passes it to `transition`. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { MAX_DATA_BYTES } from "../bounds.ts";
+import { MAX_DATA_BYTES, MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
 import {
   type Ack,
   byteLengthOf,
@@ -9,6 +9,7 @@ import {
   createdAtOf,
   type Dated,
   type FinishedJob,
+  isDependency,
   isFinished,
   type JobData,
   type JobRecord,
@@ -20,12 +21,11 @@ import {
   stateOf,
 } from "../records.ts";
 import { MAX_REASON_LENGTH } from "./arguments.ts";
-import { dropOutcomes, outcomeOf, setOutcome } from "./children.ts";
-import { findParent, hasDependencies, keepsPosition } from "./flows.ts";
+import { ancestorsOf, findParent, keepsPosition } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
 import { newJob } from "./job-rows.ts";
 import { openQueue } from "./settle.ts";
-import type { Context, QueueState } from "./state.ts";
+import type { Context, QueueState, State } from "./state.ts";
 import { amend, transition } from "./transition.ts";
 
 /** A job that is about to be added. */
@@ -45,16 +45,11 @@ export function checkBytes(name: string, data: JobData = "", maxBytes = MAX_DATA
   throw new Rejection("TOO_LARGE", undefined, `The ${name} has ${bytes} bytes, and the limit is ${maxBytes}.`);
 }
 
-/**
- * Adds a job. The caller must ensure that no unfinished job of the queue has the same id.
- *
- * @param failed the failed job that this job retries
- */
-export function addJob(queue: QueueState, added: AddedJob, context: Context, failed?: FinishedJob): void {
+/** Adds a job. The caller must ensure that no unfinished job of the queue has the same id. */
+export function addJob(queue: QueueState, added: AddedJob, context: Context): void {
   const { id, data, options, delayMs, deduplicationId, traceparent, parent, children } = added;
   const { elapsedMs } = context;
-  const { at = context.loggedAt } = added;
-  const createdAt = failed === undefined ? (added.createdAt ?? at) : createdAtOf(failed);
+  const { at = context.loggedAt, createdAt = at } = added;
   const wholeMs = children === undefined ? Math.ceil(delayMs) : 0;
   const dueAfterMs = wholeMs + at - createdAt || undefined;
   // `Math.floor` makes V8 store a small integer. Without it, V8 allocates a heap number.
@@ -65,10 +60,19 @@ export function addJob(queue: QueueState, added: AddedJob, context: Context, fai
   if (traceparent !== undefined) job.traceparent = traceparent;
   if (parent !== undefined) job.parent = parent;
   if (children !== undefined) job.children = children;
-  if (failed?.log !== undefined) job.log = failed.log;
   if (added.isFirst) job.position = -job.serial;
   if (queue.hasEarlierJob(job)) job.isBehind = true;
-  transition(queue, failed === undefined ? "added" : "retried", job, context);
+  transition(queue, "added", job, context);
+}
+
+/** Records in the ancestors of a job that it now has this many levels below it. @throws Rejection `TOO_LARGE` */
+export function deepenFlow(state: State, job: StoredJob, below: number, context: Context): void {
+  let levels = below;
+  for (const [queue, ancestor] of ancestorsOf(state, job)) {
+    if (ancestor.children.levels >= ++levels) return;
+    amend(openQueue(state, queue), { ...ancestor, children: { ...ancestor.children, levels } }, context);
+  }
+  if (levels >= MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
 }
 
 export const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER);
@@ -109,8 +113,8 @@ export function finish(
   const { token, resultError, at = context.loggedAt } = outcome;
   const result = context.toPayload(outcome.result);
   const isCompleted = outcome.state === "completed";
-  const keepsOutcomes = !isCompleted || (job.children !== undefined && hasDependencies(job.children));
-  const children = keepsOutcomes ? job.children : job.children && dropOutcomes(state.childOutcomes, name, job.children);
+  const unneeded = isCompleted && job.children?.dependencies === 0 ? job.children : undefined;
+  const children = unneeded === undefined ? job.children : state.children.discardOutcomes(name, unneeded, context);
   // biome-ignore format: one line for each kind of field
   const finished: FinishedJob = {
     id, data, options, serial, createdMs, parent, children, deduplicationId, hasSuccessor,
@@ -152,9 +156,9 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
   const parent = link && findParent(state, link);
   if (link === undefined || parent === undefined) return;
   const rule = outcome.state === "failed" && !outcome.isDetached ? link.onFailure : undefined;
-  if (rule === "wait" || outcomeOf(state.childOutcomes, link.queue, parent.children, link.index)?.isDetached) return;
+  if (rule === "wait" || state.children.outcomeOf(link.queue, link.key, link.index)?.isDetached) return;
   const stored: ChildOutcome = rule === "detach" ? { ...outcome, isDetached: true } : outcome;
-  let children = setOutcome(state.childOutcomes, link.queue, parent.children, link.index, stored);
+  let children = state.children.setOutcome(link.queue, parent.children, link.index, stored);
   if (isFinished(parent)) {
     state.history.replace(link.queue, { ...parent, children });
     return;
@@ -177,5 +181,10 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
 /** Tells the parent of a job that the job was removed. A dependency is detached, and any other child has failed. */
 export function reportRemoval(of: QueueState, child: StoredJob, context: Context): void {
   const outcome = { state: "failed", reason: "it was removed" } as const;
-  reportToParent(of, child, child.parent?.onFailure ? { ...outcome, isDetached: true } : outcome, context);
+  reportToParent(
+    of,
+    child,
+    child.parent && isDependency(child.parent) ? { ...outcome, isDetached: true } : outcome,
+    context,
+  );
 }

@@ -73,7 +73,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
   for (let bytes = 0; jobs.length < count; ) {
     const taker = takerOf(requester, first + jobs.length);
     // Ending a cancelled job can end all its ancestors, which is much work.
-    if (endIfCancelled(queue, taker, context) && queue.state.isBatchFull) break;
+    if (endIfCancelled(queue, taker, context) && queue.state.batch.isFull) break;
     const held = heldJob(queue, taker);
     const job = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     if (job === undefined) break;

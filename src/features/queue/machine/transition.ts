@@ -4,6 +4,7 @@ import { joinNames } from "../../shared/checks.ts";
 import { dueAtOf, groupOf, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
 import { isAllowed, MAX_EVENT_VALUE_BYTES, type TransitionDetails, type TransitionType } from "../transitions.ts";
 import { countStart, groupRow, updateGroup } from "./groups.ts";
+import { matches } from "./selection.ts";
 import type { Context, QueueState } from "./state.ts";
 
 export const jobTimer = (queue: string, id: string): string => `job ${joinNames(queue, id)}`;
@@ -37,6 +38,8 @@ export function transition(
   const event = [type, job.id, job.serial, job.options.name ?? "", from, to, attempt] as const;
   const details = detailsOf(type, job, cause);
   queue.transitions.push(details === null ? event : [...event, details]);
+  state.batch.countOutput(job.id, job.options.name, details?.reason ?? details?.resultError);
+  state.batch.bytes += details?.value?.byteLength ?? 0;
 
   if (from === "active" && to !== "active") context.clearTimer(jobTimer(name, job.id));
   store(queue, before, after, context);
@@ -98,10 +101,11 @@ function store(queue: QueueState, before: StoredJob | null, after: StoredJob | n
 function putOpenJob({ state, name, drains }: QueueState, job: OpenJob): void {
   state.jobs.put(name, job);
   if (drains === 0) return;
-  for (const drain of [...state.drains.valuesOf(name)]) {
-    const { lastSerial, states, group = groupOf(job) } = drain;
-    const isSelected = job.serial <= lastSerial && states.includes(stateOfAny(job)) && group === groupOf(job);
-    if (isSelected && !drain.mustRepeat) state.drains.put(name, { ...drain, mustRepeat: true });
+  for (const operation of state.operations.valuesOf(name)) {
+    const { action, sweep } = operation;
+    if (action !== "drain" || sweep === null || sweep.mustRepeat || job.serial > sweep.lastSerial) continue;
+    if (!sweep.states.includes(stateOfAny(job)) || !matches(job, sweep.filter)) continue;
+    state.operations.put(name, { ...operation, sweep: { ...sweep, mustRepeat: true } });
   }
 }
 
@@ -116,5 +120,6 @@ function releaseLaterJobs(queue: QueueState, ended: OpenJob, context: Context): 
   const schedule = ended.options.schedule === undefined ? undefined : state.schedules.get(name, ended.options.schedule);
   if (schedule === undefined || schedule.isAdded) return;
   const { id, timeMs } = schedule;
+  state.batch.countOutput(name, id);
   context.setTimer(scheduleTimer(name, id), Math.max(0, timeMs - context.loggedAt), "scheduleDue", { queue: name, id });
 }

@@ -16,7 +16,7 @@ export function wake(state: State, { queue: name }: Pick<OfJob, "queue">, contex
   const { elapsedMs } = context;
   // Subtracts 1 ms because the current millisecond is not over yet, and a delay must never end early.
   endDelays(queue, waking?.untilMs ?? Math.max(timerMs, elapsedMs - 1), context);
-  for (let group = queue.sleeping.minKey(); !state.isBatchFull; group = queue.sleeping.minKey()) {
+  for (let group = queue.sleeping.minKey(); !state.batch.isFull; group = queue.sleeping.minKey()) {
     if (group === undefined || group.wakeMs > elapsedMs) break;
     updateGroup(queue, groupRow(queue, group.id), context);
   }
@@ -34,7 +34,7 @@ function endDelays(queue: QueueState, untilMs: number, context: Context): void {
   const { delayed } = queue.lists;
   let reserved = queue.row.waking?.position;
   for (let job = delayed.first; job?.dueMs !== undefined && job.dueMs <= untilMs; job = delayed.first) {
-    if (queue.state.isBatchFull) {
+    if (queue.state.batch.isFull) {
       // A job that is delayed from now on is due after `elapsedMs`, so it can't take one of the reserved positions.
       const position = reserved ?? reservePositions(delayed.size, context);
       queue.update({ waking: { untilMs: Math.min(untilMs, context.elapsedMs), position } });

@@ -34,12 +34,12 @@ export async function fetchChildren(
   signal: AbortSignal,
 ): Promise<SentChild[] | null> {
   const children: SentChild[] = [];
-  const read = () => machine.children({ ...parent, first: children.length }, { signal });
+  const read = () => machine.children({ ...parent, first: children.length, withResults: true }, { signal });
   try {
     for (;;) {
       const answer = await retryUntilAvailable(environment, read, signal);
-      if (answer === null) return null;
-      children.push(...answer.page);
+      if (answer === null || answer.isFinished || answer.counts.pending > 0) return null;
+      for (const { outcome, ...link } of answer.page) children.push({ ...(outcome as ChildOutcome), ...link });
       if (children.length === answer.count) return children;
     }
   } catch (error) {

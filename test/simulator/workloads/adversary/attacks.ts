@@ -121,7 +121,6 @@ const ARGS: Readonly<Record<string, object>> = {
       receipts: ["a"],
       serial: 1,
       states: ["waiting"],
-      range: null,
       group: "a",
       limits: { concurrency: 1 },
     },
@@ -139,7 +138,7 @@ const ARGS: Readonly<Record<string, object>> = {
       nextMs: 2,
     },
     ...{ cron: "* * * * *", timeZone: "UTC", missed: "skip", priority: 0, timeMs: 1 },
-    ...{ line: VALUE, start: 0, end: -1, labels: ["a", "b"], text: VALUE, scope: "tree", action: "remove" },
+    ...{ line: VALUE, start: 0, end: -1, labels: ["a", "b"], text: VALUE, scope: "tree", action: "clean" },
     ...{ force: true, previous: null, template: VALUE, skip: 0, priorities: [1], withResults: true, isReversed: false },
   },
   schedules: { ...PAGE, timeMs: 1, owner: "a", mayBeFirst: true },
@@ -152,7 +151,7 @@ const OWN_ARGS: Readonly<Record<string, object>> = {
   "queues.add": { jobs: [{ ...ENTRY, parent: { queue: ADVERSARY, id: "a", onFailure: "wait" } }] },
   "queues.addToSeries": { job: ENTRY },
   "queues.detach": { id: "b", parent: { queue: ADVERSARY, id: "a" } },
-  "queues.requeue": { state: "failed" },
+  "queues.retry": { state: "failed" },
   "queues.trimLog": { keep: 1 },
 };
 

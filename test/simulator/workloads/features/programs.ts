@@ -1,6 +1,7 @@
 /** The state machines of the simulated nodes: those of the features, and the bank, next to the key-value store. */
 
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
+import { BATCH_SIZES, type BatchSizes } from "../../../../src/features/queue/machine/batch.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import { type Context, State } from "../../../../src/features/queue/machine/state.ts";
 import type { RawMachine } from "../../../../src/machine/index.ts";
@@ -18,17 +19,15 @@ const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltI
     : { ...machine, changes: { ...machine.changes, maxCount: MAX_CHANGES } };
 
 /** The sizes with which all nodes of a run apply the commands of queues. */
-export interface QueueSizes {
-  /** See `State.batchSize`. With a small size, even a small queue needs several commands for a drain. */
-  readonly batchSize: number;
+export interface QueueSizes extends BatchSizes {
   /** Replaces `historyBytes` unless it is infinite. Memory is then short, although the quota rejects no command. */
   readonly historyBytes: number;
 }
 
-export const REAL_SIZES: QueueSizes = { batchSize: queues.state().batchSize, historyBytes: Number.POSITIVE_INFINITY };
+export const REAL_SIZES: QueueSizes = { ...BATCH_SIZES, historyBytes: Number.POSITIVE_INFINITY };
 
-function resizeQueues({ batchSize, historyBytes }: QueueSizes): AnyMachine {
-  const resized = { ...queues, state: () => new State(batchSize), queries: { ...queues.queries, brokenRules } };
+function resizeQueues({ historyBytes, ...sizes }: QueueSizes): AnyMachine {
+  const resized = { ...queues, state: () => new State(sizes), queries: { ...queues.queries, brokenRules } };
   if (historyBytes === Number.POSITIVE_INFINITY) return resized;
   const get = (context: Context, name: string): unknown => {
     const value: unknown = name === "historyBytes" ? historyBytes : Reflect.get(context, name);

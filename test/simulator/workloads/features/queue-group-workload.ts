@@ -191,7 +191,7 @@ class GroupWorkload implements FeatureWorkload {
       if (state === "removed" && outcome?.state === "completed") await getQueue(worker, queue).remove(id);
     }
     // The result of a drain would wait for a minute for its client.
-    for (const drain of this.#model.drains) await worker.client.machine(queues).continueDrain(drain);
+    for (const one of this.#model.operations) await worker.client.machine(queues).continueOperation(one);
     // Events carry results too, so this replaces all changes that the cluster keeps.
     const other = getQueue(worker, "other changes");
     await Promise.all(Array.from({ length: MAX_CHANGES }, () => other.push(null)));
@@ -372,7 +372,7 @@ class GroupWorkload implements FeatureWorkload {
     // A client that sends only the first command is like a client that dies.
     await (prng.chance(0.5)
       ? queue.drain(selection)
-      : client.machine(queues).drain({ ...selection, queue: queue.name }));
+      : client.machine(queues).sweep({ ...selection, action: "drain", queue: queue.name }));
   }
 
   #setLimits(prng: Prng, queue: Queue<unknown>): Promise<void> {

@@ -10,8 +10,6 @@ import {
   type Dated,
   dueAtOf,
   type JobData,
-  type OfJob,
-  type OnFailure,
   type OpenJob,
   type SentOptions,
   type StoredJob,
@@ -19,9 +17,9 @@ import {
 } from "../../records.ts";
 import { newChildren } from "../children.ts";
 import { type DeduplicationOptions, holderOf, jobWithKey, releaseKey, restartTtl } from "../deduplication.ts";
-import { Linker, type Placed } from "../dependencies.ts";
+import { adopt, linkDependency, type NewParent } from "../dependencies.ts";
 import { findParent } from "../flows.ts";
-import { deleteJob } from "../manage.ts";
+import { deleteJob } from "../removal.ts";
 import { notify, openQueue } from "../settle.ts";
 import type { Context, QueueState, State } from "../state.ts";
 import { type AddedJob, addJob, checkBytes, enqueued, released } from "../steps.ts";
@@ -48,7 +46,7 @@ interface Deduplication extends DeduplicationOptions {
 export interface LinkedEntry extends Entry {
   /** Default: the queue of the command. */
   readonly queue?: string | undefined;
-  readonly parent?: (OfJob & { readonly onFailure: OnFailure }) | undefined;
+  readonly parent?: NewParent | undefined;
   /** If true, the job waits for the later entries of the command that name it as their parent. */
   readonly awaitsChildren?: boolean | undefined;
   readonly deduplication?: Deduplication | undefined;
@@ -71,14 +69,12 @@ export function add(
 class Adder {
   readonly #state: State;
   readonly #context: Context;
-  readonly #linker: Linker;
   /** The added jobs that await children, by `joinNames` of their queue and id. */
   readonly #parents = new Map<string, readonly [QueueState, id: string]>();
 
   constructor(state: State, context: Context) {
     this.#state = state;
     this.#context = context;
-    this.#linker = new Linker(context);
   }
 
   add(queue: QueueState, entry: LinkedEntry): Added {
@@ -87,17 +83,16 @@ class Adder {
     if (parent !== undefined && state.findJob(parent)?.data === undefined) return { problem: "no-parent" };
     const id = toId(queue, entry.id);
     const existing = state.findJob({ queue: queue.name, id });
-    if (existing?.data !== undefined) return this.#addExisting([queue, existing], entry);
+    if (existing?.data !== undefined) return this.#addExisting(queue, existing, entry);
     if (deduplication !== undefined && (parent || awaitsChildren)) {
       throw invalid("A job with a parent or with children can't be deduplicated. Give it an id instead.");
     }
-    if (deduplication !== undefined) this.#linker.flush(); // Deduplication can remove a job.
     const { holder = id, isAdded } = deduplication ? deduplicate(queue, id, entry, deduplication, context) : ADDED;
     if (!isAdded) return holder;
-    const child = parent && { queue: queue.name, id, name: entry.name, onFailure: parent.onFailure };
+    const child = { queue: queue.name, id, name: entry.name, levels: 0 };
     const links = {
       deduplicationId: deduplication?.id,
-      parent: child && this.#linker.link(this.#place(parent), child),
+      parent: parent && linkDependency(state, parent, child, context),
       children: awaitsChildren ? openChildren(entry.delayMs, context) : undefined,
     };
     addJob(queue, { ...toAddedJob(queue, id, entry, context), ...links }, context);
@@ -106,15 +101,13 @@ class Adder {
   }
 
   close(): void {
-    this.#linker.flush();
     for (const [queue, id] of this.#parents.values()) closeChildren(queue, id, this.#context);
   }
 
   /** Handles an entry whose id a job has. That job becomes a child of the entry's parent, unless it has another. */
-  #addExisting([queue, job]: Placed, { parent }: LinkedEntry): Added {
+  #addExisting(queue: QueueState, job: StoredJob, { parent }: LinkedEntry): Added {
     const old = job.parent && findParent(this.#state, job.parent) && job.parent;
-    if (parent !== undefined && old === undefined)
-      this.#linker.adopt(this.#place(parent), [queue, job], parent.onFailure);
+    if (parent !== undefined && old === undefined) adopt(queue, job, parent, this.#context);
     else if (parent !== undefined && (old?.queue !== parent.queue || old.id !== parent.id)) {
       // A new parent would run without this child, and its sender would not notice.
       if (!this.#parents.has(joinNames(parent.queue, parent.id))) return { problem: "other-parent" };
@@ -122,10 +115,6 @@ class Adder {
     }
     notify(queue, { type: "duplicate", id: job.id }, this.#context);
     return job.id;
-  }
-
-  #place(job: OfJob): Placed {
-    return [openQueue(this.#state, job.queue), this.#state.findJob(job) as StoredJob];
   }
 }
 
@@ -163,7 +152,7 @@ function toSharedDelay({ lists }: QueueState, { delayMs, at }: Entry, { elapsedM
 
 /** Counts one child too many, so that the parent keeps waiting until `closeChildren`, even if a child has completed. */
 const openChildren = (delayMs: number, context: Context): Children => ({
-  ...newChildren(context.fencingToken(), [], delayMs),
+  ...newChildren(context.fencingToken(), delayMs),
   pending: 1,
 });
 

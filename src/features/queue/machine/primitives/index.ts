@@ -8,8 +8,6 @@
 import { readQueries } from "../inspect.ts";
 import { seriesCommands, seriesQueries } from "../series.ts";
 import { add } from "./add.ts";
-import { editCommands } from "./edit.ts";
-import { sweepCommands } from "./sweep.ts";
 
-export const primitiveCommands = { add, ...editCommands, ...sweepCommands, ...seriesCommands };
+export const primitiveCommands = { add, ...seriesCommands };
 export const primitiveQueries = { ...readQueries, ...seriesQueries };

@@ -1,8 +1,8 @@
 /** Checks the rules that hold for any mix of commands. Unlike `QueueModel`, it does not predict what a command does. */
 
-import type { DependencyView, JobRecordView } from "../../../../../src/features/queue/machine/inspect.ts";
+import type { JobRecordView } from "../../../../../src/features/queue/machine/inspect.ts";
 import type { SeriesRow } from "../../../../../src/features/queue/machine/state.ts";
-import type { OfJob } from "../../../../../src/features/queue/records.ts";
+import { type Child, isDependency, type OfJob } from "../../../../../src/features/queue/records.ts";
 import { joinNames } from "../../../../../src/features/shared/checks.ts";
 import type { ReportViolation } from "../../../invariants.ts";
 import type { MachineReader } from "../log-observer.ts";
@@ -10,18 +10,16 @@ import type { LoggedTransition, TransitionLog } from "../queue-model/transition-
 import { type ArgsOf, QUEUES, REPEATED } from "./random-commands.ts";
 import type { BrokenRule } from "./state-rules.ts";
 
-/** The commands that may remove jobs. `add` may do so for `deduplication`, and the timer of a drain continues it. */
-const REMOVING = /^(remove|removeTree|removeSeries|sweep|obliterate|drain|continueDrain|add|addToSeries)( |$)/;
+/** The commands that may remove jobs. `add` may do so for `deduplication`, and a timer continues an operation. */
+const REMOVING = /^(remove|removeSeries|sweep|obliterate|operation|continueOperation|add|addToSeries)( |$)/;
 
 const isOwn = (queue: string | undefined): boolean => QUEUES.some((name) => name === queue);
 const recordOf = (job: OfJob, machine: MachineReader) => machine.query("record", job) as JobRecordView | null;
 
 /** Returns the dependencies of a job that have no outcome. */
-function pendingOf({ queue, id }: OfJob, machine: MachineReader): DependencyView[] {
-  const { page } = machine.query("dependencies", { queue, id, first: 0, withResults: false }) as {
-    page: DependencyView[];
-  };
-  return page.filter(({ onFailure, outcome }) => onFailure !== undefined && outcome === undefined);
+function pendingOf({ queue, id }: OfJob, machine: MachineReader): Child[] {
+  const answer = machine.query("children", { queue, id, first: 0, withResults: false }) as { page: Child[] } | null;
+  return answer?.page.filter((child) => isDependency(child) && child.outcome === undefined) ?? [];
 }
 
 export class CommandChecker {

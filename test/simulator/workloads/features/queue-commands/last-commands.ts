@@ -1,10 +1,10 @@
 /** Ends all jobs that random commands have left. A job that can't end shows a deadlock, or a job that was forgotten. */
 
+import type { Progress } from "../../../../../src/features/queue/machine/operation-records.ts";
 import { takerOf } from "../../../../../src/features/queue/records.ts";
 import { GROUPS, QUEUES, REPEATED, type Send, VISIBILITY_TIMEOUT_MS } from "./random-commands.ts";
 
 const TAKER = "last";
-const ALL = { cursor: null, limit: 1_000 };
 
 /** Ends the limits, and all that adds further jobs. */
 export async function stopAdding(send: Send): Promise<void> {
@@ -22,8 +22,9 @@ export async function runJobs(send: Send): Promise<string | null> {
     hasRun = false;
     for (const queue of QUEUES) {
       // A parent is allowed to wait for a failed dependency, until that is removed.
-      const { ids } = await send("sweep", { queue, state: "failed", action: "remove", ...ALL });
-      hasRun = (await runJob(send, queue)) || ids.length > 0 || hasRun;
+      let progress: Progress | null = await send("sweep", { queue, states: ["failed"], action: "clean" });
+      while (progress?.isDone === false) progress = await send("continueOperation", { queue, id: progress.id });
+      hasRun = (await runJob(send, queue)) || progress?.count !== 0 || hasRun;
     }
   }
   for (const queue of QUEUES) {

@@ -4,8 +4,9 @@
  */
 
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
+import type { Progress } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
-import { JOB_STATES, type OfTakenJob, ON_FAILURE, takerOf } from "../../../../../src/features/queue/records.ts";
+import { DEPENDENCY_RULES, JOB_STATES, type OfTakenJob, takerOf } from "../../../../../src/features/queue/records.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { Prng } from "../../../engine/prng.ts";
 
@@ -41,8 +42,8 @@ const RECENT = 4;
 
 /** The commands that are missing on purpose. Timers call most of them, and the others need the outbox of PostgreSQL. */
 type Unused =
-  | ("wake" | "jobExpired" | "scheduleDue" | "drainDue" | "deduplicationExpired")
-  | ("historyExpired" | "historyFull" | "pushFromOutbox" | "deleteReceipts" | "refuseCommand" | "continueDrain");
+  | ("wake" | "jobExpired" | "scheduleDue" | "operationDue" | "operationExpired" | "deduplicationExpired")
+  | ("historyExpired" | "historyFull" | "pushFromOutbox" | "deleteReceipts" | "refuseCommand" | "deleteGarbage");
 type Used = Exclude<keyof Commands, Unused>;
 
 /** The frequency of each command. The compiler demands an entry for each new command. */
@@ -51,7 +52,7 @@ const WEIGHTS: Readonly<Record<Used, number>> = {
   push: 6, pushBulk: 1, add: 14, take: 16, leave: 1, extend: 1, progress: 1,
   ack: 6, ackBulk: 2, nack: 10, moveToDelayed: 1, waitForChildren: 6,
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
-  retry: 3, retryAll: 1, requeue: 4, cancel: 3, detach: 2, remove: 2, removeTree: 2, drain: 1, sweep: 3, obliterate: 1,
+  retry: 5, cancel: 3, detach: 2, remove: 4, sweep: 5, continueOperation: 6, obliterate: 1,
   pause: 1, resume: 1, setLimits: 1, setGroupLimits: 1, changeLimits: 1, throttle: 1, announce: 1,
   schedule: 1, continueSchedule: 1, unschedule: 1, addToSeries: 3, removeSeries: 1,
 };
@@ -61,6 +62,8 @@ const USUAL_WEIGHT = 6;
 export class RandomCommands {
   readonly #names: readonly Used[];
   #attempts: readonly OfTakenJob[] = [];
+  /** The operations that are not done, with their queues. */
+  readonly #operations = new Map<string, string>();
   #added: readonly string[] = [];
 
   /** Picks some of the rarer commands, so that each of them meets the others more often (swarm testing). */
@@ -81,7 +84,14 @@ export class RandomCommands {
       Object.assign(args, { previous });
     }
     if (name === "obliterate" && prng.chance(0.5)) await send("pause", { queue: args.queue, durationMs: 300 });
+    if (name === "continueOperation" && this.#operations.size > 0) {
+      const [id, queue] = prng.pick([...this.#operations]);
+      this.#operations.delete(id);
+      Object.assign(args, { queue, id });
+    }
     const result: unknown = await send(name, args as never);
+    const progress = result as Progress | null | undefined;
+    if (progress?.isDone === false) this.#operations.set(progress.id, args.queue);
     if (name === "add") {
       const ids = (result as unknown[]).filter((id) => typeof id === "string");
       this.#added = [...this.#added, ...ids].slice(-RECENT);
@@ -155,26 +165,18 @@ class Arguments {
       changePriority: () => ({ ...job, priority: prng.below(3), isFirst: prng.chance(0.5) }),
       changeDelay: () => ({ ...job, delayMs: this.#delay(0.5), onlyDelayed: prng.chance(0.5) }),
       releaseDeduplication: () => ({ queue, id: prng.pick(KEYS), ...this.#some({ job: job.id }) }),
-      retry: () => job,
-      retryAll: () => ({ ...group(), range: null }),
-      requeue: () => ({
-        ...job,
-        state: prng.pick(["failed", "failed", "completed"]),
-        ...this.#some({ resetsAttempts: true, resetsStarts: true, isFirst: true }),
-      }),
+      retry: () => ({ ...job, state: prng.pick(["failed", "failed", "failed", "completed"]), ...this.#resumption() }),
       cancel: () => job,
       detach: () => ({ ...job, parent: this.#anyJob() }),
-      remove: () => job,
-      removeTree: () => ({ ...job, scope: prng.pick(["job", "tree", "pending-children"]) }),
-      drain: () => ({ ...group(), states: JOB_STATES.filter((state) => state !== "active" && prng.chance(0.4)) }),
+      remove: () => ({ ...job, scope: prng.pick(["job", "unstarted", "unstarted", "tree", "pending-children"]) }),
       sweep: () => ({
-        queue,
-        state: prng.pick(JOB_STATES),
-        action: prng.pick(["remove", "enqueue"]),
-        cursor: null,
-        limit: 1 + prng.below(4),
-        ...this.#some({ isPrioritized: prng.chance(0.5), isReversed: true }),
+        ...group(),
+        ...this.#resumption(),
+        action: prng.pick(["drain", "clean", "retry", "promote"]),
+        states: JOB_STATES.filter((state) => state !== "active").filter(() => prng.chance(0.4)),
+        ...this.#some({ isPrioritized: prng.chance(0.5), isSelective: true, limit: 1 + prng.below(4) }),
       }),
+      continueOperation: () => job,
       obliterate: () => ({ queue, force: prng.chance(0.7) }),
       pause: () => ({ ...group(), durationMs: 300 }),
       resume: group,
@@ -232,6 +234,10 @@ class Arguments {
     return this.#attempts.at(-1 - index) ?? { queue: this.#queue, id: "a", taker: "t", token: 0 };
   }
 
+  #resumption() {
+    return this.#some({ resume: this.#some({ resetsAttempts: true, resetsStarts: true, isFirst: true }) }, 0.5);
+  }
+
   #report() {
     return { ...this.#attempt(), ...this.#some({ keep: this.#prng.pick(RETENTIONS), isFirst: true }, 0.1) };
   }
@@ -287,7 +293,7 @@ class Arguments {
     const childOf = (parent: { queue: string; id: string }) => ({
       ...entry(),
       queue: this.#pickQueue(),
-      parent: { ...parent, onFailure: prng.pick(ON_FAILURE) },
+      parent: { ...parent, onFailure: prng.pick(DEPENDENCY_RULES) },
     });
     const root = { queue: this.#queue, id: prng.pick(IDS) };
     const kind = prng.pick(["flow", "child", "child", "single", "single"]);

@@ -6,6 +6,7 @@ import {
   type ChildLink,
   EARLIER,
   groupOf,
+  isDependency,
   isFinished,
   type OpenJob,
   type StoredJob,
@@ -128,30 +129,39 @@ function waitsFor(job: OpenJob, earlier: OpenJob): boolean {
 
 /** Compares the counters of each parent with its outcomes, and those with the children. */
 function* findWrongLinks(state: State, name: string, jobs: readonly StoredJob[]): Generator<string> {
-  const unused = new Set(Array.from(state.childOutcomes.valuesOf(name), ({ id }) => id));
+  const { links, outcomes, garbage } = state.children;
+  const unused = {
+    links: new Set(Array.from(links.valuesOf(name), ({ id }) => id)),
+    outcomes: new Set(Array.from(outcomes.valuesOf(name), ({ id }) => id)),
+  };
+  for (const { table, key, count } of garbage.valuesOf("")) {
+    for (let index = 0; index < count; index++) unused[table].delete(`${key} ${index}`);
+  }
   for (const job of jobs) {
     if (job.children === undefined) continue;
-    const { key, jobs: links, pending, failed, aborts = 0 } = job.children;
+    const { key, count, dependencies, levels, pending, failed, aborts } = job.children;
     const isCompleted = stateOfAny(job) === "completed";
     // A parent whose id a new job has taken never runs again, and its children can't find it.
     const isRenamed = job.id.startsWith(EARLIER);
     const counts = { pending: 0, failed: 0, aborts: 0 };
-    for (const [index, link] of links.entries()) {
-      const outcome = state.childOutcomes.get(name, `${key} ${index}`);
+    for (let index = 0; index < count; index++) {
+      const { outcome, ...link } = state.children.get(name, key, index);
       const found = state.findJob(link);
       const child =
         found?.data !== undefined && found.parent?.key === key && found.parent.index === index ? found : null;
-      if (!isCompleted || links.some(({ onFailure }) => onFailure)) unused.delete(`${key} ${index}`);
-      if (isCompleted && link.onFailure === undefined) continue; // A completed flow need not keep its outcomes.
+      unused.links.delete(`${key} ${index}`);
+      if (!isCompleted || dependencies > 0) unused.outcomes.delete(`${key} ${index}`);
+      if (isCompleted && !isDependency(link)) continue; // A completed flow need not keep its outcomes.
       if (outcome === undefined) counts.pending++;
-      if (outcome?.state === "failed" && !link.isOptional) counts.failed++;
+      if (outcome?.state === "failed" && link.onFailure === "fail") counts.failed++;
       if (outcome?.state === "failed" && link.onFailure === "abort" && !outcome.isDetached) counts.aborts++;
       if (isRenamed) continue;
       const what = `the ${stateOfAny(job)} job ${job.id}`;
+      if ((child?.children?.levels ?? 0) >= levels) yield `${what} has no more levels than its child ${link.id}`;
       if (outcome === undefined && !canReport(link, child)) {
         yield `${what} waits for its child ${link.id}, which is ${child ? stateOfAny(child) : "gone"}`;
       }
-      const isRequired = link.onFailure === undefined ? !link.isOptional : !outcome?.isDetached;
+      const isRequired = isDependency(link) ? !outcome?.isDetached : link.onFailure === "fail";
       if (outcome !== undefined && isRequired && child !== null && !isFinished(child)) {
         yield `${what} does not wait for its ${stateOfAny(child)} child ${link.id}`;
       }
@@ -163,9 +173,9 @@ function* findWrongLinks(state: State, name: string, jobs: readonly StoredJob[])
     );
     if (!isFinished(job) && failed > 0) yield `job ${job.id} is ${stateOfAny(job)}, although a child has failed`;
   }
-  yield* compare("the list of outcomes without a parent", [...unused], []);
+  yield* compare("the list of rows without a parent", [...unused.links, ...unused.outcomes], []);
 }
 
 /** Returns true if a parent can still get the outcome of a child. A failed dependency can be retried or removed. */
-const canReport = ({ onFailure }: ChildLink, child: StoredJob | null): boolean =>
-  child !== null && (!isFinished(child) || (child.state === "failed" && onFailure !== undefined));
+const canReport = (link: ChildLink, child: StoredJob | null): boolean =>
+  child !== null && (!isFinished(child) || (child.state === "failed" && isDependency(link)));

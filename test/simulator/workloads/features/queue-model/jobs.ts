@@ -103,21 +103,28 @@ export class ModelJobs {
 
   /** Returns false if there was no unfinished job to stop. */
   cancel(root: ModelJob): boolean {
-    const jobs = root.state === "removed" ? [] : [...(isOpen(root) ? [root] : []), ...openDescendantsOf(root)];
-    for (const job of jobs) {
-      this.identities.release(job);
-      if (job.state !== "active") this.finishCancelled(job);
-      else if (!job.isCancelled) this.move(job, "cancelling", "active");
-      job.isCancelled = true;
+    if (root.state === "removed") return false;
+    let hasStopped = isOpen(root);
+    if (hasStopped) this.#cancelOne(root);
+    for (const job of openDescendantsOf(root)) {
+      this.#cancelOne(job);
+      hasStopped = true;
     }
-    return jobs.length > 0;
+    return hasStopped;
+  }
+
+  #cancelOne(job: ModelJob): void {
+    this.identities.release(job);
+    if (job.state !== "active") this.finishCancelled(job);
+    else if (!job.isCancelled) this.move(job, "cancelling", "active");
+    job.isCancelled = true;
   }
 
   /** Returns the number of jobs that were removed. */
   remove(root: ModelJob): number {
     if (root.state === "active" || root.state === "removed") return 0;
     this.#removeOne(root);
-    const descendants = openDescendantsOf(root).filter(({ state }) => state !== "active");
+    const descendants = [...openDescendantsOf(root)].filter(({ state }) => state !== "active");
     for (const job of descendants) this.#removeOne(job);
     return 1 + descendants.length;
   }
@@ -162,9 +169,8 @@ export class ModelJobs {
     const wasOpen = isOpen(job);
     this.retention.delete(job);
     this.move(job, "removed", null);
-    if (!wasOpen) return;
     this.identities.release(job);
-    this.#reportToParent(job, { state: "failed" });
+    if (wasOpen) this.#reportToParent(job, { state: "failed" });
   }
 
   #reportToParent(job: ModelJob, outcome: Outcome): void {

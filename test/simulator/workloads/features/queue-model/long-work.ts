@@ -3,8 +3,7 @@
  * command does. For the order of jobs, the work must be like one command.
  */
 
-import type { Drained, DrainRequest } from "../../../../../src/features/queue/machine/drain.ts";
-import type { JobState } from "../../../../../src/features/queue/records.ts";
+import type { Progress, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
 import { joinNames } from "../../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { ModelJobs } from "./jobs.ts";
@@ -12,7 +11,7 @@ import { groupOf, isInFlow, isOpen, type ModelJob, OPEN_STATES } from "./model-j
 import type { StartChecker } from "./start-checker.ts";
 import type { LoggedTransition } from "./transition-log.ts";
 
-interface Drain extends DrainRequest {
+interface Drain extends SweepRequest {
   /** Jobs with a larger order were added, or have finished, after the drain began. */
   readonly lastOrder: number;
   removed: number;
@@ -28,8 +27,6 @@ interface DueJob {
 }
 
 export class LongWork {
-  /** The ids of the drains whose clients have not got their results. */
-  readonly unanswered = new Set<string>();
   readonly #context: FeatureContext;
   readonly #jobs: ModelJobs;
   readonly #queue: StartChecker;
@@ -45,21 +42,19 @@ export class LongWork {
     this.#queue = queue;
   }
 
-  beginDrain(id: string, request: DrainRequest): void {
+  beginDrain(id: string, request: SweepRequest): void {
     this.#drains.set(id, { ...request, lastOrder: this.#jobs.nextOrder(), removed: 0, isDone: false });
   }
 
   /** Follows one command of a drain. @param answer undefined if a timer has continued the drain */
-  drain(id: string, emitted: readonly LoggedTransition[], answer?: Drained | null): void {
+  drain(id: string, emitted: readonly LoggedTransition[], answer?: Progress): void {
     const { report, count } = this.#context;
     const drain = this.#drains.get(id);
-    if (answer?.isDone === false) this.unanswered.add(id);
-    else if (answer !== undefined) this.unanswered.delete(id);
-    if (drain === undefined || answer === null) return;
+    if (drain === undefined) return;
     const { queue, states, group, lastOrder } = drain;
     const isSelected = (job: ModelJob): boolean =>
       job.queue === queue &&
-      states.includes(job.state as JobState) &&
+      states.some((state) => state === job.state) &&
       (isOpen(job) ? job.order : (job.end?.order ?? 0)) < lastOrder &&
       (group ?? groupOf(job)) === groupOf(job);
     if (!drain.isDone) {
@@ -67,12 +62,12 @@ export class LongWork {
         if (isSelected(job)) drain.removed += this.#jobs.remove(job);
       }
       // A drain must not depend on its client, so it is over unless a timer continues it.
-      drain.isDone = !this.#isDueAtOnce(`drain ${joinNames(queue, id)}`);
+      drain.isDone = !this.#isDueAtOnce(`operation ${joinNames(queue, id)}`);
       const left = drain.isDone ? [...this.#jobs.byId.values()].find(isSelected) : undefined;
       if (left !== undefined) report("order-kept", `a drain ends, and leaves the ${left.state} job ${left.id}`);
       if (!drain.isDone) count("drainsContinued");
     }
-    if (answer === undefined || (answer.removed === drain.removed && answer.isDone === drain.isDone)) return;
+    if (answer === undefined || (answer.count === drain.removed && answer.isDone === drain.isDone)) return;
     report("flows-exact", `a drain answers ${JSON.stringify(answer)} instead of ${JSON.stringify(drain)}`);
   }
 

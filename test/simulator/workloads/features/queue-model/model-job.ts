@@ -53,10 +53,13 @@ export const failedChildrenOf = ({ children }: ModelJob): ModelJob[] =>
   children.filter(({ outcome, isOptional }) => outcome?.state === "failed" && !isOptional);
 
 /**
- * Returns the unfinished descendants of a job, each before its children. The search stops at a removed job, because the
- * cluster no longer knows its children.
+ * Yields the unfinished descendants of a job, each before its children, and the newest child first. The search stops at
+ * a removed job, because the cluster no longer knows its children.
  */
-export const openDescendantsOf = ({ children }: ModelJob): ModelJob[] =>
-  children
-    .filter(({ state }) => state !== "removed")
-    .flatMap((child) => [...(isOpen(child) ? [child] : []), ...openDescendantsOf(child)]);
+export function* openDescendantsOf({ children }: ModelJob): Generator<ModelJob> {
+  for (const child of children.toReversed()) {
+    if (child.state === "removed") continue;
+    if (isOpen(child)) yield child;
+    yield* openDescendantsOf(child);
+  }
+}

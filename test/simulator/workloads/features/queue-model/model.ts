@@ -5,11 +5,10 @@
 
 import { decodeData } from "../../../../../src/features/queue/data.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
-import type { Drained, DrainRequest } from "../../../../../src/features/queue/machine/drain.ts";
 import type { Logged } from "../../../../../src/features/queue/machine/logs.ts";
+import type { Progress, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { BulkEntry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
-import type { Retried, RetryAllRequest } from "../../../../../src/features/queue/machine/retry.ts";
 import type { TakeAnswer, TakeRequest } from "../../../../../src/features/queue/machine/take.ts";
 import type { Ack, AssignedJob, Failure, JobLimits, JobLog, OfJob } from "../../../../../src/features/queue/records.ts";
 import type { Invariant } from "../../../invariants.ts";
@@ -27,8 +26,7 @@ type Args = NewJob &
   Ack &
   Failure &
   TakeRequest &
-  DrainRequest &
-  RetryAllRequest & {
+  SweepRequest & {
     readonly jobs: readonly BulkEntry[];
     readonly acks: readonly Ack[];
     readonly durationMs?: number;
@@ -41,6 +39,12 @@ const rootsOf = (args: Args): NewJob[] =>
     job,
     ...(job.similar ?? []).map(([id, data, delayMs]) => ({ ...job, id, data, delayMs })),
   ]) ?? [args];
+
+/** Returns the result that a client makes of the answer to an operation, or the code of its error. */
+function toResult(answer: unknown): boolean | "JOB_NOT_FOUND" {
+  const { count, refusal } = answer as Progress;
+  return refusal !== undefined && "job" in refusal ? "JOB_NOT_FOUND" : count > 0;
+}
 
 const describe = (transitions: readonly ExpectedTransition[], job: string): string =>
   transitions
@@ -59,6 +63,8 @@ export class QueueModel {
   readonly #steps: ModelJobs;
   readonly #retries: Retries;
   readonly #longWork: ReadonlyMap<StartChecker, LongWork>;
+  /** The queue of each operation, by its id. */
+  readonly #unanswered = new Map<string, string>();
   /** The transitions that the current command has emitted. The model reads them only where the machine has a choice. */
   #emitted: readonly LoggedTransition[] = [];
 
@@ -87,11 +93,9 @@ export class QueueModel {
     return this.#steps.identities.holderOf(id);
   }
 
-  /** The drains whose clients have not got their results. */
-  get drains(): OfJob[] {
-    return [...this.#longWork].flatMap(([{ name }, { unanswered }]) =>
-      [...unanswered].map((id) => ({ queue: name, id })),
-    );
+  /** The operations whose clients have not got their results. */
+  get operations(): OfJob[] {
+    return Array.from(this.#unanswered, ([id, queue]) => ({ queue, id }));
   }
 
   /** Returns false if the command concerns another queue. */
@@ -99,10 +103,7 @@ export class QueueModel {
     const args = (given ?? {}) as Args;
     const [queue, job] = [this.queues.get(args.queue), this.jobs.get(args.id)];
     if (queue === undefined) return false;
-    if (name === "retry" && job !== undefined) {
-      const actual = result.type === "rejected" ? result.code : result.type === "done" && result.value;
-      this.#expect("flows-exact", `retry(${job.id})`, actual, this.#retries.retry(job));
-    } else if (result.type === "done") {
+    if (result.type === "done") {
       this.#changeQueue(queue, name, args, result.value);
       if (job !== undefined) this.#changeJob(job, name, args, result.value);
     }
@@ -124,21 +125,27 @@ export class QueueModel {
     } else if (name === "setLimits") {
       queue.setLimits(null, args.limits);
       longWork.changeLimits();
-    } else if (name === "drain" || name === "continueDrain") {
-      const answer = result as Drained | null;
-      if (name === "drain") longWork.beginDrain(answer?.id ?? "", args);
-      longWork.drain(answer?.id ?? args.id, this.#emitted, answer);
-    } else if (name === "retryAll") {
-      const answer = result as Retried;
-      this.#expect("order-kept", "retryAll", answer.retried, this.#retries.retryAll(args, answer, this.#emitted));
-    }
+    } else if (name === "sweep" || name === "continueOperation") this.#sweep(longWork, args, result as Progress | null);
+  }
+
+  #sweep(longWork: LongWork, args: Args, answer: Progress | null): void {
+    const id = answer?.id ?? args.id;
+    if (answer?.isDone === false) this.#unanswered.set(id, args.queue);
+    else this.#unanswered.delete(id);
+    if (answer === null) return;
+    if (args.action === "drain") longWork.beginDrain(id, args);
+    if (args.action === "retry") this.#retries.beginRetryAll(id, args);
+    const retried = this.#retries.retryAll(answer, this.#emitted);
+    if (retried === undefined) longWork.drain(id, this.#emitted, answer);
+    else this.#expect("order-kept", "retryAll", answer.count, retried);
   }
 
   #changeJob(job: ModelJob, name: string, args: Args, result: unknown): void {
     const steps = this.#steps;
     const what = `${name}(${job.id})`;
-    if (name === "remove") this.#expect("flows-exact", what, result, steps.remove(job) > 0);
-    else if (name === "cancel") this.#expect("jobs-stop", what, result, steps.cancel(job));
+    if (name === "remove") this.#expect("flows-exact", what, toResult(result), steps.remove(job) > 0);
+    else if (name === "retry") this.#expect("flows-exact", what, toResult(result), this.#retries.retry(job));
+    else if (name === "cancel") this.#expect("jobs-stop", what, toResult(result), steps.cancel(job));
     else if (name === "changeDelay") {
       const isChanged = job.state === "delayed" || (job.state === "waiting" && args.delayMs > 0);
       if (isChanged) steps.enqueue(job, "rescheduled", args.delayMs);
@@ -172,7 +179,7 @@ export class QueueModel {
     const kind = owner?.slice(0, -queue.name.length).trim();
     if (kind === "") this.#leave(queue, id);
     else if (kind === "queue") longWork.wake(this.#emitted);
-    else if (kind === "drain") longWork.drain(id, this.#emitted);
+    else if (kind === "operation") longWork.drain(id, this.#emitted);
     else if (kind === "deduplication") this.#steps.identities.expire(id);
     else if (kind === "job" && job?.state === "active") {
       // The model does not know whether a stalled attempt counts. Other workloads check that.

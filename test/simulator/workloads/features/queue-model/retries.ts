@@ -1,6 +1,6 @@
 /** The rules of `retry` and `retryAll`. */
 
-import type { Retried, RetryAllRequest } from "../../../../../src/features/queue/machine/retry.ts";
+import type { Progress, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { ModelJobs } from "./jobs.ts";
 import { failedChildrenOf, groupOf, type ModelJob } from "./model-job.ts";
@@ -31,8 +31,8 @@ function wasCancelled({ state, end, parent }: ModelJob): boolean {
 export class Retries {
   readonly #context: FeatureContext;
   readonly #jobs: ModelJobs;
-  /** The candidates that each call of `retryAll` has left, by the end of the call's range. */
-  readonly #calls = new Map<number, Candidate[]>();
+  /** The candidates that each call of `retryAll` has left, and the number of its retried jobs, by its id. */
+  readonly #calls = new Map<string, { readonly candidates: Candidate[]; count: number }>();
 
   constructor(context: FeatureContext, jobs: ModelJobs) {
     this.#context = context;
@@ -47,19 +47,27 @@ export class Retries {
     return causes.length > 0;
   }
 
-  /** Follows one command of `retryAll`. It can stop after any job, but must keep the order of the failures. */
-  retryAll(request: RetryAllRequest, { retried, next }: Retried, emitted: readonly LoggedTransition[]): number {
-    const candidates = request.range === null ? this.#select(request) : (this.#calls.get(request.range.last) ?? []);
-    let count = 0;
-    while (candidates.length > 0 && (count < retried || next === null)) {
+  beginRetryAll(id: string, request: SweepRequest): void {
+    this.#calls.set(id, { candidates: this.#select(request), count: 0 });
+  }
+
+  /**
+   * Follows one command of `retryAll`. It can stop after any job, but must keep the order of the failures. Returns the
+   * number of jobs that the call has retried, or undefined for another operation.
+   */
+  retryAll({ id, count: retried, isDone }: Progress, emitted: readonly LoggedTransition[]): number | undefined {
+    const call = this.#calls.get(id);
+    if (call === undefined) return undefined;
+    let { candidates, count } = call;
+    while (candidates.length > 0 && (count < retried || isDone)) {
       const candidate = candidates.shift() as Candidate;
       const causes = this.#planCandidate(candidate);
       if (candidate.mayBeSkipped && !emitted.some(({ id }) => id === causes[0]?.id)) continue;
       for (const cause of causes) count += this.#addAgain(cause);
     }
-    if (next === null) return count;
+    if (isDone) return count;
     this.#context.count("retriesContinued");
-    this.#calls.set(next.last, candidates);
+    call.count = count;
     for (const candidate of candidates) {
       if (this.#planCandidate(candidate).length > 0) break;
       candidate.mayBeSkipped = true;
@@ -67,7 +75,7 @@ export class Retries {
     return count;
   }
 
-  #select({ queue, group }: RetryAllRequest): Candidate[] {
+  #select({ queue, group }: SweepRequest): Candidate[] {
     return [...this.#jobs.retention.jobs]
       .filter((job) => job.queue === queue && job.state === "failed" && (group ?? groupOf(job)) === groupOf(job))
       .map((job) => ({ job, end: job.end, mayBeSkipped: false }));

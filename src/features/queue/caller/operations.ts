@@ -1,0 +1,40 @@
+/** Runs an operation to its end, see `machine/operations.ts`. */
+
+import type { ClientOf } from "../../../client/machine-client.ts";
+import type { CallOptions } from "../../../client/options.ts";
+import { ConclaveError } from "../../../platform/errors.ts";
+import { translateRejections } from "../../shared/rejections.ts";
+import type { queues } from "../machine/machine.ts";
+import type { Progress } from "../machine/operation-records.ts";
+
+const EXPIRED = "The call was interrupted for so long that it may have changed only some of its jobs. Repeat it.";
+
+/**
+ * Returns the last answer, with the `ids` of all answers.
+ *
+ * @param first the answer to the command that has begun the operation
+ * @throws ConclaveError `JOB_NOT_FOUND` if a flow can't resume, `UNKNOWN_OUTCOME`, `QUOTA_EXCEEDED`
+ */
+export async function finishOperation(
+  machine: ClientOf<typeof queues>,
+  queue: string,
+  first: Progress,
+  options: CallOptions = {},
+): Promise<Progress> {
+  const ids = [...first.ids];
+  let progress = first;
+  while (!progress.isDone) {
+    const next = await translateRejections(machine.continueOperation({ queue, id: first.id }, options));
+    if (next === null) throw new ConclaveError("UNKNOWN_OUTCOME", EXPIRED);
+    ids.push(...next.ids);
+    progress = next;
+  }
+  const { refusal } = progress;
+  if (refusal === undefined || !("job" in refusal)) return { ...progress, ids };
+  const relation = refusal.reason === "no-child" ? "child" : "ancestor";
+  throw new ConclaveError(
+    "JOB_NOT_FOUND",
+    `The job can't be retried, because its ${relation} "${refusal.job.id}" in the queue "${refusal.job.queue}" was ` +
+      "removed or replaced, or is no longer kept (see `removeOnFail`). Remove what is left of the flow, and add it again.",
+  );
+}

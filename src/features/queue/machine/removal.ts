@@ -1,0 +1,116 @@
+/** Removes and cancels jobs. `operations.ts` has the commands. */
+
+import { hasOwnChildren, isDependency, isFinished, type OpenJob, type StoredJob, stateOfAny } from "../records.ts";
+import { CANCEL_TOPIC } from "../transitions.ts";
+import { pendingSchedule } from "./attempts.ts";
+import { endDeduplication } from "./deduplication.ts";
+import { findWaitingParent } from "./flows.ts";
+import type { Refusal, RemovalScope } from "./operation-records.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, QueueState, State } from "./state.ts";
+import { finishCancelled, reportRemoval } from "./steps.ts";
+import { transition } from "./transition.ts";
+import type { Visit, Visitor } from "./walk.ts";
+
+export function createRemover(state: State, scope: RemovalScope, context: Context): Visitor {
+  const check = (visit: Visit) => refuseRemoval(state, visit, context);
+  const isPending = (visit: Visit): boolean => !isFinished(visit.job) && check(visit) === undefined;
+  const isAttached = ({ link }: Visit): boolean => link?.outcome?.isDetached !== true;
+  const remove = (visit: Visit): number =>
+    check(visit) === undefined ? deleteJob(openQueue(state, visit.queue), visit.job, context) : 0;
+  switch (scope) {
+    case "job":
+      return { enters: () => false, check, change: remove };
+    case "unstarted":
+      return {
+        includes: (visit) => visit.link !== undefined || check(visit) === undefined,
+        change: (visit) => (visit.link === undefined || isPending(visit) ? remove(visit) : 0),
+      };
+    case "tree":
+      return { includes: isAttached, check, change: remove };
+    case "pending-children":
+      return {
+        includes: (visit) => visit.link === undefined || (isAttached(visit) && isPending(visit)),
+        change: (visit) => (visit.link === undefined ? 0 : remove(visit)),
+      };
+  }
+}
+
+/**
+ * Like the scope `unstarted`, for a job that is one of many. Its dependencies stay, because they can be in queues that
+ * are not cleared.
+ */
+export function createClearer(state: State, context: Context): Visitor {
+  const isRemovable = (visit: Visit): boolean => refuseRemoval(state, visit, context) === undefined;
+  return {
+    includes: (visit) => (visit.link === undefined ? isRemovable(visit) : !isDependency(visit.link)),
+    enters: hasOwnChildren,
+    change(visit) {
+      if (visit.link !== undefined && (isFinished(visit.job) || !isRemovable(visit))) return 0;
+      return clearAway(openQueue(state, visit.queue), visit.job, context);
+    },
+  };
+}
+
+export const createCanceller = (state: State, context: Context): Visitor => ({
+  change({ queue, job }) {
+    if (isFinished(job) || continuesSeries(state, queue, job)) return 0;
+    cancelJob(openQueue(state, queue), job, context);
+    return 1;
+  },
+});
+
+/** Returns true if the worker of this job has to add the next job of a series. */
+export const continuesSeries = ({ queues }: State, queue: string, job: StoredJob): boolean =>
+  !isFinished(job) && queues.get(queue)?.seriesJobs.has(job.id) === true;
+
+/** Returns undefined if a job may be removed. A schedule or a series would stop without its next job. */
+function refuseRemoval(state: State, { queue, job }: Visit, context: Context): Refusal | undefined {
+  if (isFinished(job)) return undefined;
+  const schedule = pendingSchedule(state.queues.get(queue) as QueueState, job, context);
+  if (schedule !== null || continuesSeries(state, queue, job)) return { reason: "scheduled" };
+  return job.taken === undefined ? undefined : { reason: "active" };
+}
+
+/**
+ * Lets a job fail. An active job stays active until its taker has stopped it, or its visibility timeout has passed, so
+ * that no later job of its group or identity runs beside it.
+ */
+function cancelJob(queue: QueueState, job: OpenJob, context: Context): void {
+  const { taken } = job;
+  endDeduplication(queue, job, context);
+  if (taken === undefined) finishCancelled(queue, job, context);
+  else if (!taken.isCancelled) {
+    transition(queue, "cancelling", { ...job, taken: { ...taken, isCancelled: true } }, context);
+    context.emit({ type: "cancel", token: taken.token }, CANCEL_TOPIC);
+  }
+}
+
+/**
+ * Deletes a job as one of many. If it is the last dependency for which a parent in the same queue waits, deletes that
+ * parent too, because clearing a queue must not make jobs in it start. Returns the number of deleted jobs.
+ */
+export function clearAway(queue: QueueState, job: StoredJob, context: Context): number {
+  const { state, name } = queue;
+  const parent = job.parent?.queue === name ? findWaitingParent(state, job) : undefined;
+  const isLast = parent?.children.pending === 1 && stateOfAny(parent) === "waiting-children";
+  const goesToo = isLast && refuseRemoval(state, { queue: name, job: parent }, context) === undefined;
+  return (goesToo ? clearAway(queue, parent, context) : 0) + deleteJob(queue, job, context, true);
+}
+
+/**
+ * Deletes one job in any state, and tells its parent. Returns the number of deleted jobs.
+ *
+ * @param isIncidental see `TransitionDetails`
+ */
+export function deleteJob(queue: QueueState, { id }: StoredJob, context: Context, isIncidental = false): 0 | 1 {
+  // Deleting an earlier job can have made a parent fail, and that can have pushed this job out of the history.
+  const job = queue.state.findJob({ queue: queue.name, id });
+  if (job?.data === undefined) return 0;
+  transition(queue, "removed", job, context, isIncidental ? { isIncidental } : undefined);
+  endDeduplication(queue, job, context);
+  if (isFinished(job)) return 1;
+  if (job.children !== undefined) queue.state.children.discard(queue.name, job.children, context);
+  reportRemoval(queue, job, context);
+  return 1;
+}
