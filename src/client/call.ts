@@ -117,7 +117,7 @@ export class Calls {
     const timeoutMs = chosenMs ?? DEFAULT_TIMEOUT_MS;
     if (this.#isClosed) return Promise.reject(closedError());
     if (this.#open.size >= maxCalls) {
-      const remedy = "Start fewer calls at once, or raise `maxCalls`.";
+      const remedy = "Start fewer calls at once, or use `connect` with a higher `maxCalls`.";
       return Promise.reject(
         new ConclaveError("BUSY", `This client has ${maxCalls} open calls, which is its limit. ${remedy}`),
       );

@@ -6,6 +6,7 @@ import {
   DISK_QUOTA_REMEDY,
   type ErrorCode,
   invalidArgument,
+  KEPT_JOBS_REMEDY,
   messageOf,
   QUOTA_REMEDY,
 } from "../platform/errors.ts";
@@ -63,14 +64,11 @@ export function checkBytes(name: string, bytes: unknown): void {
   if (!(bytes instanceof Uint8Array)) throw invalidArgument(`The ${name} must be a Uint8Array.`);
 }
 
-const KEPT_JOBS =
-  ' Finished jobs that `removeOnComplete` or `removeOnFail` keeps count too, and `drain({ states: ["completed", "failed"] })` deletes them.';
-
 /** The error of a command for which the quota has no room. */
 export function quotaExceeded({ machine, name, isDisk }: QuotaOwner): ConclaveError {
   const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no room for more data of ${describeOwner({ machine, name })}.`;
   const details = { machine, name, quota: isDisk ? "disk" : "memory" };
-  const remedy = (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) + (machine === "queues" ? KEPT_JOBS : "");
+  const remedy = (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) + (machine === "queues" ? ` ${KEPT_JOBS_REMEDY}` : "");
   return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${remedy}`, { details });
 }
 

@@ -30,7 +30,7 @@ export function describeWarning(warning: MachineWarning): string {
   if (warning.type === "failed-jobs-evicted") {
     return (
       `${count === 1 ? `1 failed job of ${queue} was` : `${count} failed jobs of ${queue} were`} deleted early, ` +
-      "because the history of finished jobs is full. To keep failed jobs, add them with the option `removeOnFail`."
+      "because the history of finished jobs is full. To keep failed jobs, add them with `removeOnFail: false`."
     );
   }
   const job = `"${warning.job}"`;

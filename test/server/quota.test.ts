@@ -87,7 +87,7 @@ test.virtual(
     const events: NodeEvent[] = [];
     let client = await startOne(hosts, { onEvent: (event) => events.push(event) });
     const { error, count } = await flood((id) => client.put(`k/${id}`, LARGE));
-    assert.match(error.message, /no room for more data of the store\. Nothing was changed\. Delete data/);
+    assert.match(error.message, /no room for more data of the store\. Nothing was changed\. Remove keys/);
     assert.equal(quotaEvents(events), ["quota-changed", "quota-nearly-used", "quota-exceeded"]);
     const { stateBytes, quotaBytes } = hosts.node("n1").status();
     assert.ok(quotaBytes === QUOTA_BYTES && stateBytes > 0.75 * QUOTA_BYTES && stateBytes < 0.85 * QUOTA_BYTES);

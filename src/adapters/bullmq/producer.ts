@@ -11,7 +11,7 @@ import type { Added, LinkedEntry } from "../../features/queue/machine/primitives
 import { byteLengthOf } from "../../features/queue/records.ts";
 import { LOG_IS_FULL } from "../../features/queue/worker/log.ts";
 import { isName } from "../../features/shared/checks.ts";
-import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
 import { MAX_TIME_MS } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Machine } from "./connection.ts";
@@ -268,6 +268,11 @@ export abstract class Producer extends Getters {
   }
 
   async drain(withDelayed: boolean): Promise<void> {
+    // The options of `drain` of `client.queue` would count as true, and remove jobs that the caller means to keep.
+    if (typeof withDelayed === "object" && withDelayed !== null) {
+      const remedy = 'To remove completed jobs, call `clean(0, 0, "completed")`.';
+      throw invalidArgument(`BullMQ's \`drain\` takes a boolean, and removes the jobs that have not run. ${remedy}`);
+    }
     await this.#sweep({ action: "drain", states: withDelayed ? ["waiting", "delayed"] : ["waiting"] });
   }
 
@@ -309,7 +314,10 @@ export abstract class Producer extends Getters {
       if (field === "opts.maxLenEvents" && value !== DEFAULT_MAX_EVENTS) {
         this.link.warn("max-events", `The option \`streams.events.maxLen\` has no effect. ${EVENTS_ARE_BOUNDED}`);
       } else if (field !== "version" && field !== "opts.maxLenEvents") {
-        throw notSupported(`the field "${field}" in the metadata of a queue`, "Store it with `client.put`.");
+        throw notSupported(
+          `the field "${field}" in the metadata of a queue`,
+          "Store it with `put` of Conclave's client.",
+        );
       }
       this.ownMeta[field] = `${value}`;
     }

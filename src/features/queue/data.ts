@@ -86,7 +86,7 @@ export function encodeResult(returned: unknown): EncodedResult {
 export const damagedError = (name: string): ConclaveError =>
   new ConclaveError(
     "DATA_CORRUPT",
-    `The ${name} was damaged on the disk, and no node has an intact copy. Add the job again, and check the disk.`,
+    `The ${name} was damaged on the disk, and no node has an intact copy. Remove the job, add it again, and check the disk.`,
   );
 
 /**

@@ -32,7 +32,10 @@ type Hook = (send: () => Promise<unknown>) => Promise<unknown>;
 /**
  * Starts a node, with a queue "work" of BullMQ. `calls` has the names of the calls that its client has made for queues.
  */
-async function start({ fakeTimers, ...options }: Pick<JoinOptions, "quotaBytes"> & BackendOptions = {}) {
+async function start({
+  fakeTimers,
+  ...options
+}: Pick<JoinOptions, "quotaBytes" | "diskQuotaBytes"> & BackendOptions = {}) {
   const environment = { ...realEnvironment, disk: new MemoryDisk() };
   const peers = { a: `ws://127.0.0.1:${await freePort()}` };
   const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false, ...options });
@@ -335,6 +338,31 @@ test.slow("when the quota is used up, add fails, and workers finish every job", 
   await queue.clean(0, 0);
   await queue.add("again", {});
 });
+
+for (const [quota, bytes] of [
+  ["quotaBytes", 4 * 2 ** 20],
+  ["diskQuotaBytes", 8 * 2 ** 20],
+] as const) {
+  test.slow(`the remedy of the error at ${quota} makes room, and removes no unfinished job`, async () => {
+    await using system = await start({ [quota]: bytes });
+    const { queue, work } = system;
+    await queue.add("reminder", {}, { delay: 3_600_000 });
+    const worker = work(async () => {});
+    // The data of a job is on the disk, and its progress is in memory.
+    const add = () => queue.add("a", "x".repeat(quota === "quotaBytes" ? 1 : 200_000));
+    const fill = async (): Promise<never> => {
+      for (;;) {
+        const [job] = await Promise.all([add(), once(worker, "completed")]);
+        await job.updateProgress("x".repeat(15_000));
+      }
+    };
+    assert.match(await fill().catch(({ message }) => message), 'With BullMQ, `queue.clean(0, 0, "completed")`');
+    assert.is(await codeOf(queue.drain({ states: ["completed"] } as never)), "INVALID_ARGUMENT");
+    await queue.clean(0, 0, "completed");
+    assert.equal(await queue.getJobCounts("completed", "delayed"), { completed: 0, delayed: 1 });
+    await add();
+  });
+}
 
 test("a worker that has lost its lock can't end the next attempt, and a job that stalls too often fails", async () => {
   await using system = await start();

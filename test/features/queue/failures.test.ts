@@ -243,7 +243,7 @@ test.virtual.slow(
         .catch(() => null)) !== null
     );
     await using _worker = queue.work((job) => job.progress("x".repeat(5_000)), { concurrency: 50 });
-    await eventually("the warning", () => warnings.some((text) => text.includes("`queue.drain({ states")));
+    await eventually("the warning", () => warnings.some((text) => text.includes("`client.queue(name).drain({ states")));
     await queue.drain({ states: ["completed"] });
     await queue.result(ids.at(-1) ?? "");
   },

@@ -80,10 +80,10 @@ test("failed jobs that another queue evicts are reported with their number, and 
       .queue("news")
       .pushBulk(Array.from({ length: 40 }, () => ({ data: "x".repeat(250) })))
       .catch((cause) => (error = cause));
-  assert.match(String(error), /"news".*`removeOnFail` keeps count too, and `drain\(\{ states/);
+  assert.match(String(error), /"news".*count too.*`client.queue\(name\).drain\(\{ states/);
   assert.match(
     warnings.map(describeWarning).join(),
-    /^\d+ failed jobs? of the queue "invoices" (was|were) deleted early.*`removeOnFail`\.$/,
+    /^\d+ failed jobs? of the queue "invoices" (was|were) deleted early.*`removeOnFail: false`\.$/,
   );
   await sleep(MINUTE_MS + 1_000);
   assert.equal([warnings.length, totalOf(warnings)], [2, 10 - (await invoices.getJobCounts()).failed]);

@@ -15,7 +15,7 @@ interface Line {
   readonly waiting: Set<() => void>;
 }
 
-const NOT_SENT = "This call has changed nothing. Await the earlier call first, or raise `timeoutMs`.";
+const NOT_SENT = "This call has changed nothing. Await the earlier call first.";
 
 export class CallOrder {
   readonly #clock: Clock;

@@ -1,7 +1,7 @@
 /** Sends the commands with which one taker gets its jobs. Conclave's workers and those of BullMQ both use it. */
 
 import type { CallOptions } from "../../../client/options.ts";
-import { ConclaveError, hasCode, QUOTA_REMEDY } from "../../../platform/errors.ts";
+import { ConclaveError, hasCode, KEPT_JOBS_REMEDY, QUOTA_REMEDY } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeAnswer, TakeRequest } from "../machine/take.ts";
@@ -9,9 +9,7 @@ import { type OfTaker, takerOf } from "../records.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
-const NO_MEMORY =
-  "A worker gets no job, because the memory quota is used up. Jobs that `removeOnComplete` or `removeOnFail` keeps " +
-  `count toward the quota, and \`queue.drain({ states: ["completed", "failed"] })\` removes them. ${QUOTA_REMEDY}`;
+const NO_MEMORY = `A worker gets no job, because the memory quota is used up. ${QUOTA_REMEDY} ${KEPT_JOBS_REMEDY}`;
 
 type Terms = Omit<TakeRequest, "queue" | "taker" | "first" | "count">;
 

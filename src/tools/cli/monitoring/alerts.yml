@@ -203,7 +203,7 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} failed jobs of the queue {{ $labels.queue }} were deleted early"
           runbook: >-
-            The history of finished jobs is full. To keep failed jobs, add them with the option `removeOnFail`.
+            The history of finished jobs is full. To keep failed jobs, add them with `removeOnFail: false`.
 
       - alert: ConclaveMachineFailed
         expr: increase(conclave_machine_failures_total[15m]) > 0
