@@ -2,14 +2,22 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import type { Client } from "../../features/client.ts";
+import {
+  JOBS,
+  OpenCalls,
+  type Release,
+  STARTS_AND_JOBS,
+  type Subject,
+} from "../../features/queue/caller/call-order.ts";
 import { type QueueClientOptions, warnOfQueue } from "../../features/queue/context.ts";
 import { isJobId } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { queues } from "../../features/queue/machine/machine.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
-import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
+import { CallWindow } from "./call-window.ts";
 import { claimDatabase, SHARES_JOBS } from "./databases.ts";
 import { Identity, type Options } from "./identity.ts";
 import { createRedisClient } from "./redis-client.ts";
@@ -17,8 +25,13 @@ import { toQueueName } from "./translate.ts";
 
 export type Machine = ClientOf<typeof queues>;
 
-/** `getJobs` asks for all its jobs at once. With 100,000 open queries, they and all other calls would time out. */
-const MAX_OPEN_READS = 64;
+/** A subject of `call-order.ts`, or the subjects of all job schedulers. */
+export type ReadSubject = Subject | "schedules";
+const ALL_SUBJECTS: readonly ReadSubject[] = [...STARTS_AND_JOBS, "schedules"];
+
+/** Returns the subjects of the calls that can have added or changed a job. */
+export const subjectsOfJob = (id: string): readonly ReadSubject[] =>
+  id.startsWith("repeat:") ? ALL_SUBJECTS : STARTS_AND_JOBS;
 
 /** A queue of the cluster, for the parts of the backend that are not among its layers. */
 export class QueueLink {
@@ -26,11 +39,12 @@ export class QueueLink {
   /** The name of the queue in Conclave. */
   readonly queue: string;
   readonly #closed = new AbortController();
-  /** Resolves when the most recent command of this object has ended. */
   #lastCommand: Promise<unknown> | undefined;
-  /** The queries without an answer, by their number. Each waits for the one that is `MAX_OPEN_READS` before it. */
-  readonly #openReads = new Map<number, Promise<unknown>>();
-  #readCount = 0;
+  /** The commands of this object, by their subjects. */
+  readonly #commands = new OpenCalls();
+  /** `getJobs` asks for all its jobs at once. They have a window of their own, so that other queries do not wait. */
+  readonly #recordWindow = new CallWindow();
+  readonly #queryWindow = new CallWindow();
   readonly #deferred: (() => void)[] = [];
 
   constructor(queues: QueueClientOptions, queue: string) {
@@ -65,41 +79,42 @@ export class QueueLink {
 
   /** Sends a command at once. Commands take effect in the order in which they are sent. */
   send<T>(command: (machine: Machine) => Promise<T>): Promise<T> {
-    return this.#track(translateRejections(command(this.queues.machine())));
+    return this.#track(JOBS, command(this.queues.machine()));
   }
 
   /**
-   * Like `send`, for work that can take several commands. It starts after the earlier work for this queue, and later
-   * work waits until it has ended, or has called `release`.
+   * Like `send`, for work that can take several commands. It starts after the earlier work with one of its subjects, and
+   * such later work waits until it has ended, or has called `release`.
    */
-  sendInTurn<T>(work: (machine: Machine, release: () => void) => Promise<T>): Promise<T> {
+  sendInTurn<T>(work: (machine: Machine, release: Release) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
     const { callOrder, machine } = this.queues;
-    return this.#track(
-      translateRejections(callOrder.startSeveral(this.queue, {}, (release) => work(machine(), release))),
-    );
+    const send = (release: Release): Promise<T> => work(machine(), release);
+    return this.#track(subjects, callOrder.startSeveral(this.queue, {}, send, subjects));
   }
 
   /** Like `sendInTurn`, for one command. */
-  sendOneInTurn<T>(command: (machine: Machine) => Promise<T>): Promise<T> {
+  sendOneInTurn<T>(command: (machine: Machine) => Promise<T>, subjects = STARTS_AND_JOBS): Promise<T> {
     const { callOrder, machine } = this.queues;
-    return this.#track(translateRejections(callOrder.start(this.queue, {}, () => command(machine()))));
+    const send = (): Promise<T> => command(machine());
+    return this.#track(subjects, callOrder.start(this.queue, {}, send, subjects));
+  }
+
+  /** Resolves when the earlier commands of this object with one of these subjects have ended. */
+  whenEnded(subjects: readonly ReadSubject[]): Promise<unknown> | undefined {
+    return this.#commands.whenEnded(subjects);
   }
 
   /**
-   * Sends a query. As on one connection to Redis, it sees the earlier commands, even if the program has not awaited
-   * them.
+   * Sends a query. As on one connection to Redis, it sees the earlier commands with one of its subjects, even if the
+   * program has not awaited them.
    */
-  async read<T>(query: (machine: Machine) => Promise<T>): Promise<T> {
-    const number = this.#readCount++;
-    const reading = Promise.all([
-      this.#openReads.get(number - MAX_OPEN_READS),
-      this.#lastCommand?.catch(() => {}),
-    ]).then(() => translateRejections(query(this.queues.machine())));
-    // If the cluster is unavailable, the waiting queries fail too, because their timeouts would add up.
-    const ended = reading.catch((error: unknown) => (isRetryable(error) ? Promise.reject(error) : undefined));
-    ended.catch(() => {});
-    this.#openReads.set(number, ended);
-    return reading.finally(() => this.#openReads.delete(number));
+  async read<T>(
+    query: (machine: Machine) => Promise<T>,
+    subjects = ALL_SUBJECTS,
+    window = this.#queryWindow,
+  ): Promise<T> {
+    await this.whenEnded(subjects);
+    return window.run(() => translateRejections(query(this.queues.machine())));
   }
 
   /** Repeats a call of a worker until the cluster answers, or the signal is aborted. It must be safe to repeat. */
@@ -110,7 +125,8 @@ export class QueueLink {
 
   /** Returns a job, even one that was removed a moment ago, and has no data any more. */
   async record(id: string, queue = this.queue): Promise<JobRecordView | null> {
-    return isJobId(id) ? this.read((machine) => machine.record({ queue, id })) : null;
+    if (!isJobId(id)) return null;
+    return this.read((machine) => machine.record({ queue, id }), subjectsOfJob(id), this.#recordWindow);
   }
 
   warn(kind: string, text: string): void {
@@ -120,12 +136,14 @@ export class QueueLink {
   /** Ends the calls that `insist` repeats. Resolves when the commands that were sent have ended. */
   async close(): Promise<void> {
     this.#closed.abort();
-    await this.#lastCommand?.catch(() => {});
+    await this.whenEnded(ALL_SUBJECTS);
   }
 
-  #track<T>(command: Promise<T>): Promise<T> {
+  #track<T>(subjects: readonly Subject[], sending: Promise<T>): Promise<T> {
+    const command = translateRejections(sending);
+    const isOfSchedule = subjects.some((subject) => subject.startsWith("schedule "));
     this.#lastCommand = command;
-    return command;
+    return this.#commands.track(isOfSchedule ? [...subjects, "schedules"] : subjects, command);
   }
 }
 

@@ -124,9 +124,9 @@ export class EventStream {
   constructor(link: QueueLink, onError: OnError) {
     this.#link = link;
     this.#onError = onError;
-    this.opened = link
-      .sendInTurn((machine) => machine.revision({ queue: link.queue }))
-      .catch(() => this.#readRevision());
+    const { queue, queues } = link;
+    const reading = queues.callOrder.holdUntil(queue, queues.machine().revision({ queue }));
+    this.opened = reading.catch(() => this.#readRevision());
     this.opened.catch(() => {}); // `read` throws the error.
   }
 

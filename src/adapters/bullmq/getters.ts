@@ -1,6 +1,7 @@
 /** The layer of the backend that reads jobs, counts and the settings of a queue. */
 
 import type { DependenciesOpts, IQueueBackend, JobJson, JobState, JobType } from "bullmq";
+import { JOBS, STARTS } from "../../features/queue/caller/call-order.ts";
 import { isJobId, MAX_BULK_SIZE, MAX_LOG_LINES } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import { isNewestFirst, type Selection } from "../../features/queue/machine/selection.ts";
@@ -8,7 +9,7 @@ import { type Child, JOB_STATES, kindOfChild } from "../../features/queue/record
 import { MAX_EVENT_VALUE_BYTES } from "../../features/queue/transitions.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
-import { Connection } from "./connection.ts";
+import { Connection, type ReadSubject, subjectsOfJob } from "./connection.ts";
 import { notSupported } from "./errors.ts";
 import { type GivenId, toJobJson, toJobKey, toRange, toReturnValue } from "./translate.ts";
 
@@ -95,7 +96,7 @@ export abstract class Getters extends Connection {
 
   async getDeduplicationJobId(given: GivenId): Promise<string | null> {
     const id = String(given);
-    return isName(id) ? this.link.read((machine) => machine.deduplication({ queue: this.queue, id })) : null;
+    return isName(id) ? this.link.read((machine) => machine.deduplication({ queue: this.queue, id }), JOBS) : null;
   }
 
   async getJobLogs(
@@ -113,12 +114,13 @@ export abstract class Getters extends Connection {
       start: within(first, -MAX_LOG_LINES),
       end: within(last, -MAX_LOG_LINES - 1),
     };
-    const { lines = [], count = 0 } = (isJobId(id) && (await this.link.read((machine) => machine.logs(request)))) || {};
+    const { lines = [], count = 0 } =
+      (isJobId(id) && (await this.link.read((machine) => machine.logs(request), subjectsOfJob(id)))) || {};
     return { logs: asc ? [...lines] : lines.toReversed(), count };
   }
 
-  protected tally(priorities: readonly number[] = []) {
-    return this.link.read((machine) => machine.tally({ queue: this.queue, priorities }));
+  protected tally(priorities: readonly number[] = [], subjects?: readonly ReadSubject[]) {
+    return this.link.read((machine) => machine.tally({ queue: this.queue, priorities }), subjects);
   }
 
   /** @param dueBefore counts only the delayed jobs that are due before this time */
@@ -139,7 +141,7 @@ export abstract class Getters extends Connection {
 
   async getJobSchedulersCount(): Promise<number> {
     const request = { queue: this.queue, skip: 0, limit: 0, isReversed: false };
-    return (await this.link.read((machine) => machine.seriesPage(request))).count;
+    return (await this.link.read((machine) => machine.seriesPage(request), ["schedules"])).count;
   }
 
   async getCountsPerPriority(priorities: number[]): Promise<number[]> {
@@ -270,7 +272,7 @@ export abstract class Getters extends Connection {
   }
 
   async getQueueMeta(): Promise<Record<string, string>> {
-    const { isPaused, limits } = await this.tally();
+    const { isPaused, limits } = await this.tally([], STARTS);
     const { concurrency, rateLimit } = limits;
     return {
       ...this.ownMeta,

@@ -3,6 +3,7 @@
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
 import type { CallOptions } from "../../client/options.ts";
 import { MAX_ADDED_JOBS, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
+import { JOBS, STARTS, STARTS_AND_JOBS, type Subject } from "../../features/queue/caller/call-order.ts";
 import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
 import { isJobId, MAX_BULK_SIZE } from "../../features/queue/machine/arguments.ts";
@@ -43,7 +44,11 @@ interface Jobs {
   bytes: number;
 }
 
-type Batch = Jobs & { readonly added: Promise<readonly Added[]> };
+type Batch = Jobs & { readonly added: Promise<readonly Added[]>; readonly subjects: readonly Subject[] };
+
+/** New jobs depend on the existing jobs if they can be duplicates, or have parents. */
+const subjectsOf = (jobs: readonly LinkedEntry[]): readonly Subject[] =>
+  jobs.some(({ id, deduplication, parent }) => id ?? deduplication ?? parent) ? STARTS_AND_JOBS : STARTS;
 
 const sizeOf = ({ data, metadata = "" }: LinkedEntry): number => ENTRY_BYTES + byteLengthOf(data) + metadata.length;
 const hasRoom = ({ jobs, bytes }: Jobs, size: number): boolean =>
@@ -77,7 +82,8 @@ export abstract class Producer extends Getters {
     const size = sizeOf(entry);
     const open =
       this.#batch && this.link.isLast(this.#batch.added) && hasRoom(this.#batch, size) ? this.#batch : undefined;
-    const batch = open ?? this.#openBatch();
+    const subjects = subjectsOf([entry]);
+    const batch = open && subjects.every((one) => open.subjects.includes(one)) ? open : this.#openBatch(subjects);
     const index = batch.jobs.push(entry) - 1;
     batch.bytes += size;
     try {
@@ -90,7 +96,7 @@ export abstract class Producer extends Getters {
     }
   }
 
-  #openBatch(): Batch {
+  #openBatch(subjects: readonly Subject[]): Batch {
     const jobs: LinkedEntry[] = [];
     const added = this.link.sendInTurn(async (machine, release) => {
       await undefined; // Lets the other calls of this tick join the batch.
@@ -98,8 +104,8 @@ export abstract class Producer extends Getters {
       const adding = machine.add({ queue: this.queue, jobs });
       release();
       return adding;
-    });
-    this.#batch = { jobs, bytes: 0, added };
+    }, subjects);
+    this.#batch = { jobs, bytes: 0, added, subjects };
     return this.#batch;
   }
 
@@ -119,7 +125,7 @@ export abstract class Producer extends Getters {
           all.push(added);
         }
       }
-    });
+    }, subjectsOf(batches.flat()));
     return jobs.map(({ job }, i) => toId(all[i] as Added, job));
   }
 
@@ -223,7 +229,7 @@ export abstract class Producer extends Getters {
     const id = String(given);
     if (!isJobId(id)) return 1;
     const request = { queue: this.queue, id, scope: removeChildren ? "tree" : "job" } as const;
-    const { refusal } = await this.link.sendOneInTurn((machine) => this.#finish(machine.remove(request)));
+    const { refusal } = await this.link.sendOneInTurn((machine) => this.#finish(machine.remove(request)), JOBS);
     if (refusal?.reason === "scheduled") throw bullError("scheduled", id, "removeJob");
     return Number(refusal === undefined);
   }
@@ -255,7 +261,9 @@ export abstract class Producer extends Getters {
   async removeDeduplicationKey(given: GivenId, job?: string): Promise<number> {
     const id = String(given);
     const request = { queue: this.queue, id, job };
-    return Number(isName(id) && (await this.link.sendOneInTurn((machine) => machine.releaseDeduplication(request))));
+    return Number(
+      isName(id) && (await this.link.sendOneInTurn((machine) => machine.releaseDeduplication(request), JOBS)),
+    );
   }
 
   deleteDeduplicationKey(id: string): Promise<number> {
@@ -264,7 +272,7 @@ export abstract class Producer extends Getters {
 
   async pause(isPaused: boolean): Promise<void> {
     const request = { queue: this.queue };
-    await this.link.sendOneInTurn((machine) => (isPaused ? machine.pause(request) : machine.resume(request)));
+    await this.link.sendOneInTurn((machine) => (isPaused ? machine.pause(request) : machine.resume(request)), STARTS);
   }
 
   async drain(withDelayed: boolean): Promise<void> {
@@ -277,7 +285,14 @@ export abstract class Producer extends Getters {
   }
 
   #sweep(request: Omit<SweepRequest, "queue">): Promise<Progress> {
-    return this.link.sendInTurn((machine) => this.#finish(machine.sweep({ queue: this.queue, ...request })));
+    const cleansHistory =
+      request.action === "clean" && request.states.every((one) => one === "completed" || one === "failed");
+    const subjects = cleansHistory ? JOBS : STARTS_AND_JOBS;
+    return this.link.sendInTurn((machine, release) => {
+      const first = machine.sweep({ queue: this.queue, ...request });
+      release("starts"); // The sweep leaves the jobs that are added from now on.
+      return this.#finish(first);
+    }, subjects);
   }
 
   async cleanJobsByState(type: string, timestamp: number, limit = 0): Promise<string[]> {
@@ -300,6 +315,7 @@ export abstract class Producer extends Getters {
   }
 
   async obliterate({ force }: { force: boolean }): Promise<number> {
+    await this.link.whenEnded(["schedules"]);
     const answer = await this.link.sendOneInTurn((machine) =>
       machine.obliterate({ queue: this.queue, force: Boolean(force) }),
     );
@@ -326,7 +342,7 @@ export abstract class Producer extends Getters {
       ...(max !== undefined && { rateLimit: { max: Number(max), durationMs: Math.ceil(Number(duration)) } }),
     };
     if (Object.keys(limits).length > 0)
-      await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }));
+      await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }), STARTS);
     return Object.keys(values).length;
   }
 
@@ -335,7 +351,7 @@ export abstract class Producer extends Getters {
       ...(fields.includes("concurrency") && { concurrency: null }),
       ...(fields.includes("max") && { rateLimit: null }),
     };
-    await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }));
+    await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }), STARTS);
     for (const field of fields) delete this.ownMeta[field];
     return fields.length;
   }
@@ -350,7 +366,7 @@ export abstract class Producer extends Getters {
 
   async publishEvent(fields: Record<string, string | number>): Promise<string> {
     const text = JSON.stringify(Object.entries(fields).flat().map(String));
-    return `${await this.link.sendOneInTurn((machine) => machine.announce({ queue: this.queue, text }))}-0`;
+    return `${await this.link.sendOneInTurn((machine) => machine.announce({ queue: this.queue, text }), STARTS)}-0`;
   }
 
   async trimEvents(): Promise<number> {

@@ -4,9 +4,12 @@
  */
 
 import type { JobsOptions, RepeatableOptions } from "bullmq";
+import { STARTS } from "../../features/queue/caller/call-order.ts";
 import type { SeriesRequest } from "../../features/queue/machine/series.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
+import { CallWindow } from "./call-window.ts";
+import type { Machine } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { Producer } from "./producer.ts";
 import { type GivenId, toEntry, toRange } from "./translate.ts";
@@ -39,6 +42,8 @@ function nextTimeOf(
 }
 
 export abstract class Schedulers extends Producer {
+  readonly #upserts = new CallWindow();
+
   async addJobScheduler(
     givenId: GivenId,
     patternMs: number,
@@ -53,7 +58,7 @@ export abstract class Schedulers extends Producer {
       ? { ...given, every: Number(given.every), offset: Number(given.offset ?? 0) }
       : given;
     const { every } = repetition;
-    return this.link.sendInTurn(async (machine) => {
+    return this.#upsertInTurn(id, async (machine) => {
       for (let skipped = 0; ; ) {
         const series = await machine.series({ queue: this.queue, id });
         const old: Template | undefined = series === null ? undefined : JSON.parse(series.template);
@@ -80,6 +85,13 @@ export abstract class Schedulers extends Producer {
         }
       }
     });
+  }
+
+  /** Runs an upsert after an earlier `pause` or `add`. Only the later calls for the same scheduler wait for it. */
+  #upsertInTurn<T>(id: string, upsert: (machine: Machine) => Promise<T>): Promise<T> {
+    const earlier = Promise.resolve(this.link.whenEnded(STARTS));
+    const run = (machine: Machine): Promise<T> => earlier.then(() => this.#upserts.run(() => upsert(machine)));
+    return this.link.sendInTurn(run, [`schedule ${id}`]);
   }
 
   /**
@@ -123,15 +135,16 @@ export abstract class Schedulers extends Producer {
   /** Returns 0 if the scheduler was removed, and 1 if there was none. */
   async removeJobScheduler(given: GivenId): Promise<number> {
     const id = String(given);
-    return Number(
-      !(isName(id) && (await this.link.sendOneInTurn((machine) => machine.removeSeries({ queue: this.queue, id })))),
-    );
+    const remove = (machine: Machine) => machine.removeSeries({ queue: this.queue, id });
+    return Number(!(isName(id) && (await this.link.sendOneInTurn(remove, [`schedule ${id}`]))));
   }
 
   /** Returns the fields of a scheduler as a flat list of names and values, and the time of its next job. */
   async getJobScheduler(given: GivenId): Promise<[string[] | null, string | null]> {
     const id = String(given);
-    const series = isName(id) ? await this.link.read((machine) => machine.series({ queue: this.queue, id })) : null;
+    const series = isName(id)
+      ? await this.link.read((machine) => machine.series({ queue: this.queue, id }), [`schedule ${id}`])
+      : null;
     if (series === null) return [null, null];
     const fields = Object.entries({ ...JSON.parse(series.template), ic: series.count });
     const stored = fields.filter(([name, value]) => value !== null && (value !== "{}" || name === "name"));
@@ -153,7 +166,7 @@ export abstract class Schedulers extends Producer {
     const all: (readonly [string, number])[] = [];
     while (all.length < limit) {
       const request = { queue: this.queue, skip: skip + all.length, limit: limit - all.length, isReversed: !asc };
-      const { page } = await this.link.read((machine) => machine.seriesPage(request));
+      const { page } = await this.link.read((machine) => machine.seriesPage(request), ["schedules"]);
       if (page.length === 0) break;
       all.push(...page);
     }

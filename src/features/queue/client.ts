@@ -20,6 +20,7 @@ import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { MAX_BYTES, MAX_ITEMS } from "./bounds.ts";
+import { JOBS, type Release, type Subject } from "./caller/call-order.ts";
 import { finishOperation } from "./caller/operations.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./caller/reader.ts";
@@ -179,6 +180,11 @@ export class WorkQueue<T> implements Queue<T> {
 
   async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
     checkOptions("queue.schedule", options, SCHEDULE_OPTIONS);
+    const send = (): Promise<void> => this.#schedule(id, data, options);
+    return this.#client.callOrder.startSeveral(this.name, options, send, [`schedule ${id}`]);
+  }
+
+  async #schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
     const repetition = toRepetition(options);
     const next = await parseRepetition(repetition);
     const jobOptions = toSentOptions("queue.schedule", options, this.#options.defaultJobOptions);
@@ -197,7 +203,9 @@ export class WorkQueue<T> implements Queue<T> {
 
   async unschedule(id: string, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.unschedule", options, CALL_OPTIONS);
-    return this.#machine.unschedule({ queue: this.name, id }, options);
+    return this.#inOrder(options, () => this.#machine.unschedule({ queue: this.name, id }, options), [
+      `schedule ${id}`,
+    ]);
   }
 
   async getSchedules(options: ReadOptions = {}): Promise<readonly Schedule[]> {
@@ -220,7 +228,7 @@ export class WorkQueue<T> implements Queue<T> {
   async cancel(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.cancel", options, CALL_OPTIONS);
     for (const job = { queue: this.name, id: toId(id) }; ; ) {
-      const answer = await this.#inOrder(options, () => this.#machine.cancel(job, options));
+      const answer = await this.#inOrder(options, () => this.#machine.cancel(job, options), JOBS);
       const { schedule } = answer;
       if (schedule === undefined) return this.#finish(answer, options);
       await translateRejections(this.#machine.continueSchedule(await toContinuation(this.name, schedule), options));
@@ -230,7 +238,7 @@ export class WorkQueue<T> implements Queue<T> {
   async updateData(id: string | number, data: T, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.updateData", options, CALL_OPTIONS);
     const request = { queue: this.name, id: toId(id), data: encodeJobData(data) };
-    return this.#inOrder(options, () => this.#machine.updateData(request, options));
+    return this.#inOrder(options, () => this.#machine.updateData(request, options), JOBS);
   }
 
   async changeDelay(id: string | number, when: DelayOptions | DateObject): Promise<boolean> {
@@ -254,13 +262,13 @@ export class WorkQueue<T> implements Queue<T> {
   async removeDeduplicationId(id: string, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.removeDeduplicationId", options, CALL_OPTIONS);
     const request = { queue: this.name, id: toId(id) };
-    return this.#inOrder(options, () => this.#machine.releaseDeduplication(request, options));
+    return this.#inOrder(options, () => this.#machine.releaseDeduplication(request, options), JOBS);
   }
 
   async remove(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.remove", options, CALL_OPTIONS);
     const request = { queue: this.name, id: toId(id), scope: "unstarted" } as const;
-    return this.#finish(await this.#inOrder(options, () => this.#machine.remove(request, options)), options);
+    return this.#finish(await this.#inOrder(options, () => this.#machine.remove(request, options), JOBS), options);
   }
 
   async drain(given: DrainOptions = {}): Promise<number> {
@@ -306,9 +314,9 @@ export class WorkQueue<T> implements Queue<T> {
     return this.#machine.status({ queue: this.name }, options);
   }
 
-  /** Sends a command about jobs, after the commands of this client's earlier calls for the queue. */
-  #inOrder<R>(options: CallOptions, send: () => Promise<R>): Promise<R> {
-    return translateRejections(this.#client.callOrder.start(this.name, options, send));
+  /** Sends a command after those of this client's earlier calls that it depends on. */
+  #inOrder<R>(options: CallOptions, send: () => Promise<R>, subjects?: readonly Subject[]): Promise<R> {
+    return translateRejections(this.#client.callOrder.start(this.name, options, send, subjects));
   }
 
   /** Finishes the operation on a job and its descendants. Returns false if it has changed none of them. */
@@ -318,11 +326,12 @@ export class WorkQueue<T> implements Queue<T> {
 
   /** Returns the number of changed jobs. */
   #sweep(request: Omit<SweepRequest, "queue">, options: CallOptions): Promise<number> {
-    const sweep = async (): Promise<number> => {
-      const first = await this.#machine.sweep({ queue: this.name, ...request }, options);
-      return (await finishOperation(this.#machine, this.name, first, options)).count;
+    const sweep = async (release: Release): Promise<number> => {
+      const first = this.#machine.sweep({ queue: this.name, ...request }, options);
+      // A drain leaves the jobs that are added from now on. Retried jobs have to get their places before such jobs.
+      if (request.action === "drain") release("starts");
+      return (await finishOperation(this.#machine, this.name, await first, options)).count;
     };
-    // A later `push` has to wait, because it could be taken for a duplicate of a job that is about to be removed.
     return translateRejections(this.#client.callOrder.startSeveral(this.name, options, sweep));
   }
 

@@ -65,7 +65,7 @@ export interface Queue<T> {
    *
    * The jobs are sent in batches of 500 jobs or 500 kB, and each batch is atomic. If a later batch fails, `details.ids`
    * of the error has the ids of the jobs that were added. With `transaction`, all jobs are committed together. A later
-   * call of this client for the same queue does not overtake these jobs, even if you do not await this call.
+   * `push` of this client for the same queue does not overtake these jobs, even if you do not await this call.
    *
    * @param options `timeoutMs` applies to each batch
    * @throws like `push`

@@ -266,6 +266,43 @@ test("calls that are not awaited keep their order", async () => {
   assert.equal([last.id, await queue.getWaitingCount()], ["1202", 1]);
 });
 
+test("upserts of job schedulers hold up only the calls that depend on them", async () => {
+  await using system = await start();
+  const { queue, hooks, calls, listen } = system;
+  const gate = Promise.withResolvers<void>();
+  hooks.set("addToSeries", (send) => gate.promise.then(send));
+  const upserts = Array.from({ length: 70 }, (_, i) => queue.upsertJobScheduler(`s${i}`, { every: 60_000 }));
+  const countSent = (): number => calls.filter((name) => name === "addToSeries").length;
+  await eventually("the first upserts", () => countSent() >= 64);
+  const dependent = Promise.all([queue.removeJobScheduler("s69"), queue.getJobSchedulersCount()]);
+  await listen().waitUntilReady();
+  await queue.add("a", {}, { jobId: "own" });
+  const [job, ...others] = await Promise.all([queue.getJob("own"), queue.isPaused(), queue.getJobScheduler("other")]);
+  assert.equal([job?.name, ...others, countSent()], ["a", false, undefined, 64]);
+  gate.resolve();
+  await Promise.all(upserts);
+  assert.equal(await dependent, [true, 69]);
+});
+
+test("clean, drain and retryJobs hold up an add only if it can be a duplicate", async () => {
+  await using system = await start();
+  const { queue, hooks } = system;
+  const cleanBoth = () => Promise.all([queue.clean(0, 0, "completed"), queue.clean(0, 0, "failed")]);
+  for (const sweep of [cleanBoth, () => queue.drain(), () => queue.retryJobs()]) {
+    const gate = Promise.withResolvers<void>();
+    hooks.set("sweep", (send) => send().finally(() => gate.promise));
+    const order: string[] = [];
+    const add = (name: string, options = {}) => queue.add(name, {}, options).then(() => order.push(name));
+    const all = [sweep(), add("plain"), add("with id", { jobId: "own" }), add("later")];
+    await eventually("the first job", () => order.length > 0);
+    await system.client.put("follows the jobs", "");
+    assert.equal(order, ["plain"]);
+    gate.resolve();
+    await Promise.all(all);
+    assert.equal(order, ["plain", "with id", "later"]);
+  }
+});
+
 test("each API runs the jobs of the other", async () => {
   await using system = await start();
   const { client, queue, work, listen } = system;
@@ -441,10 +478,10 @@ test("a late listener gets the own values of a job that was retried and replaced
   await using system = await start();
   const { queue, work, listen } = system;
   const manual = work(null);
-  const run = async (letter: string): Promise<Job> => {
-    const job = await manual.getNextJob(letter);
-    await job.updateProgress(letter.repeat(65_000));
-    await job.moveToCompleted(letter.repeat(5_000), letter, false);
+  const run = async (text: string): Promise<Job> => {
+    const job = await manual.getNextJob(text);
+    await job.updateProgress(text.repeat(65_000));
+    await job.moveToCompleted(text.repeat(5_000), text, false);
     return job;
   };
   await queue.add("a", {}, { jobId: "same" });

@@ -190,4 +190,24 @@ test.virtual(
   },
 );
 
+test.virtual("calls do not wait for a pushBulk or a drain that they do not depend on", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue<number>("q");
+  const id = await queue.push(0);
+  const bulk = queue.pushBulk(Array.from({ length: 2_500 }, (_, data) => ({ data })));
+  await Promise.all([queue.cancel(id), codeOf(queue.result(id))]);
+  assert.ok((await queue.getJobCounts()).waiting < 2_500);
+  await bulk;
+  const [draining, pushing] = [queue.drain(), queue.push(-1)];
+  assert.is(await Promise.race([draining, pushing]), await pushing);
+  assert.equal([await draining, (await queue.getJobCounts()).waiting], [2_500, 1]);
+});
+
+test.virtual("unschedule does not overtake an earlier schedule with its id", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const queue = cluster.client.queue<number>("q");
+  await Promise.all([queue.schedule("s", 0, { everyMs: 60_000 }), queue.unschedule("s")]);
+  assert.equal(await queue.getSchedules(), []);
+});
+
 test.run();

@@ -91,7 +91,7 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/caller/call-order.ts",
-        find: "if (waiting === undefined) return call();",
+        find: "if (this.#unsent.whenEnded(toKeys(queue, subjects)) === undefined) return call();",
         replace: "if (true) return call();",
       },
     ],

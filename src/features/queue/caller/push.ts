@@ -32,6 +32,7 @@ import {
   toSentOptions,
 } from "../options.ts";
 import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
+import { STARTS, STARTS_AND_JOBS, type Subject } from "./call-order.ts";
 
 /**
  * The maximum total size of the jobs in one command. It fits the smallest allowed message limit. A larger job is sent
@@ -79,8 +80,9 @@ export class Pusher {
     }
     const { callOrder, machine } = this.#client;
     const request = { ...this.#target, ...job };
-    const pushing = callOrder.start(request.queue, options, () => machine().push(request, callOptionsOf(options)));
-    if (options.id !== undefined) callOrder.track(request.queue, pushing);
+    const send = () => machine().push(request, callOptionsOf(options));
+    const pushing = callOrder.start(request.queue, options, send, this.#subjectsOf([options]));
+    if (hasKnownId(options)) callOrder.track(request.queue, [options.children ? "" : job.id], pushing);
     return idOf(await translateRejections(pushing), options);
   }
 
@@ -99,9 +101,15 @@ export class Pusher {
     const { callOrder } = this.#client;
     const { queue } = this.#target;
     const send = async (release: () => void) => this.#sendBatches(await encoding, all, options, release);
-    const pushing = callOrder.startSeveral(queue, options, send);
-    callOrder.track(queue, pushing);
+    const pushing = callOrder.startSeveral(queue, options, send, this.#subjectsOf(all));
+    if (all.some(hasKnownId)) callOrder.track(queue, [""], pushing);
     return pushing;
+  }
+
+  /** New jobs depend on the existing jobs if they can be duplicates, or if the queue can be full. */
+  #subjectsOf(jobs: readonly NewJobOptions[]): readonly Subject[] {
+    const isBounded = this.#target.maxItems < MAX_ITEMS || this.#target.maxBytes < MAX_BYTES;
+    return isBounded || jobs.some((job) => hasKnownId(job) || job?.deduplication) ? STARTS_AND_JOBS : STARTS;
   }
 
   /**
@@ -370,3 +378,6 @@ function idOf({ id, isDuplicate }: Pushed, { onDuplicate }: NewJobOptions): stri
   if (isDuplicate && onDuplicate !== undefined) callListener(onDuplicate, id);
   return id;
 }
+
+/** Returns true if the program might have chosen the id of a job or of its children. The job is not checked yet. */
+const hasKnownId = (job: NewJobOptions | undefined): boolean => (job?.id ?? job?.children) !== undefined;
