@@ -9,6 +9,7 @@ import * as path from "node:path";
 import { fileURLToPath } from "node:url";
 import { join } from "../../src/index.ts";
 import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+import { judge, nameOf, type Report, type Run } from "./verdict.ts";
 
 /** The files that BullMQ shares between its backends. The others test Redis, its clients, or the SQL of PostgreSQL. */
 // biome-ignore format: a list
@@ -44,14 +45,6 @@ if (![vitest, path.join(checkout, "dist/cjs")].every(existsSync)) {
   command.error(`${checkout} is not a built checkout of BullMQ. ${PREPARE}`);
 }
 
-interface Report {
-  readonly testResults: readonly {
-    readonly name: string;
-    readonly message: string;
-    readonly assertionResults: readonly { status: string; fullName: string; failureMessages: readonly string[] }[];
-  }[];
-}
-
 /** `sandboxed_process` keeps its jobs in the backend too, but after each test it deletes keys in a local Redis. */
 const files = options.files ?? [...CORE, ...FURTHER];
 if (files.includes("sandboxed_process") && !(await hasRedis())) {
@@ -62,15 +55,28 @@ if (files.includes("sandboxed_process") && !(await hasRedis())) {
 const folder = mkdtempSync(path.join(tmpdir(), "conclave-bullmq-"));
 const dataDir = path.join(folder, "data");
 const reportFile = options.save === undefined ? path.join(folder, "report.json") : path.resolve(options.save);
+const errorsFile = path.join(folder, "errors.json");
 const node = await join({ oneHost: true, dataDir });
 try {
   const env = { ...process.env, BULLMQ_TEST_BACKEND: "postgres" }; // Selects the paths of the tests that need no Redis.
   const args = [vitest, "run", "--config", writeConfig(), ...(options.name === undefined ? [] : ["-t", options.name])];
-  await once(spawn(process.execPath, args, { cwd: checkout, env, stdio: "inherit" }), "exit");
-  printSummary(JSON.parse(readFileSync(reportFile, "utf8")));
+  const [code, signal] = await once(spawn(process.execPath, args, { cwd: checkout, env, stdio: "inherit" }), "exit");
+  // Known failures cause the exit code 1, too.
+  if ((code === 0 || code === 1) && [reportFile, errorsFile].every(existsSync)) {
+    const run: Run = { ...readJson(reportFile), files, errors: readJson(errorsFile) };
+    printSummary(run);
+    process.exitCode = printVerdict(run);
+  } else {
+    console.error(`FAILED: vitest has ended early, with ${signal ?? `the exit code ${code}`}.`);
+    process.exitCode = 1;
+  }
 } finally {
   await node.close();
   rmSync(folder, { recursive: true, force: true });
+}
+
+function readJson(file: string | URL) {
+  return JSON.parse(readFileSync(file, "utf8"));
 }
 
 async function hasRedis(): Promise<boolean> {
@@ -102,13 +108,30 @@ function writeConfig(): string {
     const unused = Object.assign(new EventEmitter(), { connect() {}, disconnect() {}, quit() {}, duplicate: () => unused });
     setConnectionFactory(() => unused);`,
   );
+  // The report in JSON lacks the errors outside of tests.
+  const reporterFile = path.join(folder, "reporter.mjs");
+  writeFileSync(
+    reporterFile,
+    `import { writeFileSync } from "node:fs";
+    export default class {
+      onTestRunEnd(modules, unhandled) {
+        const errors = unhandled.map(({ VITEST_TEST_PATH: file = "vitest", message }) => ({ file, message }));
+        for (const module of modules) {
+          for (const suite of [module, ...module.children.allSuites()]) {
+            for (const { message } of suite.errors()) errors.push({ file: module.moduleId, message });
+          }
+        }
+        writeFileSync(${from(errorsFile)}, JSON.stringify(errors));
+      }
+    }`,
+  );
   const test = {
     include: files.map((name) => `tests/${name}.test.ts`),
     setupFiles: [setupFile],
     testTimeout: 10_000,
     hookTimeout: 10_000,
     maxWorkers: options.parallel,
-    reporters: ["dot", "json"],
+    reporters: ["dot", "json", reporterFile],
     outputFile: reportFile,
   };
   writeFileSync(
@@ -119,16 +142,7 @@ function writeConfig(): string {
 }
 
 function printSummary({ testResults }: Report): void {
-  const nameOf = (file: string): string => path.basename(file, ".test.ts");
-  const firstLine = (text = ""): string => text.split("\n")[0] ?? "";
-  console.log();
-  for (const { name, message, assertionResults } of testResults) {
-    if (assertionResults.length === 0) console.log(`failed: ${nameOf(name)}\n  ${firstLine(message)}`);
-    for (const { status, fullName, failureMessages } of assertionResults) {
-      if (status === "failed") console.log(`failed: ${nameOf(name)}: ${fullName}\n  ${firstLine(failureMessages[0])}`);
-    }
-  }
-  const { version } = JSON.parse(readFileSync(path.join(checkout, "package.json"), "utf8"));
+  const { version } = readJson(path.join(checkout, "package.json"));
   for (const [label, isCore] of [
     ["core", true],
     ["further", false],
@@ -142,4 +156,13 @@ function printSummary({ testResults }: Report): void {
     const counts = `${passed} passed, ${failed} failed, ${tests.length - passed - failed} skipped`;
     if (tests.length > 0) console.log(`BullMQ ${version}, ${label} files: ${counts}`);
   }
+}
+
+/** Returns the exit code. */
+function printVerdict(run: Run): number {
+  const { problems, passing } = judge(run, readJson(new URL("known-failures.json", import.meta.url)));
+  for (const test of passing) console.log(`passed, although it is listed: ${test}`);
+  for (const problem of problems) console.log(`FAILED: ${problem}`);
+  console.log(`Failures that are not in scripts/bullmq-tests/known-failures.json: ${problems.length}`);
+  return problems.length === 0 ? 0 : 1;
 }
