@@ -122,6 +122,7 @@ const BLOCKING = /\b(?!(?:trace|hkdf|generateKeyPair|query|request)Sync\b)\w+Syn
 const BLOCKING_FILES: Readonly<Record<string, readonly string[]>> = {
   "join/thread/exit.ts": ["join/thread/start.ts"], // Only while the process exits.
   "platform/runtime/disk/direct-disk.ts": ["tools/cli/", "join/thread/serve.ts"],
+  "platform/runtime/process/package-versions.ts": ["adapters/"], // Reads `node_modules` at the start, like `require`.
   // test/join/stalled-disk.test.ts checks that `join` and `connect` use its other function.
   "platform/security/secret-files.ts": ["platform/security/", "join/environment.ts"],
 };

@@ -22,6 +22,7 @@ import { bindContext } from "../platform/runtime/async/async-context.ts";
 import { Backend } from "./bullmq/backend.ts";
 import { DeferredBackend } from "./bullmq/deferred.ts";
 import { checkClient, SharedClient } from "./bullmq/shared-client.ts";
+import { withVersionCheck } from "./bullmq/version.ts";
 
 /** The options of `createBackend`. */
 export interface BackendOptions {
@@ -52,7 +53,8 @@ export interface BackendOptions {
  * await mails.close();
  * ```
  *
- * @throws ConclaveError `NOT_SUPPORTED` for a client of etcd, which has no queues; `INVALID_ARGUMENT`, `CLOSED`
+ * @throws ConclaveError `NOT_SUPPORTED` for a BullMQ other than 6, and for a client of etcd, which has no queues;
+ * `INVALID_ARGUMENT`, `CLOSED`
  */
 export function createBackend(
   source: (() => Promise<Client | { readonly client: Client; close(): Promise<void> }>) | Client | Promise<Client>,
@@ -68,7 +70,7 @@ export function createBackend(
     return new DeferredBackend(client, name, all, role) as unknown as Backend;
   };
   // `Queue` and `Worker<Data>` default to the type of Redis's backend, and would not compile with any other type.
-  return factory as BackendFactory<RedisQueueBackend>;
+  return withVersionCheck(factory) as BackendFactory<RedisQueueBackend>;
 }
 
 function toClient(source: Parameters<typeof createBackend>[0]): Client | SharedClient {

@@ -24,6 +24,7 @@ import {
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { toDate } from "../platform/runtime/clock.ts";
+import { unsupportedVersion } from "../platform/runtime/process/package-versions.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
 
@@ -40,6 +41,8 @@ export interface CronerJob {
   schedule(run: () => Promise<void>): unknown;
   trigger(): Promise<void>;
 }
+
+const METHODS = ["currentRun", "isRunning", "nextRun", "previousRuns", "schedule", "trigger"] as const;
 
 /**
  * Schedules a function for a job of `croner`. Each run happens in only one of the processes that call this, also if
@@ -61,7 +64,8 @@ export interface CronerJob {
  *
  * @param run gets the arguments that `croner` passes, and the run
  * @returns the job
- * @throws ConclaveError `INVALID_ARGUMENT` if the job has no name, or an `interval` together with `missed` or `repeat`
+ * @throws ConclaveError `INVALID_ARGUMENT` if the job has no name, or an `interval` together with `missed` or `repeat`;
+ * `NOT_SUPPORTED` for a version of `croner` before 10
  */
 export function runInOneProcess<Job extends CronerJob>(
   client: Client | EtcdClient,
@@ -72,6 +76,7 @@ export function runInOneProcess<Job extends CronerJob>(
   checkOptions("runInOneProcess", options, ONE_PROCESS_OPTIONS);
   const { name } = job;
   if (name === undefined || name === "") throw invalidArgument("A job that runs in one process needs a name.");
+  if (METHODS.some((method) => typeof job[method] !== "function")) throw unsupportedVersion("croner", "10");
   const { context, interval = 0, protect } = job.options;
   if (interval > 0 && canHaveMissed(options)) {
     throw invalidArgument("`missed` and `repeat` need fixed times. Remove them, or the option `interval` of the job.");
@@ -98,8 +103,10 @@ export function runInOneProcess<Job extends CronerJob>(
     const nowMs = givenMs ?? job.currentRun()?.getTime() ?? 0;
     if (reason === "triggered") return runNow(nowMs);
     if (interval > 0) return scheduled.runInterval(interval * 1_000);
-    const [latest] = job.previousRuns(1, toDate(nowMs + 1));
-    if (reason === "due") await scheduled.runDue(latest?.getTime() ?? nowMs - (nowMs % 1_000));
+    const secondMs = nowMs - (nowMs % 1_000);
+    // Starts at the next second, because croner up to 11.0 leaves out a run in the second of the given time.
+    const [latest] = job.previousRuns(1, toDate(secondMs + 1_000));
+    if (reason === "due") await scheduled.runDue(latest?.getTime() ?? secondMs);
     else if (latest !== undefined) await scheduled.runMissed(latest.getTime());
   });
   const trigger = job.trigger.bind(job);

@@ -29,8 +29,13 @@ import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { sleep } from "../platform/runtime/async/abort.ts";
 import { standardClock, toDate } from "../platform/runtime/clock.ts";
+import { checkVersion, unsupportedVersion } from "../platform/runtime/process/package-versions.ts";
 
 export type { OneProcessOptions, ScheduledRun } from "../features/schedule/client.ts";
+
+const PACKAGE = "@nestjs/schedule";
+/** Earlier versions ignore the option `runOnInit`, with which the adapter makes missed runs. */
+const LOWEST_VERSION = "4";
 
 type Time = ReturnType<typeof toDate>;
 
@@ -100,6 +105,9 @@ export function oneProcessModule(options: OneProcessModuleOptions): NestModule {
     { application: "string?", client: "object or Promise", registry: "function", onError: "function?" },
   );
   const { application, client, registry } = options;
+  checkVersion(PACKAGE, LOWEST_VERSION);
+  const { doesExist, getCronJob } = registry.prototype ?? {};
+  if (!doesExist || !getCronJob) throw unsupportedVersion(PACKAGE, LOWEST_VERSION);
   const useFactory = async (jobs: NestRegistry): Promise<OneProcessScheduler> => {
     // Checked here, at the start of the application, because that is where NestJS reports errors of the configuration.
     if (isName(application)) return new OneProcessScheduler(options, await client, jobs);
@@ -175,6 +183,8 @@ export const InOneProcess = (options: OneProcessOptions = {}): MethodDecorator =
     }
     const givenName = metadata.getMetadata(NAME, method) as string | undefined;
     const type = metadata.getMetadata(TYPE, method);
+    // If the type had another name, it would stay on the method, and every process would run the method.
+    if (type === undefined) throw unsupportedVersion(PACKAGE, LOWEST_VERSION);
     metadata.deleteMetadata(TYPE, method);
     /** Lets `@nestjs/schedule` call a function in place of the method, which can still be called directly. */
     const schedule = (target: object, name: string, runOnInit: boolean, value: () => unknown): void => {
@@ -262,6 +272,7 @@ class OneProcessScheduler {
 
 /** Returns a function that finds the first time after `afterMs` at which the job is due. */
 function nextOf(job: NestCronJob): (afterMs: number) => number | null {
+  if (typeof job.cronTime?.getNextDateFrom !== "function") throw unsupportedVersion(PACKAGE, LOWEST_VERSION);
   const { source } = job.cronTime;
   // A job that runs once, at a date.
   if (typeof source !== "string") return (afterMs) => (source.toMillis() > afterMs ? source.toMillis() : null);

@@ -22,10 +22,11 @@ import {
   ScheduledJob,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
-import { ConclaveError, invalidArgument } from "../platform/errors.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { bindCallbacks } from "../platform/runtime/async/async-context.ts";
 import { toDate } from "../platform/runtime/clock.ts";
+import { checkVersion, unsupportedVersion } from "../platform/runtime/process/package-versions.ts";
 
 export type { OneProcessOptions } from "../features/schedule/client.ts";
 
@@ -57,6 +58,9 @@ export interface CronCoordinator {
   runMissed(task: CronTask): Promise<void>;
 }
 
+/** Versions before 4.4 ignore the option `runCoordinator`, so every process would run the task. */
+const LOWEST_VERSION = "4.5";
+
 /** The key of a run ends with its time, such as `:2026-12-23T03:00:00.000Z`. */
 const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
 
@@ -85,6 +89,7 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
  */
 export function cronCoordinator(client: Client | EtcdClient, options: CronCoordinatorOptions = {}): CronCoordinator {
   checkOptions("cronCoordinator", options, { ...ONE_PROCESS_OPTIONS, noOverlap: "boolean?" });
+  checkVersion("node-cron", LOWEST_VERSION);
   const bound = bindCallbacks(options);
   const tasks = new Map<string, CoordinatedTask>();
   const getTask = (name: string): CoordinatedTask => {
@@ -184,11 +189,6 @@ class CoordinatedTask {
  */
 function findNext(task: CronTask, afterMs: number): number {
   const { timeMatcher } = task as { timeMatcher?: { getNextMatch(date: unknown): { getTime(): number } } };
-  if (timeMatcher === undefined) {
-    throw new ConclaveError(
-      "NOT_SUPPORTED",
-      "This version of node-cron does not know the runs before the current time.",
-    );
-  }
+  if (typeof timeMatcher?.getNextMatch !== "function") throw unsupportedVersion("node-cron", LOWEST_VERSION);
   return timeMatcher.getNextMatch(toDate(afterMs)).getTime();
 }

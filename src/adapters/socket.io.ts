@@ -57,13 +57,13 @@ export function createAdapter(client: Client, options: AdapterOptions = {}): (na
   let ClusterAdapter: ReturnType<typeof extendAdapter> | undefined;
   /** Socket.IO calls this with `new`, so it can't be an arrow function. */
   function create(namespace: object): never {
+    ClusterAdapter ??= extendAdapter(findLocalAdapter(namespace as Namespace));
     const { server } = namespace as Namespace;
     let group = groups.get(server);
     if (group === undefined || group.isClosed) {
       group = new ServerGroup(client, { name, timeoutMs, history: historyOf(server) });
       groups.set(server, group);
     }
-    ClusterAdapter ??= extendAdapter(findLocalAdapter(server));
     return new ClusterAdapter(namespace as Namespace, group) as never;
   }
   return create;

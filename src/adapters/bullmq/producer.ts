@@ -19,6 +19,7 @@ import type { Machine } from "./connection.ts";
 import { bullError, CODES, notSupported } from "./errors.ts";
 import { Getters, toKind } from "./getters.ts";
 import { cut, type GivenId, toDelayMs, toLinkedEntry, toQueueName } from "./translate.ts";
+import { checkReportedVersion } from "./version.ts";
 
 type FlowEntries = Parameters<IQueueBackend["addFlow"]>[0];
 
@@ -326,6 +327,7 @@ export abstract class Producer extends Getters {
 
   async setQueueMeta(values: Record<string, string | number>): Promise<number> {
     const { concurrency, max, duration, ...others } = values;
+    checkReportedVersion(values["version"]);
     for (const [field, value] of Object.entries(others)) {
       if (field === "opts.maxLenEvents" && value !== DEFAULT_MAX_EVENTS) {
         this.link.warn("max-events", `The option \`streams.events.maxLen\` has no effect. ${EVENTS_ARE_BOUNDED}`);

@@ -1,6 +1,7 @@
 /** The adapter of one namespace. It extends Socket.IO's own, which knows only the sockets of its server. */
 
 import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
+import { unsupportedVersion } from "../../platform/runtime/process/package-versions.ts";
 import type { RestoredSession } from "./history.ts";
 import type { Request, Room, Session, Target } from "./messages.ts";
 import type { AnswerHandlers, Replies, ServerGroup } from "./server-group.ts";
@@ -51,13 +52,20 @@ interface LocalAdapter {
 
 type LocalAdapterClass = new (namespace: Namespace) => LocalAdapter;
 
+const INHERITED = ["broadcast", "broadcastWithAck", "fetchSockets", "addSockets", "delSockets", "disconnectSockets"];
+
 /**
  * Returns the class of Socket.IO's own adapter, which the package does not export. This creates a parent of dynamic
  * namespaces that allows none, because the adapter of such a parent extends that class.
+ *
+ * @throws ConclaveError `NOT_SUPPORTED` if this version of Socket.IO lacks a method that the adapter calls
  */
-export function findLocalAdapter(server: Namespace["server"]): LocalAdapterClass {
+export function findLocalAdapter({ server, _onServerSideEmit }: Namespace): LocalAdapterClass {
   const { adapter } = server.of((_name, _auth, next) => next(null, false));
-  return Object.getPrototypeOf(adapter.constructor);
+  const Adapter = Object.getPrototypeOf(Object(adapter).constructor);
+  const methods = [_onServerSideEmit, ...INHERITED.map((name) => Adapter.prototype?.[name])];
+  if (methods.some((method) => typeof method !== "function")) throw unsupportedVersion("socket.io", "4.7.5");
+  return Adapter;
 }
 
 const EVENT = 2;

@@ -102,6 +102,10 @@ export async function reopenDriver(data: DriverData): Promise<Driver> {
 }
 
 function createDriver(Client: ClientClass, data: DriverData, isOfPg: boolean): Driver {
+  // `pg` does not export its version, and has had `ref` since 8.7. Some earlier versions never finish connecting.
+  if (isOfPg && !("ref" in Client.prototype)) {
+    throw new ConclaveError("NOT_SUPPORTED", 'Conclave needs pg 8.7 or later. Run "npm install pg@8".');
+  }
   const createClient = (): DriverClient => new Client({ ...data.settings, ...OWN_SETTINGS });
   return { data, isCopyable: isOfPg && canClone(data), createClient };
 }
