@@ -6,7 +6,8 @@ import { isObject } from "../../platform/codec/plain-value.ts";
 /** The text names no connection, because a URL can contain a password. */
 export const SHARES_JOBS =
   "This name is used with different connections to Redis. Conclave ignores `connection`, so these queues now share " +
-  "their jobs. To keep them apart, give each its own `prefix`. If they are one queue, pass the same `connection`.";
+  "their jobs. To keep them apart, give each its own `prefix` once no job waits, because jobs keep their prefix. " +
+  "If they are one queue, pass the same `connection`.";
 
 const MAX_QUEUES = 10_000;
 const LOOPBACK = /^(127\.0\.0\.1|\[?::1\]?)$/;
