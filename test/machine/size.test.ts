@@ -12,6 +12,7 @@ import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../src/features/queue/machine/producers.ts";
+import { DEFAULT_RETENTION } from "../../src/features/queue/options.ts";
 import { defineMachine, Machines, ReplicatedState } from "../../src/machine/index.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { Tables } from "../../src/machine/typed/tables.ts";
@@ -46,7 +47,12 @@ const call = (definition: AnyMachine, name: string, args: unknown): Uint8Array =
 const put = (key: string, value: Value, expiry?: number, space?: string): Uint8Array =>
   encodeCommand({ op: "put", key, value, expiry }, space);
 const BOUNDS = { maxItems: 1e6, maxBytes: 1e9 };
-const jobOf = (id: string) => ({ id: id.padStart(16, "x"), data: id.padEnd(20), delayMs: 0 });
+const jobOf = (id: string) => ({
+  id: id.padStart(16, "x"),
+  data: id.padEnd(20),
+  delayMs: 0,
+  retention: DEFAULT_RETENTION,
+});
 const push = (i: number, options: Partial<NewJob> = {}, queue = "mail"): Uint8Array => {
   const job = { ...jobOf(`${i}`), ...options };
   return call(queues, "push", { queue, ...job, ...BOUNDS });

@@ -213,10 +213,16 @@ export class Backend extends Schedulers implements IQueueBackend {
     return this.#start(await fetching, label).catch(() => undefined);
   }
 
-  /** Returns the retention for the end of a job, or undefined if the cluster has stored the right one. */
-  #keepOf(held: Held, option: "removeOnComplete" | "removeOnFail", ofJob: Retention): Report["keep"] {
-    const retention = ofJob ?? this.options[option];
-    return retention === held[option] ? undefined : toKeepJobs(retention);
+  /** Returns the retention for the end of a job. A job's function can have changed the stored option. */
+  #keepOf(
+    held: Held,
+    option: "removeOnComplete" | "removeOnFail",
+    ofJob: Retention,
+  ): Pick<Report, "keep" | "workerKeep"> {
+    return {
+      keep: ofJob === held[option] ? undefined : toKeepJobs(ofJob),
+      workerKeep: toKeepJobs(this.options[option]),
+    };
   }
 
   async moveToCompleted<T, R, N extends string>(
@@ -229,7 +235,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     const { id = "" } = job;
     const [json, at] = [JSON.stringify(value), programTimeMs()];
     const ack = (_: Machine, held: Held): Promise<boolean> => {
-      const request = { ...held.attempt, at, keep: this.#keepOf(held, "removeOnComplete", retention) };
+      const request = { ...held.attempt, at, ...this.#keepOf(held, "removeOnComplete", retention) };
       return this.#ack(request, json, job.parentKey !== undefined);
     };
     const ending = this.#end(id, token, "moveToFinished", ack, ({ children }) => {
@@ -272,7 +278,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const end = { ...toFailure({ ...fields, failedReason }), delayMs: 0, isUnrecoverable: true, at: programTimeMs() };
     const ending = this.#end(id, token, "moveToFinished", (_, held) => {
-      const request = { ...held.attempt, ...end, keep: this.#keepOf(held, "removeOnFail", retention) };
+      const request = { ...held.attempt, ...end, ...this.#keepOf(held, "removeOnFail", retention) };
       return this.link.sendInBatch(() => this.#nack(request));
     });
     return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: end.at };

@@ -39,11 +39,12 @@ export type GivenId = string | number;
 
 export type Retention = boolean | number | BullKeepJobs | undefined;
 
-/** BullMQ keeps a finished job forever, unless an option says otherwise. */
-export function toKeepJobs(retention: Retention): KeepJobs {
+/** Returns undefined if the option is not set, and no limits for `false`. */
+export function toKeepJobs(retention: Retention): KeepJobs | undefined {
+  if (retention === undefined || retention === null) return undefined;
   const { count, age }: { count?: number | null | undefined; age?: number | null } =
     typeof retention === "object"
-      ? (retention ?? {})
+      ? retention
       : { count: typeof retention === "number" ? retention : retention ? 0 : -1 };
   return {
     ...((count ?? -1) >= 0 && { count: Math.floor(toBounded(Number(count))) }),

@@ -76,7 +76,8 @@ export class OutboxTable implements Outbox {
 
   async add(transaction: unknown, { queue, ...shared }: PushTarget, jobs: readonly JobRow[]): Promise<void> {
     const execute = executeIn(transaction);
-    const rows = jobs.map(({ id, data, descendants, ...others }) => {
+    // The mover adds the default retention again, as it does for a row of plain SQL.
+    const rows = jobs.map(({ id, data, descendants, retention: _, ...others }) => {
       const options = { ...others, descendants: descendants && encodeBase64(encodeValue(descendants)) };
       const json = typeof data === "string" ? data : decodeValue(data);
       const columns = typeof json === "object" ? { encoded: encodeBase64(data as Uint8Array) } : { data: json };

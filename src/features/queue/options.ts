@@ -12,6 +12,7 @@ import {
   type JobState,
   type KeepJobs,
   type QueueLimits,
+  type Retention,
   type SentOptions,
   withoutUndefined,
 } from "./records.ts";
@@ -65,6 +66,9 @@ export interface JobOptions {
   /** Like `removeOnComplete`, for failed jobs. The default keeps the newest 10,000 jobs for 14 days. */
   readonly removeOnFail?: boolean | number | KeepJobs;
 }
+
+const DAY_MS = 24 * 3_600_000;
+export const DEFAULT_RETENTION: Retention = [10_000, DAY_MS, 14 * DAY_MS];
 
 const GROUP = "string or number or null?" as "string or number?";
 
@@ -405,6 +409,7 @@ export function toSentOptions(owner: string, options: JobOptions, defaults: JobO
     mayOverlap: mayOverlap || undefined,
     removeOnComplete: toKeepJobs(`removeOnComplete of ${owner}`, options.removeOnComplete ?? defaults.removeOnComplete),
     removeOnFail: toKeepJobs(`removeOnFail of ${owner}`, options.removeOnFail ?? defaults.removeOnFail),
+    retention: DEFAULT_RETENTION,
   });
 }
 

@@ -36,6 +36,9 @@ export interface KeepJobs {
   readonly ageMs?: number;
 }
 
+/** The limits for a finished job without `removeOnComplete` or `removeOnFail`. A tuple, because each job has it. */
+export type Retention = readonly [count: number, completedAgeMs: number, failedAgeMs: number];
+
 /** The options that a client sends with a job, see `JobOptions`. */
 export interface SentOptions {
   readonly name?: string | undefined;
@@ -48,6 +51,11 @@ export interface SentOptions {
   readonly mayOverlap?: boolean | undefined;
   readonly removeOnComplete?: KeepJobs | undefined;
   readonly removeOnFail?: KeepJobs | undefined;
+  /**
+   * The client's default for those two options. It applies as far as there is spare room. Without a default, as in
+   * BullMQ, the job counts as data, and stays until the limit of a later job or of a worker removes it.
+   */
+  readonly retention?: Retention | undefined;
   /** The options that only the library which has added the job understands. The cluster does not read them. */
   readonly metadata?: string | undefined;
 }
@@ -377,10 +385,10 @@ export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ??
 export const keepOf = ({ options }: JobRecord, state: JobResult["state"]): KeepJobs | undefined =>
   state === "completed" ? options.removeOnComplete : options.removeOnFail;
 
-/** Returns true if the program has asked to keep a job that ends in this state. Such a job counts toward the quota. */
+/** Returns true if a job that ends in this state is kept even without spare room. It then counts toward the quota. */
 export function isKeptAsData(job: JobRecord, state: JobResult["state"]): boolean {
   const keep = keepOf(job, state);
-  return keep !== undefined && keep.count !== 0;
+  return keep === undefined ? job.options.retention === undefined : keep.count !== 0;
 }
 
 export const createdAtOf = ({ options, createdMs }: JobRecord): number => options.epochMs + createdMs;
@@ -425,6 +433,8 @@ export interface Report extends OfTakenJob, Dated {
   readonly progress?: Uint8Array | undefined;
   /** If the command finishes the job, this replaces its `removeOnComplete` or `removeOnFail`. */
   readonly keep?: KeepJobs | undefined;
+  /** The worker's limit for finished jobs. It applies if the command finishes a job that lacks such an option. */
+  readonly workerKeep?: KeepJobs | undefined;
   /** If the job waits again at once, it goes before the other jobs of its group and priority. */
   readonly isFirst?: boolean | undefined;
 }

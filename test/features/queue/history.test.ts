@@ -4,6 +4,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { MAX_PRIORITY } from "../../../src/features/queue/bounds.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
+import type { KeepJobs } from "../../../src/features/queue/records.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TestQueues } from "./test-queues.ts";
@@ -51,6 +52,50 @@ test("a job is kept as its own option says, whatever the options of other jobs s
   assert.equal(machine.ids("completed"), ["e", "c", "b", "default", "forever"]);
   machine.advance(100 * DAY_MS);
   assert.equal([machine.ids("completed"), machine.timers], [["e", "c", "b", "forever"], 0]);
+});
+
+test("the default retention is the one that the commands have carried", () => {
+  const machine = new TestQueues();
+  for (const id of ["a", "b", "c"]) complete(machine, id, { retention: [2, 5_000, DAY_MS] });
+  assert.equal(machine.ids("completed"), ["c", "b"]);
+  machine.advance(5_000);
+  assert.equal(machine.ids("completed"), []);
+});
+
+const OF_BULLMQ = { retention: undefined };
+
+test("the count of a job of BullMQ removes the older jobs that have not asked to be kept, in batches", () => {
+  const machine = new TestQueues();
+  complete(machine, "asked", { ...OF_BULLMQ, removeOnComplete: {} });
+  for (let i = 0; i < 600; i++) complete(machine, `${i}`, OF_BULLMQ);
+  complete(machine, "own", { removeOnComplete: { count: 1 } });
+  machine.advance(100 * DAY_MS);
+  assert.is(machine.ids("completed").length, 602);
+  complete(machine, "new", { ...OF_BULLMQ, removeOnComplete: { count: 4 } });
+  assert.ok(machine.ids("completed").length > 50);
+  machine.advance(0);
+  complete(machine, "later", OF_BULLMQ);
+  assert.equal(machine.ids("completed"), ["later", "new", "own", "599", "598", "asked"]);
+});
+
+test("the limit of a worker removes jobs of earlier workers, and no job that has its own option", () => {
+  const machine = new TestQueues();
+  const run = (id: string, workerKeep: KeepJobs, options: Partial<NewJob> = {}): string[] => {
+    machine.pushWith(id, { ...OF_BULLMQ, ...options });
+    machine.command("nack", {
+      ...machine.taken(machine.takeReady("t")),
+      delayMs: 0,
+      isUnrecoverable: true,
+      workerKeep,
+    });
+    machine.pass(1_000);
+    return machine.ids("failed");
+  };
+  run("asked", { count: 0 }, { removeOnFail: {} });
+  for (const id of ["a", "b", "c"]) run(id, { count: 100 });
+  assert.equal(run("gone", { count: 0 }), ["c", "b", "a", "asked"]);
+  assert.equal(run("d", { count: 3 }), ["d", "c", "b", "asked"]);
+  assert.equal(run("e", { ageMs: 1_500 }), ["e", "d", "asked"]);
 });
 
 test("when memory is short, only the jobs with the default retention are deleted", () => {

@@ -8,7 +8,7 @@ import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import { type AssignedJob, JOB_STATES } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { LIMITS, TestQueues } from "./test-queues.ts";
+import { DEFAULTS, LIMITS, TestQueues } from "./test-queues.ts";
 
 const test = suite("queue: indexes");
 
@@ -46,7 +46,7 @@ const limits = fc.record(
 const descendants = fc.array(fc.tuple(id, options, fc.boolean(), fc.nat(3)), { maxLength: 3 }).map((all) =>
   all.map(([id, own, isOptional, up], i) => {
     const parent = Math.max(-1, i - 1 - up);
-    return { ...own, ...LIMITS, id, data: id, delayMs: 0, queue: "q", parent, isOptional };
+    return { ...own, ...DEFAULTS, ...LIMITS, id, data: id, delayMs: 0, queue: "q", parent, isOptional };
   }),
 );
 const deduplication = fc.option(fc.record({ id: group, replace: fc.boolean(), ttlMs: fc.constantFrom(0, 300) }), {

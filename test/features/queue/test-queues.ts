@@ -6,6 +6,7 @@ import type { Progress, RemovalScope } from "../../../src/features/queue/machine
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { ScheduleRequest } from "../../../src/features/queue/machine/schedules.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
+import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
 import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
 import type { QueueChange } from "../../../src/features/queue/transitions.ts";
@@ -13,6 +14,7 @@ import { TestMachine } from "../test-machine.ts";
 
 export const VISIBILITY_TIMEOUT_MS = 1_000;
 export const TAKE_OPTIONS = { first: 0, count: 1, visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 2 };
+export const DEFAULTS = { retention: DEFAULT_RETENTION };
 export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
 
 /** The machine, with methods for commands on the queue "q". */
@@ -67,7 +69,16 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   /** Adds a flow whose children are in the queue "q" too. */
   pushFlow(id: string, children: readonly string[], options: Partial<NewJob> = {}): void {
-    const child = { ...options, ...LIMITS, data: "0", delayMs: 0, queue: "q", parent: -1, isOptional: false };
+    const child = {
+      ...DEFAULTS,
+      ...options,
+      ...LIMITS,
+      data: "0",
+      delayMs: 0,
+      queue: "q",
+      parent: -1,
+      isOptional: false,
+    };
     this.pushWith(id, { ...options, descendants: children.map((id) => ({ ...child, id })) });
   }
 
@@ -77,7 +88,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   pushWith(id: string, options: Partial<NewJob>, queue = "q") {
-    const job = { id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...options };
+    const job = { id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...DEFAULTS, ...options };
     return this.command("push", { queue, ...LIMITS, ...job });
   }
 
@@ -140,7 +151,14 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   schedule(timeMs: number, options: Partial<ScheduleRequest> = {}): number | null {
     const request = { cron: "* * * * *", timeZone: "UTC", missed: "last", priority: 0, ...options } as const;
-    return this.command("schedule", { queue: "q", id: "s", data: new Uint8Array([4]), timeMs, ...request });
+    return this.command("schedule", {
+      queue: "q",
+      id: "s",
+      data: new Uint8Array([4]),
+      timeMs,
+      ...DEFAULTS,
+      ...request,
+    });
   }
 
   continueSchedule(lastMs: number, nextMs: number): boolean {

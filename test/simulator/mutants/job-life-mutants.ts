@@ -75,7 +75,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "job.data === undefined || keepOf(job, job.state) === undefined;",
+        find: "job.data === undefined || !isKeptAsData(job, job.state);",
         replace: "true;",
       },
     ],
@@ -88,8 +88,8 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "keep === undefined ? job.state :",
-        replace: 'keep === undefined ? job.state : job.state + " kept" ||',
+        find: "if (keep !== undefined) return",
+        replace: 'if (keep !== undefined) return job.state + " kept" ||',
       },
     ],
   },

@@ -82,7 +82,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/history.ts",
-        find: "if (nowMs + delayMs >= (this.#rows.get(queue, id) as ListRow).dueMs) return;",
+        find: "if (context.elapsedMs + delayMs >= row.dueMs) return;",
         replace: "return;",
       },
     ],

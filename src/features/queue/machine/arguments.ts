@@ -39,6 +39,7 @@ import {
   type JobData,
   jobIdOf,
   type KeepJobs,
+  type Retention,
   SCHEDULED,
   type SimilarJob,
 } from "../records.ts";
@@ -95,6 +96,7 @@ const plain = <T>(schema: v.GenericSchema<T>): v.GenericSchema<T> =>
     schema,
   );
 const KEEP = plain<KeepJobs>(fields({ count: v.exactOptional(COUNT), ageMs: v.exactOptional(DURATION) }));
+const RETENTION: v.GenericSchema<Retention> = v.strictTuple([COUNT, COUNT, COUNT], "must be a count and two ages");
 const JOB_OPTIONS = {
   name: v.optional(text(MAX_NAME_LENGTH)),
   group: v.optional(NAME),
@@ -108,6 +110,7 @@ const JOB_OPTIONS = {
   mayOverlap: v.optional(BOOLEAN),
   removeOnComplete: v.optional(KEEP),
   removeOnFail: v.optional(KEEP),
+  retention: v.optional(RETENTION),
 };
 const BOUNDS = { maxItems: integer(1, MAX_ITEMS), maxBytes: integer(1, MAX_BYTES) };
 const OWN_ID = matching<string>(isOwnId, `${NAME_RULE}, and not begin with "${SCHEDULED}" or "${EARLIER}"`);
@@ -145,7 +148,14 @@ const FLAG = v.optional(BOOLEAN);
 /** A time in milliseconds since 1970, up to the end of the range of dates. */
 const TIME = integer(0, 8.64e15);
 const AT = v.optional(TIME);
-const REPORT = { ...TAKEN_JOB, progress: v.optional(BYTES), at: AT, keep: v.optional(KEEP), isFirst: FLAG };
+const REPORT = {
+  ...TAKEN_JOB,
+  progress: v.optional(BYTES),
+  at: AT,
+  keep: v.optional(KEEP),
+  workerKeep: v.optional(KEEP),
+  isFirst: FLAG,
+};
 const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
 const { queue: _, ...ACK_OF_QUEUE } = ACK;
 const SCHEDULE = { queue: NAME, id: NAME };

@@ -18,7 +18,7 @@ import {
   type JobResult,
   type JobState,
   jobIdOf,
-  type KeepJobs,
+  keepOf,
   needsConfirmation,
   type OfJob,
   type OfTakenJob,
@@ -120,7 +120,7 @@ function ackAll(
 ): boolean[] {
   let isBounded = true;
   const answers = acks.map((ack) => {
-    const { id, serial, token, result, resultError, at } = ack;
+    const { id, serial, token, result, resultError, at, workerKeep } = ack;
     checkBytes("result", result);
     state.batch.checkOutput();
     const [queue, active] = findReported(state, name, ack, context);
@@ -130,13 +130,13 @@ function ackAll(
       return finished?.state === "completed" && finished.token === token;
     }
     if (active.children?.pending || active.children?.aborts) return false;
-    const job = withRetention(queue, active, "completed", ack.keep);
+    const job = withRetention(queue, active, "completed", ack);
     const bytes = (result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     const isSmall = bytes <= SMALL_RESULT_BYTES && (resultError?.length ?? 0) <= BRIEF_REASON_LENGTH;
     isBounded &&= isSmall || (job.parent === undefined && !isKeptAsData(job, "completed"));
     if (!isSmall && yieldsToOtherFlows(state, job, context))
       context.leaveRoom(state.childResultBytes, state.childPayloadBytes);
-    finish(queue, job, { state: "completed", token, result, resultError, at }, context);
+    finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
     return true;
   });
   // Completing jobs must work when the quota is used up, because it frees memory. Skipping the quota is safe for the
@@ -145,7 +145,10 @@ function ackAll(
   return answers;
 }
 
-function withRetention(queue: QueueState, job: OpenJob, end: JobResult["state"], keep: KeepJobs | undefined): OpenJob {
+function withRetention(queue: QueueState, job: OpenJob, end: JobResult["state"], report: Partial<Report>): OpenJob {
+  // As in Redis, a worker's count of 0 removes only the job that ends.
+  const isRemovedByWorker = report.workerKeep?.count === 0 && keepOf(job, end) === undefined;
+  const keep = report.keep ?? (isRemovedByWorker ? report.workerKeep : undefined);
   if (keep === undefined) return job;
   const retention = end === "completed" ? { removeOnComplete: keep } : { removeOnFail: keep };
   return { ...job, options: queue.optionsOf({ ...job.options, ...retention }, createdAtOf(job)) };
@@ -311,7 +314,7 @@ function failAttempt(
     endCancelledAttempt(queue, active, context);
     return "failed";
   }
-  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, progress, keep, isFirst, at } = failure;
+  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, progress, workerKeep, isFirst, at } = failure;
   // A taker that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
   const isStackKept = cause === "stalled" && active.taken.maxAttempts === null;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
@@ -327,8 +330,8 @@ function failAttempt(
   }
   // Finishing a job must work when the quota is used up, see `ackAll`.
   const isBrief = (stack ?? progress) === undefined && (reason?.length ?? 0) <= BRIEF_REASON_LENGTH;
-  const failed = withRetention(queue, job, "failed", keep);
+  const failed = withRetention(queue, job, "failed", failure);
   if (isBrief || (job.parent === undefined && !isKeptAsData(failed, "failed"))) context.skipQuota();
-  finish(queue, failed, { state: "failed", token: job.taken.token, at }, context);
+  finish(queue, failed, { state: "failed", token: job.taken.token, at, workerKeep }, context);
   return "failed";
 }

@@ -1,10 +1,12 @@
 /**
  * Keeps the jobs that have finished. Each job is in one *list* of its queue, which has a limit for the number and for the
- * age of its jobs. There are three kinds of lists:
+ * age of its jobs. There are four kinds of lists:
  *
  * - Jobs with equal `removeOnComplete` or `removeOnFail` share a list. They count as data, like unfinished jobs, and only
  *   the limits of their own list remove them.
- * - `completed` and `failed` have the jobs without such an option.
+ * - `unlimited completed` and `unlimited failed` have BullMQ's jobs without such an option. They count as data too. As in
+ *   Redis, the limit of any later job or worker removes them.
+ * - `completed` and `failed` have the jobs with a default `retention`. That of the newest job applies.
  * - `removed` keeps, for a minute, the results of jobs that were removed soon after they finished. A client might still
  *   ask for such a result, or repeat its acknowledgement.
  *
@@ -19,7 +21,15 @@ import type { CommandContext } from "../../../machine/typed/definition.ts";
 import type { Row, Table, Tables } from "../../../machine/typed/tables.ts";
 import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree.ts";
 import { joinNames } from "../../shared/checks.ts";
-import { earlierIdOf, type FinishedJob, isDependency, type KeepJobs, keepOf, type OfSerial } from "../records.ts";
+import {
+  earlierIdOf,
+  type FinishedJob,
+  isDependency,
+  isKeptAsData,
+  type KeepJobs,
+  keepOf,
+  type OfSerial,
+} from "../records.ts";
 import { type Batch, MAX_PLAIN_EVENT_BYTES } from "./batch.ts";
 import type { ChildTables } from "./children.ts";
 import { compareTexts, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
@@ -32,13 +42,20 @@ type EndState = FinishedJob["state"];
 interface ListRow extends Row {
   /** The cluster's `elapsedMs` at which the timer fires. Infinity if it is not set. */
   readonly dueMs: number;
+  /** Set for an unlimited list, until all jobs that exceed this limit are removed. */
+  readonly limit?: Limit | undefined;
+}
+
+/** Keeps the jobs that are among the newest `count` of their state, and have finished after the time `after`. */
+interface Limit {
+  readonly count: number;
+  readonly after: number;
 }
 
 /** The index of a list that has jobs. */
 interface List {
   readonly queue: string;
   readonly id: string;
-  readonly keep: KeepJobs;
   readonly jobs: JobList<FinishedJob>;
   /** Only counted for optional lists. */
   bytes: number;
@@ -55,12 +72,10 @@ interface QueueHistory extends Readonly<Record<EndState, JobList<FinishedJob>>> 
 }
 
 const NO_LIMIT = Number.POSITIVE_INFINITY;
-const DAY_MS = 24 * 60 * 60 * 1_000;
-const OPTIONAL_LISTS = {
-  completed: { count: 10_000, ageMs: DAY_MS },
-  failed: { count: 10_000, ageMs: 14 * DAY_MS },
-  removed: { count: 10_000, ageMs: 60_000 },
-} as const;
+const UNLIMITED_LISTS = { completed: "unlimited completed", failed: "unlimited failed" };
+const REMOVED_LIST = { count: 10_000, ageMs: 60_000 };
+/** Bounds the search for the rank of a job among all jobs of its state. */
+const MAX_RANK_STEPS = 1_000;
 /** The list `completed` has at most this size of payloads, so that a drained backlog gives its disk space back. */
 const MAX_COMPLETED_PAYLOAD_BYTES = 32 * 1024 * 1024;
 /** The number of jobs that one command deletes, so that it does not block the node. A timer continues the work. */
@@ -76,7 +91,7 @@ const LIST_EXTRA_BYTES = 1_100;
 
 export class JobHistory {
   /**
-   * The number of failed jobs by queue that the running command has deleted before their 14 days were over. This is not
+   * The number of failed jobs by queue that the running command has deleted before their age was reached. This is not
    * an index: `settle.ts` reports it.
    */
   readonly evictions = new Map<string, number>();
@@ -153,6 +168,17 @@ export class JobHistory {
     }
   }
 
+  /** Applies the limit of a job that has just finished, or else that of its worker, to the unlimited list. */
+  applyLimit(queue: string, job: FinishedJob, ofWorker: KeepJobs | undefined, context: Context): void {
+    const keep = job.options.retention === undefined ? (keepOf(job, job.state) ?? ofWorker) : undefined;
+    const row = keep && keep.count !== 0 && this.#rows.get(queue, UNLIMITED_LISTS[job.state]);
+    if (!row) return;
+    const count = Math.min(keep.count ?? NO_LIMIT, row.limit?.count ?? NO_LIMIT);
+    const after = Math.max(job.finishedAt - (keep.ageMs ?? NO_LIMIT), row.limit?.after ?? -NO_LIMIT);
+    this.#rows.put(queue, { ...row, limit: { count, after } });
+    this.#trim(queue, row.id, context);
+  }
+
   /** Replaces a job, without changing its position. */
   replace(queue: string, job: FinishedJob): void {
     this.#tableOf(job).put(queue, job);
@@ -191,8 +217,9 @@ export class JobHistory {
 
   /** Removes the expired jobs of a list. Called when the list's timer has fired. */
   expire(queue: string, list: string, context: Context): void {
-    if (this.#rows.get(queue, list) === undefined) return;
-    this.#rows.put(queue, { id: list, dueMs: NO_LIMIT });
+    const row = this.#rows.get(queue, list);
+    if (row === undefined) return;
+    this.#rows.put(queue, { ...row, dueMs: NO_LIMIT });
     this.#trim(queue, list, context);
   }
 
@@ -263,30 +290,35 @@ export class JobHistory {
   /** Removes the jobs that exceed the count or the age of a list, and sets the timer for the next expiry. */
   #trim(queue: string, id: string, context: Context): void {
     const list = this.#queues.get(queue)?.lists.get(id) as List;
-    const { jobs, keep } = list;
-    const { count = NO_LIMIT, ageMs = NO_LIMIT } = keep;
-    const maxPayloadBytes = id === "completed" ? MAX_COMPLETED_PAYLOAD_BYTES : NO_LIMIT;
-    const nowMs = context.elapsedMs;
-    for (let oldest = jobs.last; oldest !== undefined; oldest = jobs.last) {
-      const leftMs = jobs.size > count || list.payloadBytes > maxPayloadBytes ? 0 : ageMs - (nowMs - oldest.sinceMs);
+    const row = this.#rows.get(queue, id) as ListRow;
+    for (let oldest = list.jobs.last; oldest !== undefined; oldest = list.jobs.last) {
+      const leftMs = row.limit && this.#exceeds(list, oldest, row.limit) ? 0 : timeLeftOf(list, oldest, context);
       if (leftMs <= 0 && this.#mayDelete) {
         this.#removeOldest(list, context);
         continue;
       }
+      if (leftMs > 0 && row.limit !== undefined) this.#rows.put(queue, { ...row, limit: undefined });
       const delayMs = leftMs <= 0 ? 0 : Math.max(leftMs, EXPIRY_INTERVAL_MS);
-      if (nowMs + delayMs >= (this.#rows.get(queue, id) as ListRow).dueMs) return;
-      this.#rows.put(queue, { id, dueMs: nowMs + delayMs });
+      if (context.elapsedMs + delayMs >= row.dueMs) return;
+      this.#rows.put(queue, { ...row, dueMs: context.elapsedMs + delayMs });
       this.#batch.countOutput(queue, id);
       context.setTimer(timerOf(queue, id), delayMs, "historyExpired", { queue, list: id });
       return;
     }
   }
 
+  /** Returns true if a limit removes the oldest job of an unlimited list. If its rank is unknown, the job stays. */
+  #exceeds({ queue, jobs }: List, oldest: FinishedJob, { count, after }: Limit): boolean {
+    if (oldest.finishedAt <= after || jobs.size > count) return true;
+    const all = this.listOf(queue, oldest.state) as JobList<FinishedJob>;
+    return all.size > count && all.size - all.countAfter(oldest, MAX_RANK_STEPS) > count;
+  }
+
   /** Removes a job, but keeps its result if it is recent. */
   #removeOldest({ queue, id, jobs }: List, context: Context): void {
     this.#stepsLeft--;
     const job = jobs.last as FinishedJob;
-    if (id === "failed" && context.elapsedMs - job.sinceMs < OPTIONAL_LISTS.failed.ageMs) {
+    if (id === "failed" && context.elapsedMs - job.sinceMs < (limitsOf(jobs).ageMs ?? 0)) {
       this.evictions.set(queue, (this.evictions.get(queue) ?? 0) + 1);
     }
     this.delete(queue, job, context);
@@ -367,20 +399,35 @@ const newQueueHistory = (): QueueHistory => ({
 });
 
 function newList(queue: string, job: FinishedJob): List {
-  const keep = job.data === undefined ? OPTIONAL_LISTS.removed : (keepOf(job, job.state) ?? OPTIONAL_LISTS[job.state]);
   const bytes = LIST_BYTES + LIST_EXTRA_BYTES + 4 * sizeOfText(queue);
-  return { queue, id: listIdOf(job), keep, jobs: new JobList(ORDERS.newestFirst), bytes, payloadBytes: 0 };
+  return { queue, id: listIdOf(job), jobs: new JobList(ORDERS.newestFirst), bytes, payloadBytes: 0 };
 }
 
 function listIdOf(job: FinishedJob): string {
   if (job.data === undefined) return "removed";
   const keep = keepOf(job, job.state);
-  return keep === undefined ? job.state : `${job.state} ${keep.count} ${keep.ageMs}`;
+  if (keep !== undefined) return `${job.state} ${keep.count} ${keep.ageMs}`;
+  return job.options.retention === undefined ? UNLIMITED_LISTS[job.state] : job.state;
+}
+
+/** Returns the limits of a list, which are those of its newest job. */
+function limitsOf(jobs: List["jobs"]): KeepJobs {
+  const job = jobs.first as FinishedJob;
+  if (job.data === undefined) return REMOVED_LIST;
+  const [count = NO_LIMIT, completedAgeMs = NO_LIMIT, failedAgeMs = NO_LIMIT] = job.options.retention ?? [];
+  return keepOf(job, job.state) ?? { count, ageMs: job.state === "completed" ? completedAgeMs : failedAgeMs };
+}
+
+/** Returns the time for which the limits of a list still keep its oldest job. */
+function timeLeftOf({ id, jobs, payloadBytes }: List, oldest: FinishedJob, { elapsedMs }: Context): number {
+  const { count = NO_LIMIT, ageMs = NO_LIMIT } = limitsOf(jobs);
+  const isFull = jobs.size > count || (id === "completed" && payloadBytes > MAX_COMPLETED_PAYLOAD_BYTES);
+  return isFull ? 0 : ageMs - (elapsedMs - oldest.sinceMs);
 }
 
 /** Counts the options in full, so that removing any job of an optional list frees its whole size. */
 const sizeOfOptional = (job: FinishedJob): number => sizeOfFinished(job) + sizeOfOptions(job.options);
-const isOptional = (job: FinishedJob): boolean => job.data === undefined || keepOf(job, job.state) === undefined;
+const isOptional = (job: FinishedJob): boolean => job.data === undefined || !isKeptAsData(job, job.state);
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
-  elapsedMs - sinceMs < OPTIONAL_LISTS.removed.ageMs;
+  elapsedMs - sinceMs < REMOVED_LIST.ageMs;
 const timerOf = (queue: string, list: string): string => `history ${joinNames(queue, list)}`;

@@ -99,6 +99,13 @@ export class JobList<Job extends SortKey> {
     return this.#tree.nextLowerKey(place) as Job | undefined;
   }
 
+  /** Returns the number of jobs that sort after a job of the list, or Infinity if that exceeds `max`. */
+  countAfter(job: Job, max: number): number {
+    const stop = (_job: SortKey, _: undefined, i: number) =>
+      i > max ? { break: Number.POSITIVE_INFINITY } : undefined;
+    return this.#tree.forRange(job, this.last ?? job, true, stop) - 1;
+  }
+
   /** Returns the oldest or the newest job of an identity. Only for lists in the order `identity`. */
   ofIdentity(identity: Identity, which: "oldest" | "newest"): Job | undefined {
     const { deduplicationId, options } = identity;

@@ -104,7 +104,7 @@ export const newPosition = (isFirst: boolean | undefined, context: Context): num
 export function finish(
   queue: QueueState,
   job: OpenJob,
-  outcome: JobResult & Pick<Ack, "result" | "at">,
+  outcome: JobResult & Pick<Ack, "result" | "at" | "workerKeep">,
   context: Context,
 ): void {
   const { state, name } = queue;
@@ -123,6 +123,7 @@ export function finish(
     position: context.fencingToken(), finishedAt: at, sinceMs: context.elapsedMs,
   };
   transition(queue, outcome.state, finished, context, outcome);
+  state.history.applyLimit(name, finished, outcome.workerKeep, context);
   if (parent === undefined) return;
   const ofChild = isCompleted ? { result, resultError } : { reason };
   reportToParent(queue, job, { state: outcome.state, ...ofChild }, context);

@@ -45,19 +45,23 @@ function sortSome<T>(all: T[], isSorted: (item: T) => boolean, compare: (a: T, b
 
 /** Conclave does these things differently on purpose. The reference lists them. */
 const DELIBERATE: readonly Difference[] = [
-  // The count of `removeOnComplete` and `removeOnFail` applies only to the jobs with an equal option.
+  // The count of `removeOnComplete` and `removeOnFail` does not remove a job with an option of its own, until
+  // that many newer jobs have the same option.
   {
     avoids(situation) {
       const { name, job, via, settings } = situation;
       if (job === undefined || (name !== "moveToCompleted" && name !== "moveToFailed")) return false;
       const [option, state] =
         name === "moveToFailed" ? (["removeOnFail", "failed"] as const) : (["removeOnComplete", "completed"] as const);
-      // Later calls could not tell which option such a job has got.
-      if (via === "queue" && job.opts[option] === undefined) return settings[option] !== undefined;
-      const retentionOf = ({ opts }: JobView) => opts[option] ?? settings[option];
-      const own = retentionOf(job);
+      const own = job.opts[option] ?? (via === "queue" ? undefined : settings[option]);
       const hasCount = typeof own === "object" ? own.count !== 0 : typeof own === "number" && own > 0;
-      return hasCount && jobsIn(situation, state).some((other) => !isDeepStrictEqual(retentionOf(other), own));
+      // The newest job comes first. Redis would remove jobs with an option, or count jobs without one against them.
+      const options = [
+        job,
+        ...jobsIn(situation, state).toSorted((a, b) => (b.finishedOn ?? 0) - (a.finishedOn ?? 0)),
+      ].map(({ opts }) => opts[option]);
+      const asked = options.slice(0, options.findLastIndex((one) => one !== undefined) + 1);
+      return hasCount && asked.some((one) => !isDeepStrictEqual(one, asked[0]));
     },
   },
   // `retryJobs` and `promoteJobs` keep the priorities of jobs. Redis ignores them.

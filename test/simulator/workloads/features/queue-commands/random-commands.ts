@@ -6,6 +6,7 @@
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
 import type { Progress } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
+import { DEFAULT_RETENTION } from "../../../../../src/features/queue/options.ts";
 import { DEPENDENCY_RULES, JOB_STATES, type OfTakenJob, takerOf } from "../../../../../src/features/queue/records.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { Prng } from "../../../engine/prng.ts";
@@ -239,7 +240,8 @@ class Arguments {
   }
 
   #report() {
-    return { ...this.#attempt(), ...this.#some({ keep: this.#prng.pick(RETENTIONS), isFirst: true }, 0.1) };
+    const [keep, workerKeep] = [this.#prng.pick(RETENTIONS), this.#prng.pick(RETENTIONS)];
+    return { ...this.#attempt(), ...this.#some({ keep, workerKeep, isFirst: true }, 0.1) };
   }
 
   /** The options that both `push` and `add` have. */
@@ -250,7 +252,7 @@ class Arguments {
 
   #options(mayBeOrdered = true) {
     const order = this.#some({ group: this.#prng.pick(GROUPS), ordered: mayBeOrdered, mayOverlap: true });
-    return { ...this.#commonOptions(), ...order };
+    return { ...this.#commonOptions(), ...order, retention: DEFAULT_RETENTION };
   }
 
   #sentJob(mayBeOrdered = true) {
