@@ -22,9 +22,18 @@ const jobOptions = { name: "n", priority: 1, attempts: 2, backoff, removeOnFail:
 const deduplication = { id: "d", ttlMs: 1, extend: true, replace: true };
 const taken = { ...job, taker: "t", token: 1 };
 const child = { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, parent: 0, isOptional: true };
-const entry = { data: bytes, delayMs: 0, createdAt: 1 };
+const entry = { data: bytes, delayMs: 0 };
 const parent = { ...job, onFailure: "wait" };
-const ENTRY_OPTIONS = { id: "e", queue: "q", metadata: "m", at: 1, isFirst: true, awaitsChildren: true, parent };
+const ENTRY_OPTIONS = {
+  id: "e",
+  queue: "q",
+  metadata: "m",
+  createdAt: 1,
+  at: 1,
+  isFirst: true,
+  awaitsChildren: true,
+  parent,
+};
 const rateLimit = { max: 1, durationMs: 1 };
 const selection = { queue: "q", state: "failed", cursor: null, limit: 1 };
 const SELECTION_OPTIONS = { isPrioritized: true, isReversed: true, until: 1, dueUntil: 1 };
@@ -81,8 +90,16 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     release: owner,
   },
   queues: {
-    push: { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, ...jobOptions, deduplication },
-    pushBulk: { queue: "q", jobs: [{ id: "b", data: bytes, delayMs: 0 }], maxItems: 10, maxBytes: 100 },
+    push: {
+      queue: "q",
+      maxItems: 10,
+      maxBytes: 100,
+      isFromBullmq: true,
+      jobs: [
+        { data: bytes, delayMs: 0, ...jobOptions, deduplication },
+        { ...entry, ...ENTRY_OPTIONS },
+      ],
+    },
     pushFromOutbox: {
       queue: "q",
       round: 0,
@@ -151,7 +168,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     changePriority: { ...job, priority: 1, isFirst: true },
     releaseDeduplication: { ...job, job: "j" },
     deduplication: job,
-    add: { queue: "q", jobs: [{ ...entry, ...ENTRY_OPTIONS }] },
     available: { queue: "q" },
     throttle: { queue: "q", durationMs: 1 },
     changeLimits: { queue: "q", limits: {} },
@@ -179,8 +195,8 @@ const OPTIONAL = [
   ...["defaultAttempts", "labels", "needsRecords", "processedBy", "throttle", "at"].map((name) => `take.${name}`),
   "release.slots.0.kept",
   "keepCall.call.root",
-  ...OPTIONAL_OF_PUSH.map((name) => `push.${name}`),
-  ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.deduplication${name}`),
+  ...OPTIONAL_OF_PUSH.map((name) => `push.jobs.0.${name}`),
+  ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.jobs.0.deduplication${name}`),
   ...["ack.result", "ack.resultError", "nack.reason", "nack.isUnrecoverable", "job.serial", "job.isBrief"],
   ...["updateData.token", "sweep.group", "sweep.limit", "sweep.isSelective", "resume.group"],
   ...["pause.group", "pause.durationMs", "schedule.startAt", "schedule.endAt", "schedule.limit"],
@@ -191,9 +207,9 @@ const OPTIONAL = [
   ...["jobs.name", "jobs.isBrief"],
   "save.receipts",
   ...["waitForChildren.descendants", "waitForChildren.child", "log.keep", "log.token"],
-  ...["changePriority.isFirst", "releaseDeduplication.job"],
+  ...["push.isFromBullmq", "changePriority.isFirst", "releaseDeduplication.job"],
   ...["retry.resume", "retry.resume.isFirst", "children.serial", "children.limit"],
-  ...Object.keys(ENTRY_OPTIONS).map((name) => `add.jobs.0.${name}`),
+  ...Object.keys(ENTRY_OPTIONS).map((name) => `push.jobs.1.${name}`),
   ...Object.keys(SELECTION_OPTIONS).map((name) => `ids.${name}`),
 ];
 /** The positions at which -1 is valid. */

@@ -55,7 +55,7 @@ const jobOf = (id: string) => ({
 });
 const push = (i: number, options: Partial<NewJob> = {}, queue = "mail"): Uint8Array => {
   const job = { ...jobOf(`${i}`), ...options };
-  return call(queues, "push", { queue, ...job, ...BOUNDS });
+  return call(queues, "push", { queue, jobs: [job], ...BOUNDS });
 };
 const childOf = (id: string) => ({ ...jobOf(id), ...BOUNDS, queue: "mail", parent: -1, isOptional: false });
 const log = (i: number, line: string): Uint8Array => call(queues, "log", { queue: "mail", id: jobOf(`${i}`).id, line });
@@ -63,7 +63,8 @@ const log = (i: number, line: string): Uint8Array => call(queues, "log", { queue
 const withJob = (count: number, change: (job: number, i: number) => Uint8Array) => (i: number) =>
   (i - 1) % count === 0 ? push(i) : change(i - ((i - 1) % count), i);
 const entryOf = (i: number) => ({ data: `${i}`.padEnd(20), delayMs: 0, createdAt: 0 });
-const add = (job: object, queue = "mail"): Uint8Array => call(queues, "add", { queue, jobs: [job] });
+const add = (job: object, queue = "mail"): Uint8Array =>
+  call(queues, "push", { queue, jobs: [job], ...BOUNDS, isFromBullmq: true });
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
 const savedActor = (i: number) => ({
   version: 1,

@@ -2,14 +2,15 @@
 
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
 import type { CallOptions } from "../../client/options.ts";
-import { MAX_ADDED_JOBS, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
+import { LARGEST_QUEUE, MAX_ADDED_JOBS, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
+import { JobBatch, toBatches } from "../../features/queue/caller/batches.ts";
 import { JOBS, STARTS, STARTS_AND_JOBS, type Subject } from "../../features/queue/caller/call-order.ts";
 import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
-import { isJobId, MAX_BULK_SIZE } from "../../features/queue/machine/arguments.ts";
+import { isJobId } from "../../features/queue/machine/arguments.ts";
+import type { Pushed } from "../../features/queue/machine/deduplication.ts";
 import type { Progress, SweepRequest } from "../../features/queue/machine/operation-records.ts";
-import type { Added, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
-import { byteLengthOf } from "../../features/queue/records.ts";
+import type { Entry } from "../../features/queue/machine/producers.ts";
 import { LOG_IS_FULL } from "../../features/queue/worker/log.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
@@ -23,49 +24,32 @@ import { checkReportedVersion } from "./version.ts";
 
 type FlowEntries = Parameters<IQueueBackend["addFlow"]>[0];
 
-/** The size of the jobs in one command, and an estimate for a job without its data and metadata. */
-const MAX_BULK_BYTES = 500_000;
-const ENTRY_BYTES = 300;
 /** The errors with which one job can make the cluster reject the others of its command. */
 const REJECTIONS = ["INVALID_ARGUMENT", "TOO_LARGE", "QUOTA_EXCEEDED"] as const;
 /** BullMQ's default for `streams.events.maxLen`. */
 const DEFAULT_MAX_EVENTS = 10_000;
 const EVENTS_ARE_BOUNDED = "The cluster itself keeps only the most recent events of all queues.";
 
-const kindOfProblem = ({ problem }: Exclude<Added, string>) => (problem === "no-parent" ? "noParent" : "otherParent");
+const PROBLEMS = { "no-parent": "noParent", "other-parent": "otherParent" } as const;
 
-function toId(added: Added, { parentKey = "" }: JobJson): string {
-  if (typeof added !== "string") throw bullError(kindOfProblem(added), parentKey, "addJob");
-  return added;
+function toId({ id, problem }: Pushed, { parentKey = "" }: JobJson): string {
+  if (problem !== undefined) throw bullError(PROBLEMS[problem], parentKey, "addJob");
+  return id;
 }
 
-/** The jobs of one command. */
-interface Jobs {
-  readonly jobs: LinkedEntry[];
-  bytes: number;
-}
+const push = (machine: Machine, queue: string, jobs: readonly Entry[]): Promise<Pushed[]> =>
+  machine.push({ queue, jobs, ...LARGEST_QUEUE, isFromBullmq: true });
 
-type Batch = Jobs & { readonly added: Promise<readonly Added[]>; readonly subjects: readonly Subject[] };
+/** The calls of `add` that share one command. */
+interface SharedPush {
+  readonly batch: JobBatch<Entry>;
+  readonly added: Promise<readonly Pushed[]>;
+  readonly subjects: readonly Subject[];
+}
 
 /** New jobs depend on the existing jobs if they can be duplicates, or have parents. */
-const subjectsOf = (jobs: readonly LinkedEntry[]): readonly Subject[] =>
+const subjectsOf = (jobs: readonly Entry[]): readonly Subject[] =>
   jobs.some(({ id, deduplication, parent }) => id ?? deduplication ?? parent) ? STARTS_AND_JOBS : STARTS;
-
-const sizeOf = ({ data, metadata = "" }: LinkedEntry): number => ENTRY_BYTES + byteLengthOf(data) + metadata.length;
-const hasRoom = ({ jobs, bytes }: Jobs, size: number): boolean =>
-  jobs.length < MAX_BULK_SIZE && bytes + size <= MAX_BULK_BYTES;
-
-function toBatches(entries: readonly LinkedEntry[]): LinkedEntry[][] {
-  const batches: Jobs[] = [];
-  for (const entry of entries) {
-    const [last, size] = [batches.at(-1), sizeOf(entry)];
-    if (last !== undefined && hasRoom(last, size)) {
-      last.jobs.push(entry);
-      last.bytes += size;
-    } else batches.push({ jobs: [entry], bytes: size });
-  }
-  return batches.map(({ jobs }) => jobs);
-}
 
 /** Selects the jobs of one of BullMQ's types up to a time. A sweep never changes an active job. */
 function toSwept(type: string, timeMs: number): Pick<SweepRequest, "states" | "isPrioritized" | "until"> {
@@ -75,39 +59,38 @@ function toSwept(type: string, timeMs: number): Pick<SweepRequest, "states" | "i
 }
 
 export abstract class Producer extends Getters {
-  /** The calls of `add` in this tick, which share one command. */
-  #batch: Batch | undefined;
+  /** Set until the end of the tick. */
+  #shared: SharedPush | undefined;
 
   async addJob(job: JobJson, id: string): Promise<string> {
     const entry = toLinkedEntry(job, id);
-    const size = sizeOf(entry);
-    const open =
-      this.#batch && this.link.isLast(this.#batch.added) && hasRoom(this.#batch, size) ? this.#batch : undefined;
-    const subjects = subjectsOf([entry]);
-    const batch = open && subjects.every((one) => open.subjects.includes(one)) ? open : this.#openBatch(subjects);
-    const index = batch.jobs.push(entry) - 1;
-    batch.bytes += size;
+    const { batch, added } = this.#addToBatch(entry);
+    const index = batch.jobs.length - 1;
     try {
-      return toId((await batch.added)[index] as Added, job);
+      return toId((await added)[index] as Pushed, job);
     } catch (error) {
       // The cluster rejects a command as a whole, so each call tries again by itself, to get its own result or error.
       if (batch.jobs.length === 1 || !REJECTIONS.some((code) => hasCode(error, code))) throw error;
-      const [added] = await this.link.sendOneInTurn((machine) => machine.add({ queue: this.queue, jobs: [entry] }));
-      return toId(added as Added, job);
+      const [alone] = await this.link.sendOneInTurn((machine) => push(machine, this.queue, [entry]));
+      return toId(alone as Pushed, job);
     }
   }
 
-  #openBatch(subjects: readonly Subject[]): Batch {
-    const jobs: LinkedEntry[] = [];
+  #addToBatch(entry: Entry): SharedPush {
+    const [open, subjects] = [this.#shared, subjectsOf([entry])];
+    const canJoin = open && this.link.isLast(open.added) && subjects.every((one) => open.subjects.includes(one));
+    if (canJoin && open.batch.add(entry)) return open;
+    const batch = new JobBatch();
+    batch.add(entry);
     const added = this.link.sendInTurn(async (machine, release) => {
       await undefined; // Lets the other calls of this tick join the batch.
-      if (this.#batch?.jobs === jobs) this.#batch = undefined;
-      const adding = machine.add({ queue: this.queue, jobs });
+      if (this.#shared?.batch === batch) this.#shared = undefined;
+      const adding = push(machine, this.queue, batch.jobs);
       release();
       return adding;
     }, subjects);
-    this.#batch = { jobs, bytes: 0, added, subjects };
-    return this.#batch;
+    this.#shared = { batch, added, subjects };
+    return this.#shared;
   }
 
   /** As with Redis, a missing parent does not keep the other jobs out. Any other error ends the call at its batch. */
@@ -115,19 +98,19 @@ export abstract class Producer extends Getters {
     jobs: { job: JobJson; jobId: string }[],
     onAdded?: (index: number, id: string) => void,
   ): Promise<string[]> {
-    const batches = toBatches(jobs.map(({ job, jobId }) => toLinkedEntry(job, jobId)));
-    const all: Added[] = [];
+    const batches = [...toBatches(jobs.map(({ job, jobId }) => toLinkedEntry(job, jobId)))];
+    const all: Pushed[] = [];
     await this.link.sendInTurn(async (machine, release) => {
       for (const batch of batches) {
-        const adding = machine.add({ queue: this.queue, jobs: batch });
+        const adding = push(machine, this.queue, batch);
         if (batch === batches.at(-1)) release();
         for (const added of await adding) {
-          if (typeof added === "string") onAdded?.(all.length, added);
+          if (added.problem === undefined) onAdded?.(all.length, added.id);
           all.push(added);
         }
       }
     }, subjectsOf(batches.flat()));
-    return jobs.map(({ job }, i) => toId(all[i] as Added, job));
+    return jobs.map(({ job }, i) => toId(all[i] as Pushed, job));
   }
 
   async addFlow(entries: FlowEntries): Promise<[Error | null, string | number][]> {
@@ -146,9 +129,9 @@ export abstract class Producer extends Getters {
     if (root === undefined) return [];
     const { callOrder } = this.link.queues;
     const all = await this.link.send((machine) =>
-      callOrder.start(root.queue, {}, () => machine.add({ queue: root.queue, jobs })),
+      callOrder.start(root.queue, {}, () => push(machine, root.queue, jobs)),
     );
-    return all.map((added) => [null, typeof added === "string" ? added : CODES[kindOfProblem(added)]]);
+    return all.map(({ id, problem }) => [null, problem === undefined ? id : CODES[PROBLEMS[problem]]]);
   }
 
   /**

@@ -9,7 +9,7 @@ import { toStack } from "../../features/queue/caller/reader.ts";
 import { decodeJson, encodeJsonData, readData } from "../../features/queue/data.ts";
 import { MAX_REASON_LENGTH } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
-import type { Entry, LinkedEntry } from "../../features/queue/machine/primitives/add.ts";
+import type { Entry } from "../../features/queue/machine/producers.ts";
 import {
   type Backoff,
   DEFAULT_ATTEMPTS,
@@ -112,7 +112,7 @@ function toBackoff(backoff: JobsOptions["backoff"]): Backoff | undefined {
   return { type: type as Backoff["type"], delayMs: toBounded(delay), ...(jitter && { jitter }) };
 }
 
-export function toLinkedEntry(job: JobJson, id: string | undefined, awaitsChildren?: boolean): LinkedEntry {
+export function toLinkedEntry(job: JobJson, id: string | undefined, awaitsChildren?: boolean): Entry {
   const { parent } = job;
   const { deduplication } = job.opts as JobsOptions;
   const entry = toEntry(job, id);

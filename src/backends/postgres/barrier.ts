@@ -7,7 +7,8 @@
  */
 
 import { queues } from "../../features/queue/machine/machine.ts";
-import type { Descendant, NewJob } from "../../features/queue/machine/producers.ts";
+import type { Descendant } from "../../features/queue/machine/new-jobs.ts";
+import type { Entry } from "../../features/queue/machine/producers.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { busy, shorten } from "../../platform/errors.ts";
 import { linkAbort } from "../../platform/runtime/async/abort.ts";
@@ -26,7 +27,6 @@ const UNAFFECTED = namesOf(
   ...(["take", "extend", "leave", "progress", "ack", "ackBulk", "nack", "moveToDelayed", "children"] as const),
   ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueOperation"] as const),
 );
-const PUSHES = namesOf("push", "pushBulk", "add");
 const LOOKUPS = namesOf(
   ...(["job", "cancel", "remove", "changeDelay", "changePriority", "updateData", "updateProgress"] as const),
   ...(["log", "logs", "record"] as const),
@@ -117,7 +117,7 @@ function readCall(bytes: Uint8Array): Call | null {
     }
     // A serial or a token names a job that is already in its queue.
     if (args.serial !== undefined || args.token !== undefined) return null;
-    const jobs: readonly (NewJob & { readonly queue?: string })[] = PUSHES.has(name) ? (args.jobs ?? [args]) : [];
+    const jobs: readonly Entry[] = name === "push" ? args.jobs : [];
     const ofChildren = jobs.flatMap((job) => [job, ...(job.descendants ?? [])].map((one) => one.queue ?? queue));
     const targets = jobs.length === 0 ? [] : [...new Set([queue, ...ofChildren])].filter((name) => isName(name));
     return { type: call.type, queue, targets, id: LOOKUPS.has(name) && isName(args.id) ? args.id : null };

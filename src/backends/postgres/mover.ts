@@ -7,7 +7,7 @@ import { MAX_BYTES, MAX_ITEMS, MAX_TEXT_LENGTH } from "../../features/queue/boun
 import { checkForOutbox, toNewJob } from "../../features/queue/caller/push.ts";
 import { decodeData } from "../../features/queue/data.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
-import type { Descendant } from "../../features/queue/machine/producers.ts";
+import type { Descendant } from "../../features/queue/machine/new-jobs.ts";
 import type { OutboxJob } from "../../features/queue/machine/receipts.ts";
 import { ROW_OPTIONS, type RowOptions } from "../../features/queue/options.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";

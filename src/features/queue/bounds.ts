@@ -8,6 +8,7 @@ import { MIN_PAYLOAD_BYTES } from "../../platform/codec/payload.ts";
  */
 export const MAX_ITEMS = 10_000_000;
 export const MAX_BYTES = Number.MAX_SAFE_INTEGER;
+export const LARGEST_QUEUE = { maxItems: MAX_ITEMS, maxBytes: MAX_BYTES };
 /** The largest size of a job's data, and of its result. */
 export const MAX_DATA_BYTES = 1024 * 1024;
 export const MAX_PROGRESS_BYTES = 64 * 1024;
@@ -21,7 +22,7 @@ export const STACK_SEPARATOR = "\n\f\n";
 export const BRIEF_REASON_LENGTH = 80;
 /** JSON up to this length is stored as a string, and longer JSON as bytes, which become a payload. See `JobData`. */
 export const MAX_TEXT_LENGTH = MIN_PAYLOAD_BYTES - 1;
-/** The maximum number of jobs in a flow, and in all flows of one command together. */
+/** The maximum number of jobs in a flow that one call of `client.queue` adds. */
 export const MAX_FLOW_SIZE = 1_000;
 /** The maximum number of jobs that one command adds. BullMQ needs that many, because it adds a flow at once. */
 export const MAX_ADDED_JOBS = 10_000;

@@ -126,6 +126,9 @@ export type SimilarJob = readonly [id: string, data: JobData, delayMs: number];
 export const byteLengthOf = (data: Stored<JobData>): number =>
   typeof data === "string" ? textBytes(data) : data.byteLength;
 
+export const sumOfBytes = (...values: readonly (Stored<JobData> | undefined)[]): number =>
+  values.reduce((sum, value) => sum + byteLengthOf(value ?? ""), 0);
+
 /** The options of a request for a job. */
 export interface TakeOptions {
   /** Another client gets the job if it is neither acknowledged nor extended within this time. */

@@ -249,7 +249,7 @@ test("calls of add share a command, and an invalid job fails alone", async () =>
   await using system = await start();
   const { queue, calls } = system;
   const added = await Promise.all(["a", "b", "c"].map((name) => queue.add(name, {})));
-  assert.equal([added.map(({ id }) => id), calls], [["1", "2", "3"], ["add"]]);
+  assert.equal([added.map(({ id }) => id), calls], [["1", "2", "3"], ["push"]]);
   const outcomes = await Promise.all(["d", "x".repeat(600), "e"].map((name) => codeOf(queue.add(name, {}))));
   assert.equal(outcomes, ["succeeds", "INVALID_ARGUMENT", "succeeds"]);
   assert.equal((await queue.getWaiting()).map(({ name }) => name).join(""), "abcde");

@@ -135,7 +135,7 @@ test("a failed job stores its stack and cause, and its last attempt warns unless
 test("a job with invalid data fails alone, with a warning", (host) =>
   withQueue(host, async ({ queue, warnings, connectAs }) => {
     const client = await connectAs("worker");
-    await client.machine(queues).push({ queue: "q", id: "invalid", data: "{", delayMs: 0, ...LIMITS });
+    await client.machine(queues).push({ queue: "q", jobs: [{ id: "invalid", data: "{", delayMs: 0 }], ...LIMITS });
     await pushAll(queue, "valid");
     client.queue("q").work(({ attempt }) => attempt, { concurrency: 2 });
     assert.is(await queue.result("valid"), 1);

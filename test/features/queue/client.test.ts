@@ -77,7 +77,7 @@ test.virtual.slow("a job can be extended several times, also after a change of l
 test("a job whose data can't be read fails, and stops no worker", () =>
   withClients(async ([a, b]) => {
     const queue = a.queue<string>("work", { maxAttempts: 1 });
-    const request = { queue: "work", id: "broken", data: Uint8Array.of(255, 0), delayMs: 0, priority: 0 };
+    const request = { queue: "work", jobs: [{ id: "broken", data: Uint8Array.of(255, 0), delayMs: 0, priority: 0 }] };
     assert.ok(await a.machine(queues).push({ ...request, maxItems: 10, maxBytes: 1_000 }));
     await queue.push("good", { id: "good" });
     const job = await b.queue<string>("work", { maxAttempts: 1 }).take();

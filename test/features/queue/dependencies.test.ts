@@ -1,7 +1,7 @@
-/** Dependencies, which `add` links to their parents, where they meet the other commands of the queue. */
+/** Dependencies, which `push` links to their parents, where they meet the other commands of the queue. */
 
 import * as assert from "uvu/assert";
-import type { LinkedEntry } from "../../../src/features/queue/machine/primitives/add.ts";
+import type { Entry } from "../../../src/features/queue/machine/producers.ts";
 import type { DependencyRule } from "../../../src/features/queue/records.ts";
 import { suite } from "../../support/suite.ts";
 import { LIMITS, TestQueues } from "./test-queues.ts";
@@ -16,8 +16,13 @@ const childOf = (parent: string, id: string, onFailure: DependencyRule = "wait")
   id,
   parent: { ...of(parent), onFailure },
 });
-const add = (machine: TestQueues, ...jobs: Partial<LinkedEntry>[]) =>
-  machine.command("add", { queue: "q", jobs: jobs.map((job) => ({ ...ENTRY, ...job })) });
+const add = (machine: TestQueues, ...jobs: Partial<Entry>[]) =>
+  machine.command("push", {
+    queue: "q",
+    ...LIMITS,
+    isFromBullmq: true,
+    jobs: jobs.map((job) => ({ ...ENTRY, ...job })),
+  });
 const addSeries = (machine: TestQueues, id: string) =>
   machine.command("addToSeries", { ...of("series"), previous: null, template: "", timeMs: 0, job: { ...ENTRY, id } });
 

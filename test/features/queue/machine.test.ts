@@ -253,9 +253,9 @@ test("the timers of queues and jobs with similar names are independent", () => {
 test("a queue rejects jobs above its limits, which do not include failed jobs, and invalid arguments", () => {
   const machine = new TestQueues();
   const push =
-    (id: string, data: Uint8Array, more: Partial<typeof LIMITS & { delayMs: number }> = {}) =>
+    (id: string, data: Uint8Array, { delayMs = 0, ...more }: Partial<typeof LIMITS & { delayMs: number }> = {}) =>
     () =>
-      machine.command("push", { queue: "q", id, data, delayMs: 0, ...LIMITS, ...more });
+      machine.command("push", { queue: "q", jobs: [{ id, data, delayMs }], ...LIMITS, ...more });
   const small = new Uint8Array(10);
   for (const id of ["a", "b"]) push(id, small)();
   for (const _attempt of [1, 2]) machine.nack(machine.takeReady("1"));

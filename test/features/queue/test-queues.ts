@@ -1,5 +1,6 @@
 /** The machine of queues without a cluster. */
 
+import type { Pushed } from "../../../src/features/queue/machine/deduplication.ts";
 import type { Cursor } from "../../../src/features/queue/machine/job-list.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Progress, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
@@ -87,9 +88,13 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     return !this.pushWith(id, { delayMs }, queue).isDuplicate;
   }
 
-  pushWith(id: string, options: Partial<NewJob>, queue = "q") {
+  pushWith(
+    id: string,
+    { maxItems = LIMITS.maxItems, ...options }: Partial<NewJob & { maxItems: number }>,
+    queue = "q",
+  ) {
     const job = { id, data: new Uint8Array([1, 2, 3]), delayMs: 0, ...DEFAULTS, ...options };
-    return this.command("push", { queue, ...LIMITS, ...job });
+    return this.command("push", { queue, ...LIMITS, maxItems, jobs: [job] })[0] as Pushed;
   }
 
   pushWithPriority(id: string, priority: number, delayMs = 0): void {

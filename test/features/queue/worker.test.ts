@@ -158,7 +158,9 @@ test("a worker ends quietly with its client, and reports why it can't take jobs"
 test("a worker returns a job with too many numeric keys undecoded, and runs the next one", () =>
   withClients(async ([a, b]) => {
     const data = encodeValue([JSON.stringify(["\0Set", ...Array.from({ length: 20_000 }, (_, i) => i)])]);
-    await a.machine(queues).push({ queue: "work", id: "costly", data, delayMs: 0, maxItems: 10, maxBytes: 1e6 });
+    await a
+      .machine(queues)
+      .push({ queue: "work", jobs: [{ id: "costly", data, delayMs: 0 }], maxItems: 10, maxBytes: 1e6 });
     await pushAll(a.queue<string>("work"), "next");
     const calls = new Calls();
     const worker = b.queue<string>("work").work(calls.run);

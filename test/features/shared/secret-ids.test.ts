@@ -43,7 +43,7 @@ test("queries and changes of barriers do not reveal the ids of the clients", () 
 test("queries and changes of queues do not reveal the ids of takers, and only the taker can acknowledge a job", () => {
   const machine = new TestMachine(queues);
   const options = { first: 0, count: 1, visibilityTimeoutMs: TTL_MS, maxAttempts: 1 };
-  const push = { queue: "q", id: "job", data: new Uint8Array(1), delayMs: 0, maxItems: 10, maxBytes: 100 };
+  const push = { queue: "q", jobs: [{ id: "job", data: new Uint8Array(1), delayMs: 0 }], maxItems: 10, maxBytes: 100 };
   machine.command("push", push);
   checkAnswers(machine, query("status", { queue: "q" }));
   const token = machine.command("take", { queue: "q", taker: "secret 1", ...options }).jobs[0]?.token ?? 0;

@@ -23,7 +23,7 @@ test("upgraded queues have the same jobs, indexes and size as before", async () 
       ["first", 0],
       ["second", 0],
     ] as const) {
-      machine.command("push", { queue: "mail", id, data: id, delayMs, maxItems: 10, maxBytes: 1_000 });
+      machine.command("push", { queue: "mail", jobs: [{ id, data: id, delayMs }], maxItems: 10, maxBytes: 1_000 });
     }
   }
   upgraded.activate(2);

@@ -72,7 +72,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "A parent runs although an optional child has failed.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/producers.ts", find: "child.isOptional ?", replace: "false ?" }],
+    edits: [{ file: "features/queue/machine/new-jobs.ts", find: "child.isOptional ?", replace: "false ?" }],
   },
   {
     name: "parent-waits-for-removed-child",

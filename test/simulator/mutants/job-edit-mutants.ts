@@ -13,7 +13,7 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact", "job-events"],
     edits: [
       {
-        file: "features/queue/machine/producers.ts",
+        file: "features/queue/machine/new-jobs.ts",
         find: "index: children.count",
         replace: "index: children.count - before.count",
       },

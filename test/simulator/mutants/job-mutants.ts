@@ -12,8 +12,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/producers.ts",
-        find: "if (queue.job(id) !== undefined) return",
-        replace: "if (queue.job(id) ?? queue.state.history.find({ queue: queue.name, id })) return",
+        find: "this.#isFromBullmq ? state.findJob",
+        replace: "true ? state.findJob",
       },
     ],
   },

@@ -10,12 +10,13 @@ import { sleep } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { delayOf, toTimeMs } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
-import { MAX_BYTES, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_ITEMS, TOO_DEEP } from "../bounds.ts";
+import { LARGEST_QUEUE, MAX_BYTES, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_ITEMS, TOO_DEEP } from "../bounds.ts";
 import type { JobRow, QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
-import { MAX_BULK_SIZE, QUEUE_ARGS } from "../machine/arguments.ts";
+import { JOB_WITH_TARGET } from "../machine/arguments.ts";
 import type { Pushed } from "../machine/deduplication.ts";
-import type { BulkEntry, Descendant, NewJob, PushTarget } from "../machine/producers.ts";
+import type { Descendant } from "../machine/new-jobs.ts";
+import type { Entry, NewJob, PushTarget } from "../machine/producers.ts";
 import {
   BULK_JOB,
   type BulkJob,
@@ -32,13 +33,9 @@ import {
   toSentOptions,
 } from "../options.ts";
 import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
+import { toBatches } from "./batches.ts";
 import { STARTS, STARTS_AND_JOBS, type Subject } from "./call-order.ts";
 
-/**
- * The maximum total size of the jobs in one command. It fits the smallest allowed message limit. A larger job is sent
- * alone.
- */
-const MAX_BULK_BYTES = 500_000;
 /**
  * The maximum total size of all descendants of a job. Together with the job's own data, they must fit into one command.
  */
@@ -79,11 +76,11 @@ export class Pusher {
       return job.id;
     }
     const { callOrder, machine } = this.#client;
-    const request = { ...this.#target, ...job };
+    const request = { ...this.#target, jobs: [job] };
     const send = () => machine().push(request, callOptionsOf(options));
     const pushing = callOrder.start(request.queue, options, send, this.#subjectsOf([options]));
     if (hasKnownId(options)) callOrder.track(request.queue, [options.children ? "" : job.id], pushing);
-    return idOf(await translateRejections(pushing), options);
+    return idOf((await translateRejections(pushing))[0] as Pushed, options);
   }
 
   async pushBulk(jobs: readonly BulkJob<unknown>[], options: PushBulkOptions): Promise<string[]> {
@@ -139,7 +136,7 @@ export class Pusher {
     const ids: string[] = [];
     for (const batch of batches) {
       const request = { ...this.#target, jobs: toEntries(batch) };
-      const pushing = this.#client.machine().pushBulk(request, callOptionsOf(options));
+      const pushing = this.#client.machine().push(request, callOptionsOf(options));
       if (batch === batches.at(-1)) onSent();
       const pushed = await translateRejections(pushing).catch((error: unknown) => {
         if (ids.length === 0 || !(error instanceof ConclaveError)) throw error;
@@ -190,28 +187,25 @@ export class Pusher {
   /** Checks and encodes all jobs, and splits them into batches. Yields to the event loop between batches. */
   async #toBatches(jobs: readonly BulkJob<unknown>[]): Promise<NewJob[][]> {
     const batches: NewJob[][] = [];
-    const nowMs = this.#readTimeMs();
-    let [bytes, count] = [Number.POSITIVE_INFINITY, 0];
-    for (const [i, given] of jobs.entries()) {
-      const [job, jobBytes] = this.#toBulkJob(given, i, nowMs);
-      const jobCount = 1 + (job.descendants?.length ?? 0);
-      [bytes, count] = [bytes + jobBytes, count + jobCount];
-      if (bytes > MAX_BULK_BYTES || count > MAX_BULK_SIZE) {
-        if (batches.push([]) > 1) await sleep(this.#client.environment.clock, 0);
-        [bytes, count] = [jobBytes, jobCount];
-      }
-      batches.at(-1)?.push(job);
+    let count = 0;
+    for (const batch of toBatches(this.#toBulkJobs(jobs))) {
+      batches.push(batch);
+      count += batch.length;
+      if (count < jobs.length) await sleep(this.#client.environment.clock, 0);
     }
     return batches;
   }
 
-  #toBulkJob(given: BulkJob<unknown>, index: number, nowMs: number): readonly [NewJob, bytes: number] {
-    return describeInvalid(`jobs[${index}] of queue.pushBulk`, () => {
-      checkOptions("a job", given, BULK_JOB);
-      const job = this.#toNewJob("a job", given.data, given, nowMs);
-      validateJob(this.#target, job);
-      return [job, encodeValue(job).byteLength];
-    });
+  *#toBulkJobs(jobs: readonly BulkJob<unknown>[]): Generator<NewJob> {
+    const nowMs = this.#readTimeMs();
+    for (const [index, given] of jobs.entries()) {
+      yield describeInvalid(`jobs[${index}] of queue.pushBulk`, () => {
+        checkOptions("a job", given, BULK_JOB);
+        const job = this.#toNewJob("a job", given.data, given, nowMs);
+        validateJob(this.#target, job);
+        return job;
+      });
+    }
   }
 
   #toNewJob(owner: string, data: unknown, options: NewJobOptions, nowMs: number): NewJob {
@@ -242,8 +236,8 @@ export class Pusher {
     for (const [i, child] of children.entries()) {
       if (all.length === MAX_FLOW_SIZE - 1) {
         const remedy =
-          "Let each child do more work, or add several flows. Also check that no job is its own descendant.";
-        throw new ConclaveError("TOO_LARGE", `A flow can have at most ${MAX_FLOW_SIZE} jobs. ${remedy}`);
+          "Let a running job add more with `waitForChildren`. Also check that no job is its own descendant.";
+        throw new ConclaveError("TOO_LARGE", `One call can add a flow of at most ${MAX_FLOW_SIZE} jobs. ${remedy}`);
       }
       const pusher = describeInvalid(`${path}[${i}] of the flow`, () => {
         checkOptions("a child", child, CHILD_JOB);
@@ -263,7 +257,7 @@ export class Pusher {
   #pusherOf(queue: ChildJob["queue"] = this.#target.queue): Pusher {
     if (queue === this.#target.queue) return this;
     if (typeof queue === "string") {
-      return new Pusher(this.#client, { queue, maxItems: MAX_ITEMS, maxBytes: MAX_BYTES }, {});
+      return new Pusher(this.#client, { queue, ...LARGEST_QUEUE }, {});
     }
     const pusher = pushers.get(queue);
     if (pusher !== undefined) return pusher;
@@ -294,8 +288,8 @@ function toRow(job: NewJob, { at }: NewJobOptions = {}): JobRow {
   return { ...others, at: toTimeMs("`at`", at) };
 }
 
-/** Compacts a batch: consecutive jobs with equal options become one entry, see `BulkEntry.similar`. */
-function toEntries(jobs: readonly NewJob[]): BulkEntry[] {
+/** Compacts a batch: consecutive jobs with equal options become one entry, see `Entry.similar`. */
+function toEntries(jobs: readonly NewJob[]): Entry[] {
   const entries: (NewJob & { similar?: SimilarJob[] })[] = [];
   let lastOptions: string | null = null;
   for (const job of jobs) {
@@ -348,7 +342,7 @@ export function toNewJob(
 }
 
 const validateJob = (target: PushTarget, job: NewJob): unknown =>
-  validateArgs({ name: "queues", args: QUEUE_ARGS }, "push", { ...target, ...job });
+  validateArgs({ name: "queues", args: { push: JOB_WITH_TARGET } }, "push", { ...target, ...job });
 
 /**
  * Checks that the cluster can accept a job from the outbox.

@@ -127,6 +127,8 @@ const DEDUPLICATION = {
   ttlMs: v.exactOptional(DURATION),
   extend: v.exactOptional(BOOLEAN),
   replace: v.exactOptional(BOOLEAN),
+  followsActive: v.optional(BOOLEAN),
+  reschedules: v.optional(BOOLEAN),
 };
 const NEW_JOB = { ...SENT_JOB, deduplication: v.optional(fields(DEDUPLICATION)), descendants: DESCENDANTS };
 const SIMILAR = list(matching<SimilarJob>(isSimilarJob, "the id, the data and the delay of a job"), MAX_BULK_SIZE);
@@ -166,56 +168,25 @@ const CURSOR = fields({
 });
 const GROUP = { queue: NAME, group: v.optional(PREFIX) };
 
-const { name, priority, attempts, backoff, removeOnComplete, removeOnFail } = JOB_OPTIONS;
+const DATED = { metadata: v.optional(text(MAX_METADATA_LENGTH)), createdAt: AT, at: AT, isFirst: FLAG };
 const ENTRY = {
-  ...{ name, priority, attempts, backoff, removeOnComplete, removeOnFail },
+  ...NEW_JOB,
+  ...DATED,
   id: v.optional(OWN_ID),
-  data: DATA,
-  delayMs: DURATION,
-  metadata: v.optional(text(MAX_METADATA_LENGTH)),
-  createdAt: TIME,
-  at: AT,
-  isFirst: FLAG,
-};
-const LINKED_ENTRY = fields({
-  ...ENTRY,
   queue: v.optional(NAME),
   parent: v.optional(fields({ ...JOB, onFailure: oneOf(DEPENDENCY_RULES) })),
   awaitsChildren: FLAG,
-  deduplication: v.optional(fields({ ...DEDUPLICATION, followsActive: FLAG, reschedules: FLAG })),
-});
+  similar: v.optional(SIMILAR),
+};
 const FILTER = { ...GROUP, name: v.optional(text(MAX_JOB_ID_LENGTH)), isPrioritized: FLAG, until: AT, dueUntil: AT };
 const SELECTION = { ...FILTER, state: oneOf(JOB_STATES), isReversed: FLAG, cursor: v.nullable(CURSOR) };
 const RESUME = v.optional(plain(fields({ resetsAttempts: FLAG, resetsStarts: FLAG, isFirst: FLAG })));
 
-/** See the folder `primitives`. */
-const PRIMITIVE_ARGS = {
-  add: args({ queue: NAME, jobs: list(LINKED_ENTRY, MAX_ADDED_JOBS) }),
-  throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
-  changeLimits: args({ queue: NAME, limits: plain(fields(LIMITS)) }),
-  announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
-  detach: args({ ...JOB, parent: fields(JOB) }),
-  obliterate: args({ queue: NAME, force: BOOLEAN }),
-  addToSeries: args({
-    ...SCHEDULE,
-    previous: v.nullable(fields({ job: NAME, isReplaced: BOOLEAN })),
-    template: v.optional(text(MAX_DATA_BYTES)),
-    timeMs: TIME,
-    job: fields({ ...ENTRY, id: OWN_ID }),
-  }),
-  removeSeries: args(SCHEDULE),
-  record: args(JOB),
-  ids: args({ ...SELECTION, limit: POSITIVE, skip: COUNT }),
-  tally: args({ queue: NAME, priorities: list(COUNT, MAX_BULK_SIZE) }),
-  series: args(SCHEDULE),
-  seriesPage: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
-  ends: args({ queue: NAME }),
-};
+/** One job with its queue. A client checks each job by itself, so that its error can name the invalid job. */
+export const JOB_WITH_TARGET = args({ ...TARGET, ...NEW_JOB });
 
 export const QUEUE_ARGS = {
-  ...PRIMITIVE_ARGS,
-  push: args({ ...TARGET, ...NEW_JOB }),
-  pushBulk: args({ ...TARGET, jobs: list(fields({ ...NEW_JOB, similar: v.optional(SIMILAR) }), MAX_BULK_SIZE) }),
+  push: args({ ...TARGET, jobs: list(fields(ENTRY), MAX_ADDED_JOBS), isFromBullmq: FLAG }),
   pushFromOutbox: args({
     queue: NAME,
     round: COUNT,
@@ -313,4 +284,23 @@ export const QUEUE_ARGS = {
   schedules: args({ queue: NAME }),
   job: JOB_REQUEST,
   jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG }),
+  throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
+  changeLimits: args({ queue: NAME, limits: plain(fields(LIMITS)) }),
+  announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
+  detach: args({ ...JOB, parent: fields(JOB) }),
+  obliterate: args({ queue: NAME, force: BOOLEAN }),
+  addToSeries: args({
+    ...SCHEDULE,
+    previous: v.nullable(fields({ job: NAME, isReplaced: BOOLEAN })),
+    template: v.optional(text(MAX_DATA_BYTES)),
+    timeMs: TIME,
+    job: fields({ ...SENT_JOB, ...DATED }),
+  }),
+  removeSeries: args(SCHEDULE),
+  record: args(JOB),
+  ids: args({ ...SELECTION, limit: POSITIVE, skip: COUNT }),
+  tally: args({ queue: NAME, priorities: list(COUNT, MAX_BULK_SIZE) }),
+  series: args(SCHEDULE),
+  seriesPage: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
+  ends: args({ queue: NAME }),
 };

@@ -5,7 +5,7 @@
 
 import { Rejection } from "../../../machine/typed/definition.ts";
 import type { Tables } from "../../../machine/typed/tables.ts";
-import { textBytes } from "../../../platform/codec/bytes.ts";
+import { sumOfBytes } from "../records.ts";
 
 /** Tests use smaller sizes, so that a few jobs take several commands. */
 export interface BatchSizes {
@@ -52,8 +52,7 @@ export class Batch {
 
   /** Counts an event, a timer, or an element of the answer, by the texts in it. */
   countOutput(...texts: readonly (string | undefined)[]): void {
-    this.bytes += ITEM_BYTES;
-    for (const text of texts) if (text !== undefined) this.bytes += textBytes(text);
+    this.bytes += ITEM_BYTES + sumOfBytes(...texts);
   }
 
   /** Call this after each job of a command that can't stop halfway. @throws Rejection `TOO_LARGE` */

@@ -36,18 +36,22 @@ export interface Pushed {
   /** The id of the job that was added or replaced. For a duplicate, the id of the existing job. */
   readonly id: string;
   readonly isDuplicate: boolean;
+  /** The reason why a job with a `parent` has changed nothing. */
+  readonly problem?: "no-parent" | "other-parent";
 }
 
-/**
- * Applies the deduplication options of a new job. Returns undefined if the caller should add the job. Otherwise returns
- * the answer for the client, with the id of the existing job.
- */
+/** The answer for the client, and whether the caller has to add the job. */
+export interface Verdict extends Pushed {
+  readonly isAdded: boolean;
+}
+
+/** Applies the deduplication options of a new job. */
 export function deduplicate(
   queue: QueueState,
   job: AddedJob,
   { id: key, ttlMs = 0, extend = false, replace = false }: DeduplicationOptions,
   context: Context,
-): Pushed | undefined {
+): Verdict {
   const { state, name } = queue;
   const recent = state.deduplications.get(name, key);
   const hasExpired = ttlMs > 0 && recent === undefined;
@@ -58,7 +62,7 @@ export function deduplicate(
   const id = replace ? replaceLatest(queue, latest, job, context) : duplicate;
   if (ttlMs > 0 && (hasExpired || extend)) restartTtl(queue, key, ttlMs, context);
   if (ttlMs > 0 || recent !== undefined) state.deduplications.put(name, { id: key, job: id ?? job.id });
-  return id === undefined ? undefined : { id, isDuplicate: !replace };
+  return { id: id ?? job.id, isAdded: id === undefined, isDuplicate: id !== undefined && !replace };
 }
 
 /** Replaces the newest job of an identity, and returns its id. If that is not possible, marks the job as outdated. */

@@ -24,7 +24,7 @@ export type JobRecordView = ReturnType<typeof recordOf>;
 const MAX_PAGE_VISITS = 5_000;
 const MAX_PAGE_IDS = 1_000;
 
-export const readQueries = {
+export const inspectQueries = {
   /** All that is stored about a job, except for its log and its children. A recently removed job has no data. */
   record(state: State, of: OfJob): JobRecordView | null {
     const job = state.findJob(of);

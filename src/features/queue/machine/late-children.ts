@@ -4,7 +4,7 @@ import { invalid } from "../../shared/checks.ts";
 import type { Children, OfJob, OpenJob, Report } from "../records.ts";
 import { findReported, giveBack, withUncountedStart } from "./attempts.ts";
 import { newChildren } from "./children.ts";
-import { type Descendant, FlowAdder } from "./producers.ts";
+import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { deepenFlow } from "./steps.ts";
 

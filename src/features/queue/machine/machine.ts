@@ -14,6 +14,7 @@ import { QUEUE_ARGS } from "./arguments.ts";
 import { takerCommands } from "./attempts.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { detach, releaseWaitingParents } from "./dependencies.ts";
+import { inspectQueries } from "./inspect.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands } from "./manage.ts";
@@ -21,11 +22,11 @@ import { metricsOf } from "./metrics.ts";
 import { obliterate } from "./obliterate.ts";
 import { operationCommands } from "./operations.ts";
 import { overview } from "./overview.ts";
-import { primitiveCommands, primitiveQueries } from "./primitives/index.ts";
 import { producerCommands } from "./producers.ts";
 import { queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
 import { scheduleCommands } from "./schedules.ts";
+import { seriesCommands, seriesQueries } from "./series.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
@@ -64,7 +65,7 @@ export const queues = defineMachine({
       ...scheduleCommands,
       ...deduplicationCommands,
       ...logCommands,
-      ...primitiveCommands,
+      ...seriesCommands,
       waitForChildren,
       detach,
       obliterate,
@@ -81,5 +82,5 @@ export const queues = defineMachine({
     },
     releaseWaitingParents,
   ),
-  queries: { ...queueQueries, ...logQueries, ...primitiveQueries, overview, refuseQuery: refuse },
+  queries: { ...queueQueries, ...logQueries, ...inspectQueries, ...seriesQueries, overview, refuseQuery: refuse },
 });

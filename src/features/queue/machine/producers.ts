@@ -1,42 +1,47 @@
-/** The commands that add jobs and flows. */
+/** The commands that add jobs, and that replace their data or their progress. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
-import { full, invalid } from "../../shared/checks.ts";
-import { MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_PROGRESS_BYTES, TOO_DEEP } from "../bounds.ts";
-import {
-  type Children,
-  depthOf,
-  type JobData,
-  type OfJob,
-  type OpenJob,
-  type ParentLink,
-  type SentOptions,
-  type SimilarJob,
-  type StoredOptions,
-} from "../records.ts";
+import { invalid, joinNames } from "../../shared/checks.ts";
+import { MAX_ADDED_JOBS, MAX_PROGRESS_BYTES } from "../bounds.ts";
+import type { Children, JobData, OfJob, OpenJob, SimilarJob, StoredJob, StoredOptions } from "../records.ts";
+import { type BullmqDeduplication, deduplicateAsBullmq } from "./bullmq-deduplication.ts";
 import { newChildren } from "./children.ts";
-import { type DeduplicationOptions, deduplicate, type Pushed } from "./deduplication.ts";
-import { openQueue } from "./settle.ts";
+import { deduplicate, type Pushed } from "./deduplication.ts";
+import { adopt, linkDependency, type NewParent } from "./dependencies.ts";
+import { findParent } from "./flows.ts";
+import {
+  type Bounds,
+  type DatedJob,
+  type Descendant,
+  FlowAdder,
+  type SentJob,
+  takeNumber,
+  toAddedJob,
+  toOptions,
+  withinBounds,
+} from "./new-jobs.ts";
+import { notify, openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { type AddedJob, addJob, checkBytes } from "./steps.ts";
-import { transition } from "./transition.ts";
-
-interface SentJob extends SentOptions {
-  readonly id: string;
-  readonly data: JobData;
-  readonly delayMs: number;
-}
+import { type AddedJob, addJob, checkBytes, released } from "./steps.ts";
+import { amend, transition } from "./transition.ts";
 
 export interface NewJob extends SentJob {
-  readonly deduplication?: DeduplicationOptions | undefined;
+  readonly id: string;
+  readonly deduplication?: BullmqDeduplication | undefined;
   /** All other jobs of this job's flow, as a flat list in which each job comes after its parent. */
   readonly descendants?: readonly Descendant[] | undefined;
-  /** For a job from the outbox, whose command does not belong to the trace of the caller. */
-  readonly traceparent?: string | undefined;
 }
 
-/** A job of `pushBulk`. */
-export interface BulkEntry extends NewJob {
+/** A job of the command `push`. */
+export interface Entry extends Omit<NewJob, "id">, DatedJob {
+  /** Default: the next number of the queue. */
+  readonly id?: string | undefined;
+  /** Default: the queue of the command. */
+  readonly queue?: string | undefined;
+  /** Makes the job a dependency of a job that exists, or that an earlier entry adds. */
+  readonly parent?: NewParent | undefined;
+  /** If true, the job waits for the later entries of the command that name it as their parent. */
+  readonly awaitsChildren?: boolean | undefined;
   /**
    * The following jobs of the batch that have the same options as this job. A node applies jobs in this short form
    * three times as fast, which also speeds up its restart.
@@ -44,21 +49,17 @@ export interface BulkEntry extends NewJob {
   readonly similar?: readonly SimilarJob[] | undefined;
 }
 
-export interface Descendant extends SentJob, Bounds {
-  readonly queue: string;
-  /** The position of its parent among the descendants; -1 for the root. */
-  readonly parent: number;
-  readonly isOptional: boolean;
-}
-
-/** The limits of a queue: the number of its unfinished jobs, and the total size of their data. */
-export interface Bounds {
-  readonly maxItems: number;
-  readonly maxBytes: number;
-}
-
 export interface PushTarget extends Bounds {
   readonly queue: string;
+}
+
+export interface PushRequest extends PushTarget {
+  readonly jobs: readonly Entry[];
+  /**
+   * Applies BullMQ's rules for duplicates: a finished job keeps its id, subscribers get a notice, and
+   * `bullmq-deduplication.ts` decides.
+   */
+  readonly isFromBullmq?: boolean | undefined;
 }
 
 export interface DataUpdate extends OfJob {
@@ -67,11 +68,15 @@ export interface DataUpdate extends OfJob {
 }
 
 export const producerCommands = {
-  push: (state: State, request: PushTarget & NewJob, context: Context): Pushed =>
-    pushAll(state, request.queue, request, [request], context)[0] as Pushed,
-
-  pushBulk: (state: State, request: PushTarget & { readonly jobs: readonly BulkEntry[] }, context: Context) =>
-    pushAll(state, request.queue, request, request.jobs, context),
+  /** Adds the jobs that are not duplicates, in order. If this throws, the command is undone, and no job is added. */
+  push(state: State, request: PushRequest, context: Context): Pushed[] {
+    const adder = new Adder(request, context);
+    for (const entry of request.jobs) {
+      const queue = openQueue(state, entry.queue ?? request.queue);
+      withinBounds(queue, request, () => adder.add(queue, entry));
+    }
+    return adder.close();
+  },
 
   /**
    * Replaces the data of a job in any state. Returns false if there is no such job, or if `token` is given and is not
@@ -98,115 +103,111 @@ export const producerCommands = {
   },
 };
 
-/** Adds the jobs that are not duplicates. If this throws, the command is undone, and no job is added. */
-export function pushAll(
-  state: State,
-  name: string,
-  bounds: Bounds,
-  jobs: readonly BulkEntry[],
-  context: Context,
-): readonly Pushed[] {
-  const count = jobs.reduce(
-    (sum, { descendants = [], similar = [] }) => sum + 1 + descendants.length + similar.length,
-    0,
-  );
-  if (count > MAX_FLOW_SIZE) {
-    throw new Rejection("TOO_LARGE", undefined, `A command can add ${MAX_FLOW_SIZE} jobs, and this one has ${count}.`);
-  }
-  const queue = openQueue(state, name);
-  return withinBounds(queue, bounds, () => jobs.flatMap((job) => pushEntry(queue, job, context)));
-}
-
-/** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown, and now exceeds its bounds */
-function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, add: () => T): T {
-  const [items, bytes] = [queue.size, queue.dataBytes];
-  const result = add();
-  if (queue.size > Math.max(items, maxItems) || queue.dataBytes > Math.max(bytes, maxBytes)) {
-    throw full(
-      `jobs in the queue "${queue.name}"`,
-      { items, bytes },
-      "Add workers, or raise `maxItems` and `maxBytes`.",
-    );
-  }
-  return result;
-}
-
-function toAddedJob(job: NewJob, options: StoredOptions, context: Context, deduplicationId?: string): AddedJob {
-  const { id, data, delayMs } = job;
-  checkBytes("data", data);
-  return { id, data, delayMs, options, deduplicationId, traceparent: job.traceparent ?? context.traceparent };
-}
-
-function pushEntry(queue: QueueState, entry: BulkEntry, context: Context): Pushed[] {
-  const options = queue.optionsOf(entry, context.loggedAt);
-  const pushed = [pushOne(queue, entry, options, context)];
-  for (const [id, data, delayMs] of entry.similar ?? [])
-    pushed.push(pushOne(queue, { id, data, delayMs }, options, context));
-  return pushed;
-}
-
-function pushOne(queue: QueueState, job: NewJob, options: StoredOptions, context: Context): Pushed {
-  const { id, deduplication, descendants = [] } = job;
-  const added = toAddedJob(job, options, context, deduplication?.id);
-  if (descendants.length > 0 && deduplication?.replace) throw invalid("A job with children can't replace another.");
-  if (queue.job(id) !== undefined) return { id, isDuplicate: true };
-  const other = deduplication && deduplicate(queue, added, deduplication, context);
-  if (other !== undefined) return other;
-  if (descendants.length > 0) new FlowAdder(descendants, added.traceparent, context).add(queue, added, -1);
-  else addJob(queue, added, context);
-  return { id, isDuplicate: false };
-}
-
-/**
- * Adds the jobs of a flow, each child before its parent. In an ordered group, the opposite order would deadlock: the
- * child would wait for its parent, and the parent for its child.
- */
-export class FlowAdder {
-  readonly #byParent = new Map<number, (readonly [Descendant, position: number])[]>();
-  readonly #traceparent: string | undefined;
+class Adder {
+  readonly #isFromBullmq: boolean;
   readonly #context: Context;
+  readonly #answers: Pushed[] = [];
+  /** The added jobs that await children, by `joinNames` of their queue and id. */
+  readonly #parents = new Map<string, readonly [QueueState, id: string]>();
 
-  constructor(descendants: readonly Descendant[], traceparent: string | undefined, context: Context) {
-    if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
-    this.#traceparent = traceparent;
+  constructor({ isFromBullmq = false }: PushRequest, context: Context) {
+    this.#isFromBullmq = isFromBullmq;
     this.#context = context;
-    for (const [position, child] of descendants.entries()) {
-      if (child.parent >= position) throw invalid("Each job of a flow must come after its parent.");
-      if (!this.#byParent.has(child.parent)) this.#byParent.set(child.parent, []);
-      this.#byParent.get(child.parent)?.push([child, position]);
+  }
+
+  add(queue: QueueState, entry: Entry): void {
+    const { batch } = queue.state;
+    const { descendants = [], similar = [] } = entry;
+    batch.visits += 1 + descendants.length + similar.length;
+    if (batch.visits > MAX_ADDED_JOBS) {
+      throw new Rejection("TOO_LARGE", undefined, `A command can add at most ${MAX_ADDED_JOBS} jobs.`);
+    }
+    const options = toOptions(queue, entry, this.#context);
+    for (const job of [entry, ...similar.map(([id, data, delayMs]) => ({ id, data, delayMs }))]) {
+      const answer = this.#addOne(queue, job, options);
+      this.#answers.push(answer);
+      batch.countOutput(answer.id);
+      batch.checkOutput();
     }
   }
 
-  /** Adds a job with its descendants. @param position its position among the descendants; -1 for the root */
-  add(queue: QueueState, job: AddedJob, position: number, parent?: ParentLink): void {
-    const context = this.#context;
-    const children = this.#byParent.has(position)
-      ? this.addChildren(queue, job.id, newChildren(context.fencingToken(), job.delayMs), position)
-      : undefined;
-    if (queue.job(job.id) !== undefined) {
-      throw invalid(
-        `The queue "${queue.name}" has another job with the id "${job.id}". Give each job of the flow an unused id.`,
-      );
+  close(): Pushed[] {
+    for (const [queue, id] of this.#parents.values()) {
+      closeChildren(queue, id, this.#context);
+      queue.state.batch.checkOutput();
     }
-    // Looks the options up again, because a descendant might have just stored equal options that this job should share.
-    addJob(queue, { ...job, options: queue.optionsOf(job.options, context.loggedAt), parent, children }, context);
-    queue.state.batch.checkOutput();
+    return this.#answers;
   }
 
-  /** Adds the descendants of a job. Returns its new `children`, which the caller has to store. */
-  addChildren({ state, name }: QueueState, parentId: string, before: Children, position: number): Children {
-    const context = this.#context;
-    let children = before;
-    for (const [child, at] of this.#byParent.get(position) ?? []) {
-      const of = openQueue(state, child.queue);
-      const onFailure = child.isOptional ? "optional" : "fail";
-      const parent: ParentLink = { queue: name, id: parentId, key: children.key, index: children.count, onFailure };
-      const options = of.optionsOf(child, context.loggedAt);
-      const added = toAddedJob({ ...child, traceparent: this.#traceparent }, options, context);
-      withinBounds(of, child, () => this.add(of, added, at, parent));
-      const link = { queue: of.name, id: child.id, name: child.name, onFailure } as const;
-      children = state.children.add(name, children, link, of.job(child.id)?.children?.levels ?? 0);
+  #addOne(queue: QueueState, entry: Entry, options: StoredOptions): Pushed {
+    const { state, name } = queue;
+    const { parent, deduplication } = entry;
+    if (parent !== undefined && state.findJob(parent)?.data === undefined) return toProblem("no-parent");
+    const id = this.#isFromBullmq || entry.id === undefined ? takeNumber(queue, entry.id) : entry.id;
+    const existing = this.#isFromBullmq ? state.findJob({ queue: name, id }) : queue.job(id);
+    if (existing?.data !== undefined) return this.#addExisting(queue, existing, parent);
+    checkCombination(entry);
+    const job = toAddedJob(queue, id, entry, this.#context, options);
+    if (deduplication === undefined) {
+      this.#addNew(queue, job, entry);
+      return { id, isDuplicate: false };
     }
-    return children;
+    const identified = { ...job, deduplicationId: deduplication.id };
+    const decide = this.#isFromBullmq ? deduplicateAsBullmq : deduplicate;
+    const { isAdded, ...answer } = decide(queue, identified, deduplication, this.#context);
+    if (isAdded) this.#addNew(queue, identified, entry);
+    return answer;
   }
+
+  #addNew(queue: QueueState, job: AddedJob, { descendants, parent, awaitsChildren, delayMs }: Entry): void {
+    const context = this.#context;
+    if (descendants !== undefined) new FlowAdder(descendants, job.traceparent, context).add(queue, job, -1);
+    else if (parent === undefined && !awaitsChildren) addJob(queue, job, context);
+    else {
+      const child = { queue: queue.name, id: job.id, name: job.options.name, levels: 0 };
+      const link = parent && linkDependency(queue.state, parent, child, context);
+      const children = awaitsChildren ? openChildren(delayMs, context) : undefined;
+      addJob(queue, { ...job, parent: link, children }, context);
+      if (awaitsChildren) this.#parents.set(joinNames(queue.name, job.id), [queue, job.id]);
+    }
+  }
+
+  /** Handles an entry whose id a job has. That job becomes a child of the entry's parent, unless it has another. */
+  #addExisting(queue: QueueState, job: StoredJob, parent: NewParent | undefined): Pushed {
+    const old = job.parent && findParent(queue.state, job.parent) && job.parent;
+    if (parent !== undefined && old === undefined) adopt(queue, job, parent, this.#context);
+    else if (parent !== undefined && (old?.queue !== parent.queue || old.id !== parent.id)) {
+      // A new parent would run without this child, and its sender would not notice.
+      if (!this.#parents.has(joinNames(parent.queue, parent.id))) return toProblem("other-parent");
+      throw invalid(`Job "${job.id}" belongs to another parent. Give each job of the flow an unused id.`);
+    }
+    if (this.#isFromBullmq) notify(queue, { type: "duplicate", id: job.id }, this.#context);
+    return { id: job.id, isDuplicate: true };
+  }
+}
+
+const toProblem = (problem: NonNullable<Pushed["problem"]>): Pushed => ({ id: "", isDuplicate: false, problem });
+
+/** @throws Rejection `INVALID_ARGUMENT` for options with which a job could wait for its own parent, or lose its children */
+function checkCombination({ parent, awaitsChildren, deduplication, descendants, ordered }: Entry): void {
+  if (descendants !== undefined && deduplication?.replace) throw invalid("A job with children can't replace another.");
+  if (parent === undefined && !awaitsChildren) return;
+  if (deduplication !== undefined) {
+    throw invalid("A job with a parent or with children can't be deduplicated. Give it an id instead.");
+  }
+  if (descendants !== undefined || ordered)
+    throw invalid("Dependencies can't be combined with `descendants` or `ordered`.");
+}
+
+/** Counts one child too many, so that the parent keeps waiting until `closeChildren`, even if a child has completed. */
+const openChildren = (delayMs: number, context: Context): Children => ({
+  ...newChildren(context.fencingToken(), delayMs),
+  pending: 1,
+});
+
+function closeChildren(queue: QueueState, id: string, context: Context): void {
+  const parent = queue.job(id) as OpenJob & { readonly children: Children };
+  const children = { ...parent.children, pending: parent.children.pending - 1 };
+  if (children.pending > 0) amend(queue, { ...parent, children }, context);
+  else transition(queue, "child-finished", released({ ...parent, children }, children.delayMs, context), context);
 }

@@ -20,6 +20,7 @@ import {
   type QueueLimits,
   type Stored,
   stateOfAny,
+  sumOfBytes,
 } from "../records.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
@@ -187,7 +188,8 @@ export const queueQueries = {
       const { outcome: stored, ...link } = state.children.get(queue, key, index);
       const outcome = withResults ? stored : stored && { ...stored, result: undefined };
       page.push({ ...link, outcome });
-      bytes += sizeOfItem(link.queue, link.id, link.name, outcome?.result, outcome?.resultError, outcome?.reason);
+      bytes +=
+        ITEM_BYTES + sumOfBytes(link.queue, link.id, link.name, outcome?.result, outcome?.resultError, outcome?.reason);
     }
     return { page, count, counts: { pending, completed, failed, aborts, ignored }, isFinished: isFinished(job) };
   },
@@ -263,12 +265,9 @@ const withoutLargeData = (job: JobView): JobView => ({
   ...{ data: ifBrief(job.data), progress: ifBrief(job.progress), result: ifBrief(job.result) },
 });
 
-/** Returns the size of an element of a page, by its texts and values. */
-const sizeOfItem = (...parts: readonly (Stored<JobData> | undefined)[]): number =>
-  parts.reduce((sum, part) => sum + byteLengthOf(part ?? ""), ITEM_BYTES);
-
 const sizeOfView = ({ id, name, group, parent, data, progress, result, resultError, reason, stack }: JobView): number =>
-  sizeOfItem(id, name, group, parent?.queue, parent?.id, data, progress, result, resultError, reason, stack);
+  ITEM_BYTES +
+  sumOfBytes(id, name, group, parent?.queue, parent?.id, data, progress, result, resultError, reason, stack);
 
 export function* namesOf({ queues, history }: State): Generator<string> {
   yield* queues.keys();

@@ -14,7 +14,8 @@
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { full } from "../../shared/checks.ts";
 import { MAX_RECEIPTS } from "./arguments.ts";
-import { type Bounds, type NewJob, pushAll } from "./producers.ts";
+import type { Bounds } from "./new-jobs.ts";
+import { type NewJob, producerCommands } from "./producers.ts";
 import type { Context, State } from "./state.ts";
 
 export interface OutboxJob extends NewJob, Bounds {
@@ -49,7 +50,7 @@ export const outboxCommands = {
       if (receipts.get("", job.receipt) !== undefined) continue;
       if (receipts.countOf("") >= MAX_RECEIPTS) throw full("receipts", { receipts: MAX_RECEIPTS });
       receipts.put("", { id: job.receipt });
-      pushAll(state, queue, job, [job], context);
+      producerCommands.push(state, { queue, maxItems: job.maxItems, maxBytes: job.maxBytes, jobs: [job] }, context);
     }
     return true;
   },

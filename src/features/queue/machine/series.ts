@@ -6,8 +6,9 @@
  * most recent job can't be removed or cancelled while it is unfinished, because the series would stop with it.
  */
 
+import { LARGEST_QUEUE } from "../bounds.ts";
 import { type OfJob, type OpenJob, stateOf } from "../records.ts";
-import { type Entry, toAddedJob, toId } from "./primitives/add.ts";
+import { type DatedJob, takeNumber, toAddedJob, withinBounds } from "./new-jobs.ts";
 import { deleteJob } from "./removal.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, SeriesRow, State } from "./state.ts";
@@ -25,7 +26,7 @@ export interface SeriesRequest extends OfJob {
   /** Given to create or change the series, which replaces a job that has not started. Left out to continue it. */
   readonly template?: string | undefined;
   readonly timeMs: number;
-  readonly job: Entry & { readonly id: string };
+  readonly job: DatedJob & { readonly id: string };
 }
 
 const MAX_PAGE_SIZE = 1_000;
@@ -57,7 +58,8 @@ export const seriesCommands = {
     if (replaced !== undefined) deleteJob(queue, replaced, context, true);
     const count = row === undefined ? 1 : row.count + Number(isContinued);
     state.series.put(queue.name, { id, job: job.id, timeMs, count, template });
-    addJob(queue, toAddedJob(queue, toId(queue, job.id), job, context), context);
+    const added = toAddedJob(queue, takeNumber(queue, job.id), job, context);
+    withinBounds(queue, LARGEST_QUEUE, () => addJob(queue, added, context));
     return "added";
   },
 

@@ -1,6 +1,6 @@
 /** The command with which clients take jobs. */
 
-import { type AssignedJob, byteLengthOf, type OfTaker, type OpenJob, takerOf } from "../records.ts";
+import { type AssignedJob, type OfTaker, type OpenJob, sumOfBytes, takerOf } from "../records.ts";
 import { assign, cancelStalledAttempt, restartDeadline, type Start } from "./attempts.ts";
 import { availableJobs, nextJob } from "./groups.ts";
 import { type JobRecordView, recordOf } from "./inspect.ts";
@@ -95,15 +95,12 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
 /** Returns the encoded size of the texts and bytes that an answer has for a job. The other fields are small. */
 function bytesOf(job: OpenJob, request: TakeRequest & Start): number {
   const { id, data, options, progress, reason, stack, parent, children } = job;
-  const bytes = sumOfBytes([id, data, options.name, options.group, options.schedule]);
+  const bytes = sumOfBytes(id, data, options.name, options.group, options.schedule);
   if (!request.needsRecords) return bytes;
   const { taker, label, processedBy = job.processedBy } = request;
   const links = [parent?.queue, parent?.id, children?.abortedBy?.queue, children?.abortedBy?.id];
-  return bytes + sumOfBytes([id, options.text, progress, reason, stack, taker, label, processedBy, ...links]);
+  return bytes + sumOfBytes(id, options.text, progress, reason, stack, taker, label, processedBy, ...links);
 }
-
-const sumOfBytes = (values: readonly (OpenJob["data"] | undefined)[]): number =>
-  values.reduce((sum, value) => sum + byteLengthOf(value ?? ""), 0);
 
 /** Returns the job that a taker has got with an answer that was lost. */
 function heldJob(queue: QueueState, taker: string): OpenJob | undefined {

@@ -22,7 +22,7 @@ import { MAX_PROGRESS_BYTES } from "../bounds.ts";
 import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
-import type { Descendant } from "../machine/producers.ts";
+import type { Descendant } from "../machine/new-jobs.ts";
 import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import {
   type Ack,

@@ -148,7 +148,12 @@ const ENTRY = { id: "b", data: BYTES, delayMs: 0, createdAt: 0 };
 
 /** The arguments of single commands, for fields that have another type in other commands of the machine. */
 const OWN_ARGS: Readonly<Record<string, object>> = {
-  "queues.add": { jobs: [{ ...ENTRY, parent: { queue: ADVERSARY, id: "a", onFailure: "wait" } }] },
+  "queues.push": {
+    jobs: [
+      { ...ENTRY, id: "a" },
+      { ...ENTRY, parent: { queue: ADVERSARY, id: "a", onFailure: "wait" } },
+    ],
+  },
   "queues.addToSeries": { job: ENTRY },
   "queues.detach": { id: "b", parent: { queue: ADVERSARY, id: "a" } },
   "queues.retry": { state: "failed" },

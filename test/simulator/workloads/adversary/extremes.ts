@@ -21,7 +21,7 @@ const TEXTS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
 const NESTED_JSON = "[".repeat(600) + "]".repeat(600);
 const BINARIES = [new Uint8Array(), Uint8Array.of(255), encodeValue("null"), encodeValue(NESTED_JSON)];
 /**
- * The first two values imitate payloads. The last two have the form of a job in `pushBulk` that shares the options of
+ * The first two values imitate payloads. The last two have the form of a job in `push` that shares the options of
  * another job.
  */
 const OTHERS = [

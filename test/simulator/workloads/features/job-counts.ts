@@ -1,11 +1,11 @@
 /** Counts the jobs of all queues from the commands in the log, so that the workloads need not count them. */
 
 import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
-import type { BulkEntry } from "../../../../src/features/queue/machine/producers.ts";
+import type { Entry } from "../../../../src/features/queue/machine/producers.ts";
 import type { FeatureContext } from "./feature.ts";
 
 /**
- * An acknowledgement that a client repeats is counted again, and so is a duplicate in `add`. Jobs that a schedule adds
+ * An acknowledgement that a client repeats is counted again. Jobs that a schedule adds
  * count only when they end.
  */
 export function countJobs({ log, count }: FeatureContext): void {
@@ -13,14 +13,13 @@ export function countJobs({ log, count }: FeatureContext): void {
     if (event.type !== "command" || event.result.type !== "done") return;
     const { name, args } = event;
     const results = [event.result.value].flat();
-    if (name === "push" || name === "pushBulk") {
-      const jobs = name === "push" ? [args as BulkEntry] : (args as { jobs: BulkEntry[] }).jobs;
-      const added = (results as Pushed[]).filter(({ isDuplicate }) => !isDuplicate);
+    if (name === "push") {
+      const { jobs } = args as { jobs: Entry[] };
+      const added = (results as Pushed[]).filter(({ isDuplicate, problem }) => !isDuplicate && problem === undefined);
       count("jobsAdded", added.length + jobs.flatMap(({ descendants = [] }) => descendants).length);
     }
     if (name === "waitForChildren" && results[0] === "waiting")
-      count("jobsAdded", (args as BulkEntry).descendants?.length ?? 0);
-    if (name === "add") count("jobsAdded", results.filter((one) => typeof one === "string").length);
+      count("jobsAdded", (args as Entry).descendants?.length ?? 0);
     if (name === "ack" || name === "ackBulk") count("jobsCompleted", results.filter((one) => one === true).length);
     if (name === "nack" && event.result.value !== null) count("jobAttemptsFailed");
   });

@@ -73,7 +73,8 @@ export class QueueLog implements GrantLog {
   #commandApplied(command: string, { id = "", token = 0 }: JobArgs, result: unknown): void {
     if (command === "take") for (const job of (result as TakeAnswer).jobs) this.#taken(job);
     if (result === false || result === null) return;
-    if (command === "push" && !(result as Pushed).isDuplicate) {
+    for (const { id, isDuplicate } of command === "push" ? (result as Pushed[]) : []) {
+      if (isDuplicate) continue;
       if (this.#pushed.has(id)) this.#report(`contains job ${id} twice`);
       this.#pushed.add(id);
     }

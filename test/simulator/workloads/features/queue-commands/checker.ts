@@ -1,5 +1,6 @@
 /** Checks the rules that hold for any mix of commands. Unlike `QueueModel`, it does not predict what a command does. */
 
+import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { JobRecordView } from "../../../../../src/features/queue/machine/inspect.ts";
 import type { SeriesRow } from "../../../../../src/features/queue/machine/state.ts";
 import { type Child, isDependency, type OfJob } from "../../../../../src/features/queue/records.ts";
@@ -10,8 +11,8 @@ import type { LoggedTransition, TransitionLog } from "../queue-model/transition-
 import { type ArgsOf, QUEUES, REPEATED } from "./random-commands.ts";
 import type { BrokenRule } from "./state-rules.ts";
 
-/** The commands that may remove jobs. `add` may do so for `deduplication`, and a timer continues an operation. */
-const REMOVING = /^(remove|removeSeries|sweep|obliterate|operation|continueOperation|add|addToSeries)( |$)/;
+/** The commands that may remove jobs. `push` may do so for `deduplication`, and a timer continues an operation. */
+const REMOVING = /^(remove|removeSeries|sweep|obliterate|operation|continueOperation|push|addToSeries)( |$)/;
 
 const isOwn = (queue: string | undefined): boolean => QUEUES.some((name) => name === queue);
 const recordOf = (job: OfJob, machine: MachineReader) => machine.query("record", job) as JobRecordView | null;
@@ -26,7 +27,7 @@ export class CommandChecker {
   readonly #report: ReportViolation;
   /** The fencing token of the attempt that has completed a job, by the serial of the job. */
   readonly #completedBy = new Map<number, number>();
-  /** The most recent number that `add` has used as an id, by queue. */
+  /** The most recent number that `push` has used as an id, by queue. */
   readonly #numbers = new Map<string, number>();
   /** The jobs whose most recent event has left them finished, by `joinNames` of their queue and id. */
   readonly #finished = new Set<string>();
@@ -39,7 +40,7 @@ export class CommandChecker {
       else if (event.result.type === "done" && isOwn((event.args as Partial<OfJob>).queue)) {
         this.#check(event.name, own, machine);
         const { name, args, result } = event;
-        if (name === "add") this.#checkAdded(args as ArgsOf<"add">, result.value as unknown[], own, machine);
+        if (name === "push") this.#checkAdded(args as ArgsOf<"push">, result.value as Pushed[], own, machine);
         else this.#checkAnswer(name, args, result.value, machine);
       }
     });
@@ -70,20 +71,20 @@ export class CommandChecker {
   }
 
   #checkAdded(
-    request: ArgsOf<"add">,
-    answers: readonly unknown[],
+    request: ArgsOf<"push">,
+    answers: readonly Pushed[],
     emitted: readonly LoggedTransition[],
     machine: MachineReader,
   ): void {
     for (const [i, { queue = request.queue, id: given, deduplication }] of request.jobs.entries()) {
-      const id = answers[i];
+      const { id, problem } = answers[i] as Pushed;
       // The answer to a duplicate is the id of another job.
-      if (typeof id !== "string" || deduplication !== undefined) continue;
+      if (problem !== undefined || deduplication !== undefined) continue;
       // In the same command, the history can drop a finished job, and a later entry can replace a job.
       const mayBeGone =
         this.#finished.has(joinNames(queue, id)) || emitted.some((one) => one.id === id && one.type === "removed");
       if (!mayBeGone && recordOf({ queue, id }, machine)?.data === undefined) {
-        this.#report("queue-exact", `add answers "${id}", but ${queue} has no such job`);
+        this.#report("queue-exact", `push answers "${id}", but ${queue} has no such job`);
       }
       if (given !== undefined) continue;
       const last = this.#numbers.get(queue) ?? 0;

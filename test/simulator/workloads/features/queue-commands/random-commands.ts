@@ -3,6 +3,7 @@
  * all use the same few ids, so that each command meets the jobs that any other command has left.
  */
 
+import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
 import type { Progress } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
@@ -31,11 +32,11 @@ export const GROUPS = ["x", "y"];
 /** The ids of the schedules, and of the series. */
 export const REPEATED = ["r", "s"];
 export const VISIBILITY_TIMEOUT_MS = 1_000;
-/** `add` gives numbers to the jobs that have no id. */
-const IDS = [..."abcdef", "2"];
+/** `push` gives numbers to the jobs that have no id. */
+export const IDS = [..."abcdef", "2"];
 const KEYS = ["k", "l"];
 const TAKERS = ["t", "u", "v"];
-const BOUNDS = { maxItems: 20, maxBytes: 100_000 };
+const BOUNDS = { maxItems: 40, maxBytes: 100_000 };
 const RETENTIONS = [{ count: 0 }, { count: 1 }, { ageMs: 500 }, {}];
 const RATE_LIMIT = { max: 2, durationMs: 300 };
 /** The number of most recent attempts, and of most recently added jobs, to which commands refer. */
@@ -50,7 +51,7 @@ type Used = Exclude<keyof Commands, Unused>;
 /** The frequency of each command. The compiler demands an entry for each new command. */
 // biome-ignore format: a table
 const WEIGHTS: Readonly<Record<Used, number>> = {
-  push: 6, pushBulk: 1, add: 14, take: 16, leave: 1, extend: 1, progress: 1,
+  push: 21, take: 16, leave: 1, extend: 1, progress: 1,
   ack: 6, ackBulk: 2, nack: 10, moveToDelayed: 1, waitForChildren: 6,
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
   retry: 5, cancel: 3, detach: 2, remove: 4, sweep: 5, continueOperation: 6, obliterate: 1,
@@ -93,8 +94,8 @@ export class RandomCommands {
     const result: unknown = await send(name, args as never);
     const progress = result as Progress | null | undefined;
     if (progress?.isDone === false) this.#operations.set(progress.id, args.queue);
-    if (name === "add") {
-      const ids = (result as unknown[]).filter((id) => typeof id === "string");
+    if (name === "push") {
+      const ids = (result as Pushed[]).flatMap(({ id }) => id || []);
       this.#added = [...this.#added, ...ids].slice(-RECENT);
     }
     if (name === "take") {
@@ -136,9 +137,12 @@ class Arguments {
     const group = () => ({ queue, ...this.#some({ group: prng.pick(GROUPS) }) });
     const limits = () => this.#some({ concurrency: 1 + prng.below(3), rateLimit: RATE_LIMIT });
     const create: { readonly [Name in Used]: () => ArgsOf<Name> } = {
-      push: () => ({ queue, ...BOUNDS, ...this.#newJob() }),
-      pushBulk: () => ({ queue, ...BOUNDS, jobs: [this.#newJob(), this.#newJob()] }),
-      add: () => ({ queue, jobs: this.#list(prng.pick([1, 1, 4]), () => this.#entries()).flat() }),
+      push: () => {
+        const isFromBullmq = prng.chance(0.65);
+        // No client mixes the options of both APIs, but the machine has to withstand that.
+        const create = () => (isFromBullmq === prng.chance(0.95) ? this.#entries() : [this.#newJob()]);
+        return { queue, ...BOUNDS, isFromBullmq, jobs: this.#list(prng.pick([1, 1, 4]), create).flat() };
+      },
       take: () => ({
         ...taker(),
         ...timeout,
@@ -244,7 +248,7 @@ class Arguments {
     return { ...this.#attempt(), ...this.#some({ keep, workerKeep, isFirst: true }, 0.1) };
   }
 
-  /** The options that both `push` and `add` have. */
+  /** The options that both APIs have. */
   #commonOptions() {
     const [removeOnComplete, removeOnFail] = [this.#prng.pick(RETENTIONS), this.#prng.pick(RETENTIONS)];
     return this.#some({ priority: 1, attempts: 1, removeOnComplete, removeOnFail });
@@ -289,7 +293,7 @@ class Arguments {
   }
 
   /** Returns a flow, a child of a job that might exist, or a job that might be deduplicated. */
-  #entries(): ArgsOf<"add">["jobs"] {
+  #entries(): ArgsOf<"push">["jobs"] {
     const prng = this.#prng;
     const entry = () => ({ ...this.#entry(), ...this.#some({ id: prng.pick(IDS) }, 0.7) });
     const childOf = (parent: { queue: string; id: string }) => ({

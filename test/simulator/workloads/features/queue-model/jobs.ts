@@ -1,6 +1,7 @@
 /** The jobs of the model, and the steps that change their states. Each step records the event that it must cause. */
 
-import type { Descendant, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
+import type { Descendant } from "../../../../../src/features/queue/machine/new-jobs.ts";
+import type { NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { FailureCause, JobState } from "../../../../../src/features/queue/records.ts";
 import type { TransitionType } from "../../../../../src/features/queue/transitions.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";

@@ -7,7 +7,7 @@ import { decodeData } from "../../../../../src/features/queue/data.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { Logged } from "../../../../../src/features/queue/machine/logs.ts";
 import type { Progress, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
-import type { BulkEntry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
+import type { Entry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
 import type { TakeAnswer, TakeRequest } from "../../../../../src/features/queue/machine/take.ts";
 import type { Ack, AssignedJob, Failure, JobLimits, JobLog, OfJob } from "../../../../../src/features/queue/records.ts";
@@ -27,7 +27,7 @@ type Args = NewJob &
   Failure &
   TakeRequest &
   SweepRequest & {
-    readonly jobs: readonly BulkEntry[];
+    readonly jobs: readonly (NewJob & Pick<Entry, "similar">)[];
     readonly acks: readonly Ack[];
     readonly durationMs?: number;
     readonly limits: JobLimits;
@@ -35,10 +35,10 @@ type Args = NewJob &
   };
 
 const rootsOf = (args: Args): NewJob[] =>
-  args.jobs?.flatMap((job) => [
+  args.jobs.flatMap((job) => [
     job,
     ...(job.similar ?? []).map(([id, data, delayMs]) => ({ ...job, id, data, delayMs })),
-  ]) ?? [args];
+  ]);
 
 /** Returns the result that a client makes of the answer to an operation, or the code of its error. */
 function toResult(answer: unknown): boolean | "JOB_NOT_FOUND" {
@@ -112,8 +112,8 @@ export class QueueModel {
 
   #changeQueue(queue: StartChecker, name: string, args: Args, result: unknown): void {
     const longWork = this.#longWork.get(queue) as LongWork;
-    if (name === "push" || name === "pushBulk") {
-      for (const [i, root] of rootsOf(args).entries()) this.#push(args.queue, root, [result].flat()[i] as Pushed);
+    if (name === "push") {
+      for (const [i, root] of rootsOf(args).entries()) this.#push(args.queue, root, (result as Pushed[])[i] as Pushed);
     } else if (name === "take") this.#take(queue, args, result as TakeAnswer);
     else if (name === "ack" || name === "ackBulk") for (const ack of args.acks ?? [args]) this.#ack(ack);
     else if (name === "leave") this.#leave(queue, args.taker);

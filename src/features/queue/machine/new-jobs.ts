@@ -1,0 +1,154 @@
+/** The jobs that clients send, and the steps that add a job or a tree of jobs. `producers.ts` has the command. */
+
+import { Rejection } from "../../../machine/typed/definition.ts";
+import { full, invalid } from "../../shared/checks.ts";
+import { MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
+import {
+  type Children,
+  type Dated,
+  depthOf,
+  dueAtOf,
+  type JobData,
+  type ParentLink,
+  type SentOptions,
+} from "../records.ts";
+import { newChildren } from "./children.ts";
+import { openQueue } from "./settle.ts";
+import type { Context, QueueState } from "./state.ts";
+import { type AddedJob, addJob, checkBytes } from "./steps.ts";
+
+export interface SentJob extends SentOptions {
+  readonly data: JobData;
+  readonly delayMs: number;
+  /** For a job from the outbox, whose command does not belong to the trace of the caller. */
+  readonly traceparent?: string | undefined;
+}
+
+/** A job whose times can follow the clock of its sender. */
+export interface DatedJob extends SentJob, Dated {
+  /** It is also the default of `at`, from which the delay is shown to count. */
+  readonly createdAt?: number | undefined;
+  readonly isFirst?: boolean | undefined;
+}
+
+export interface Descendant extends SentJob, Bounds {
+  readonly queue: string;
+  readonly id: string;
+  /** The position of its parent among the descendants; -1 for the root. */
+  readonly parent: number;
+  readonly isOptional: boolean;
+}
+
+/** The limits of a queue: the number of its unfinished jobs, and the total size of their data. */
+export interface Bounds {
+  readonly maxItems: number;
+  readonly maxBytes: number;
+}
+
+/** Runs a function that adds jobs. @throws Rejection `BUSY` if the queue has grown, and now exceeds its bounds */
+export function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bounds, add: () => T): T {
+  const [items, bytes] = [queue.size, queue.dataBytes];
+  const result = add();
+  if (queue.size > Math.max(items, maxItems) || queue.dataBytes > Math.max(bytes, maxBytes)) {
+    throw full(
+      `jobs in the queue "${queue.name}"`,
+      { items, bytes },
+      "Add workers, or raise `maxItems` and `maxBytes`.",
+    );
+  }
+  return result;
+}
+
+/** Returns the next number of a queue as an id. Uses it up even if an id is given, so that the numbers count the jobs. */
+export function takeNumber({ state, name }: QueueState, given: string | undefined): string {
+  let last = (state.numbers.get(name, "")?.last ?? 0) + 1;
+  // A program can have chosen numbers as ids. The steps grow, because it can have chosen millions in a row.
+  const isUsed = (): boolean => state.findJob({ queue: name, id: `${last}` })?.data !== undefined;
+  for (let step = 1; given === undefined && isUsed(); step++) last += step;
+  state.numbers.put(name, { id: "", last });
+  return given ?? `${last}`;
+}
+
+export const toOptions = (queue: QueueState, job: DatedJob, context: Context) =>
+  queue.optionsOf(job, job.createdAt ?? context.loggedAt);
+
+/** @throws Rejection `TOO_LARGE` */
+export function toAddedJob(
+  queue: QueueState,
+  id: string,
+  job: DatedJob,
+  context: Context,
+  options = toOptions(queue, job, context),
+): AddedJob {
+  const { data, createdAt = context.loggedAt, isFirst, traceparent = context.traceparent } = job;
+  checkBytes("data", data);
+  const delayMs = toSharedDelay(queue, job, context);
+  const at = (job.at ?? createdAt) + (job.delayMs - delayMs);
+  return { id, data, delayMs, options, createdAt, at, isFirst, traceparent };
+}
+
+/**
+ * Returns the delay of a job. Jobs that their senders want to be due at the same time must start in the order in
+ * which they were added, although their commands have travelled for different times. So they share the earlier end.
+ */
+function toSharedDelay({ lists }: QueueState, { delayMs, at }: DatedJob, { elapsedMs }: Context): number {
+  if (at === undefined || delayMs === 0) return delayMs;
+  const key = { options: {}, dueMs: elapsedMs + delayMs, serial: Number.POSITIVE_INFINITY };
+  const same = [lists.delayed.before(key), lists.delayed.after(key)].find(
+    (job) => job && dueAtOf(job) === at + delayMs,
+  );
+  return same?.dueMs === undefined ? delayMs : Math.max(1, same.dueMs - elapsedMs);
+}
+
+/**
+ * Adds the jobs of a flow, each child before its parent. In an ordered group, the opposite order would deadlock: the
+ * child would wait for its parent, and the parent for its child.
+ */
+export class FlowAdder {
+  readonly #byParent = new Map<number, (readonly [Descendant, position: number])[]>();
+  readonly #traceparent: string | undefined;
+  readonly #context: Context;
+
+  constructor(descendants: readonly Descendant[], traceparent: string | undefined, context: Context) {
+    if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new Rejection("TOO_LARGE", undefined, TOO_DEEP);
+    this.#traceparent = traceparent;
+    this.#context = context;
+    for (const [position, child] of descendants.entries()) {
+      if (child.parent >= position) throw invalid("Each job of a flow must come after its parent.");
+      if (!this.#byParent.has(child.parent)) this.#byParent.set(child.parent, []);
+      this.#byParent.get(child.parent)?.push([child, position]);
+    }
+  }
+
+  /** Adds a job with its descendants. @param position its position among the descendants; -1 for the root */
+  add(queue: QueueState, job: AddedJob, position: number, parent?: ParentLink): void {
+    const context = this.#context;
+    const children = this.#byParent.has(position)
+      ? this.addChildren(queue, job.id, newChildren(context.fencingToken(), job.delayMs), position)
+      : undefined;
+    if (queue.job(job.id) !== undefined) {
+      throw invalid(
+        `The queue "${queue.name}" has another job with the id "${job.id}". Give each job of the flow an unused id.`,
+      );
+    }
+    // Looks the options up again, because a descendant might have just stored equal options that this job should share.
+    addJob(queue, { ...job, options: queue.optionsOf(job.options, job.options.epochMs), parent, children }, context);
+    queue.state.batch.checkOutput();
+  }
+
+  /** Adds the descendants of a job. Returns its new `children`, which the caller has to store. */
+  addChildren({ state, name }: QueueState, parentId: string, before: Children, position: number): Children {
+    const context = this.#context;
+    let children = before;
+    for (const [child, at] of this.#byParent.get(position) ?? []) {
+      const of = openQueue(state, child.queue);
+      const onFailure = child.isOptional ? "optional" : "fail";
+      const parent: ParentLink = { queue: name, id: parentId, key: children.key, index: children.count, onFailure };
+      const added = toAddedJob(of, child.id, { ...child, traceparent: this.#traceparent }, context);
+      withinBounds(of, child, () => this.add(of, added, at, parent));
+      const link = { queue: of.name, id: child.id, name: child.name, onFailure } as const;
+      children = state.children.add(name, children, link, of.job(child.id)?.children?.levels ?? 0);
+    }
+    return children;
+  }
+}
