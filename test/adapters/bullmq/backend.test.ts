@@ -27,6 +27,12 @@ const codeOf = (call: Promise<unknown>): Promise<unknown> =>
     ({ code }) => code,
   );
 
+/** A promise that also resolves when its test fails, because `close` waits for the calls that it holds up. */
+function createGate() {
+  const { promise, resolve } = Promise.withResolvers<void>();
+  return { promise, resolve, [Symbol.dispose]: () => resolve() };
+}
+
 type Hook = (send: () => Promise<unknown>) => Promise<unknown>;
 
 /**
@@ -269,7 +275,7 @@ test("calls that are not awaited keep their order", async () => {
 test("upserts of job schedulers hold up only the calls that depend on them", async () => {
   await using system = await start();
   const { queue, hooks, calls, listen } = system;
-  const gate = Promise.withResolvers<void>();
+  using gate = createGate();
   hooks.set("addToSeries", (send) => gate.promise.then(send));
   const upserts = Array.from({ length: 70 }, (_, i) => queue.upsertJobScheduler(`s${i}`, { every: 60_000 }));
   const countSent = (): number => calls.filter((name) => name === "addToSeries").length;
@@ -289,7 +295,7 @@ test("clean, drain and retryJobs hold up an add only if it can be a duplicate", 
   const { queue, hooks } = system;
   const cleanBoth = () => Promise.all([queue.clean(0, 0, "completed"), queue.clean(0, 0, "failed")]);
   for (const sweep of [cleanBoth, () => queue.drain(), () => queue.retryJobs()]) {
-    const gate = Promise.withResolvers<void>();
+    using gate = createGate();
     hooks.set("sweep", (send) => send().finally(() => gate.promise));
     const order: string[] = [];
     const add = (name: string, options = {}) => queue.add(name, {}, options).then(() => order.push(name));
