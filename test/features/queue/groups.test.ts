@@ -124,7 +124,7 @@ for (const owner of ["queue", "group"] as const) {
 test("limits that change apply at once to more groups than one command updates", () => {
   const machine = new Groups();
   const groups = Array.from({ length: 2_500 }, (_, i) => `${9_999 - i}`);
-  for (const group of groups) machine.pushWith(group, { group, maxItems: 9_999 } as never);
+  for (const group of groups) machine.pushWith(group, { group, maxItems: 9_999 });
   machine.setLimits({ group: { concurrency: 0 } });
   assert.is(machine.take("idle"), null);
   machine.advance(0);

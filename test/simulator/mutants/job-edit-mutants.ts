@@ -59,4 +59,18 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [{ file: "features/queue/machine/settle.ts", find: "afterDeletions(state, context);", replace: "" }],
   },
+  {
+    name: "walk-loses-its-children",
+    rule: "The rows of a deleted parent stay while an operation still visits its children.",
+    ...COMMANDS,
+    caughtBy: ["no-unexpected-error"],
+    edits: [{ file: "features/queue/machine/children.ts", find: "!this.#walks.has(garbage.key)", replace: "true" }],
+  },
+  {
+    name: "flow-forgets-its-depth",
+    rule: "The ancestors of a job know its levels, so that a flow can't grow too deep.",
+    ...COMMANDS,
+    caughtBy: ["flows-exact"],
+    edits: [{ file: "features/queue/machine/steps.ts", find: ">= ++levels", replace: ">= levels++" }],
+  },
 ];

@@ -1,0 +1,169 @@
+/**
+ * Fuzzes the machine of queues at its real sizes: few and reused ids, deep and wide flows, kept jobs, and the largest
+ * legal values. No command or timer may throw, do unbounded work, or leave anything behind. `mixed-commands.test.ts`
+ * sends the same commands with small values, and checks all rules after each of them.
+ */
+
+// @slow @node-only
+
+import * as fc from "fast-check";
+import * as assert from "uvu/assert";
+import * as bounds from "../../../src/features/queue/bounds.ts";
+import { MAX_BULK_SIZE, MAX_REASON_LENGTH, MAX_TAKE_COUNT } from "../../../src/features/queue/machine/arguments.ts";
+import { queues } from "../../../src/features/queue/machine/machine.ts";
+import type { State } from "../../../src/features/queue/machine/state.ts";
+import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
+import { DEPENDENCY_RULES, JOB_STATES, takerOf } from "../../../src/features/queue/records.ts";
+import { MAX_NAME_LENGTH } from "../../../src/features/shared/checks.ts";
+import type { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
+import { Prng } from "../../simulator/engine/prng.ts";
+import {
+  IDS,
+  QUEUES,
+  RandomCommands,
+  type Send,
+} from "../../simulator/workloads/features/queue-commands/random-commands.ts";
+import { suite } from "../../support/suite.ts";
+import { RejectedCall, TestMachine } from "../test-machine.ts";
+
+const test = suite("queue: fuzzer");
+
+const STEPS = 100;
+const REJECTIONS = ["INVALID_ARGUMENT", "TOO_LARGE", "BUSY"];
+/** The size of their own arguments bounds these commands. All others must stop after a batch. */
+const ATOMIC = ["push", "waitForChildren", "ackBulk"];
+const MAX_BATCH = { writes: 25_000, bytes: 2_500_000 };
+
+const LENGTHS: Readonly<Record<string, number>> = {
+  ...Object.fromEntries(["queue", "id", "job", "name", "group"].map((field) => [field, MAX_NAME_LENGTH])),
+  reason: MAX_REASON_LENGTH,
+  line: bounds.MAX_LINE_LENGTH,
+  metadata: bounds.MAX_METADATA_LENGTH,
+};
+const LARGEST_DATA = new Uint8Array(bounds.MAX_DATA_BYTES);
+const LARGEST_PROGRESS = new Uint8Array(bounds.MAX_PROGRESS_BYTES);
+
+/** Gives each text and binary value its largest size. A number stays, because the machine has chosen that id. */
+function enlarge(value: unknown, field = ""): unknown {
+  if (typeof value === "string") return /^\d+$/.test(value) ? value : value.padEnd(LENGTHS[field] ?? 0, "書");
+  if (value instanceof Uint8Array) return field === "progress" ? LARGEST_PROGRESS : LARGEST_DATA;
+  if (Array.isArray(value)) return value.map((item) => enlarge(item));
+  if (typeof value !== "object" || value === null) return value;
+  const copy = Object.fromEntries(Object.entries(value).map(([name, item]) => [name, enlarge(item, name)]));
+  return "maxItems" in copy ? { ...copy, ...bounds.LARGEST_QUEUE } : copy;
+}
+
+/** Returns the machine with commands that check their own work. */
+function createMachine() {
+  const checked = Object.entries(queues.commands).map(([name, run]) => [
+    name,
+    (state: State, args: never, context: CommandEffects) => {
+      const result = run(state, args, context);
+      const bytes = context.emitted.reduce((sum, change) => sum + change.bytes.byteLength, 0);
+      const isBounded = state.writes <= MAX_BATCH.writes && bytes <= MAX_BATCH.bytes;
+      assert.ok(isBounded || ATOMIC.includes(name), `${name} writes ${state.writes} rows, and emits ${bytes} bytes`);
+      return result;
+    },
+  ]);
+  const leftovers = ({ queues, children, payloadBytes, history }: State, _: undefined) => [
+    queues.size,
+    [...children.links.names(), ...children.outcomes.names()].length,
+    payloadBytes,
+    history.bytes,
+  ];
+  const commands: typeof queues.commands = Object.fromEntries(checked);
+  return new TestMachine({ ...queues, commands, queries: { ...queues.queries, leftovers } });
+}
+
+const range = <T>(length: number, create: (i: number) => T): T[] => Array.from({ length }, (_, i) => create(i));
+
+/** Returns the options for all jobs of a flow. */
+function pickOptions(prng: Prng) {
+  const keep = prng.chance(0.3) ? undefined : prng.pick([{}, {}, { count: 100 }, { ageMs: 500 }]);
+  const delayMs = prng.pick([0, 0, 300]);
+  return { name: "n", data: "0", delayMs, attempts: 1, removeOnComplete: keep, removeOnFail: keep };
+}
+
+/** Adds a flow of `client.queue` that is as deep or as wide as one call allows, or both. */
+async function addFlow(prng: Prng, send: Send): Promise<void> {
+  const job = { ...pickOptions(prng), retention: DEFAULT_RETENTION, ordered: prng.chance(0.2) };
+  const [depth, prefix] = [prng.pick([1, bounds.MAX_FLOW_DEPTH - 1]), prng.below(4)];
+  const descendants = range(prng.pick([bounds.MAX_FLOW_DEPTH, bounds.MAX_FLOW_SIZE]) - 1, (i) => ({
+    ...job,
+    ...bounds.LARGEST_QUEUE,
+    ...{ queue: prng.pick(QUEUES), id: `flow ${prefix} ${i}`, parent: i % depth === 0 ? -1 : i - 1, isOptional: false },
+  }));
+  await send("push", {
+    queue: QUEUES[0],
+    ...bounds.LARGEST_QUEUE,
+    jobs: [{ ...job, id: prng.pick(IDS), descendants }],
+  });
+}
+
+/** Adds dependencies to one of the few ids, in several batches, or as a chain. */
+async function addDependencies(prng: Prng, send: Send): Promise<void> {
+  const [job, queue, root] = [pickOptions(prng), prng.pick(QUEUES), prng.pick(IDS)];
+  const parent = { queue: QUEUES[0], id: root, onFailure: prng.pick(DEPENDENCY_RULES) };
+  const isChain = prng.chance(0.3);
+  for (let batch = isChain ? 0 : prng.below(4); batch >= 0; batch--) {
+    const idOf = (i: number): string => `${root} ${isChain} ${batch} ${i}`;
+    const children = range(isChain ? bounds.MAX_FLOW_DEPTH - 1 : MAX_BULK_SIZE, (i) => ({
+      ...job,
+      ...{ queue, id: idOf(i), awaitsChildren: isChain },
+      parent: isChain && i > 0 ? { ...parent, queue, id: idOf(i - 1) } : parent,
+    }));
+    const jobs = [{ ...job, id: root, awaitsChildren: true }, ...children];
+    await send("push", { queue: parent.queue, ...bounds.LARGEST_QUEUE, isFromBullmq: true, jobs });
+  }
+}
+
+/** Takes hundreds of jobs, and completes them, or lets them fail or stall. */
+async function runJobs(prng: Prng, send: Send): Promise<void> {
+  const [queue, end] = [prng.pick(QUEUES), prng.pick(["ack", "nack", "nack", "stall"])];
+  for (let round = end === "stall" ? 0 : prng.below(12); round >= 0; round--) {
+    const request = { queue, taker: "many", first: 0, count: MAX_TAKE_COUNT, maxAttempts: 1, needsRecords: true };
+    const { jobs } = await send("take", { ...request, visibilityTimeoutMs: 500 });
+    const attempts = jobs.map(({ id, token }, i) => ({ id, token, taker: takerOf(request.taker, i) }));
+    const report = round === 0 ? { progress: LARGEST_PROGRESS } : {};
+    if (end === "ack") await send("ackBulk", { queue, acks: attempts.map((attempt) => ({ ...attempt, ...report })) });
+    if (end === "nack") for (const one of attempts) await send("nack", { queue, ...one, delayMs: 0, reason: "r" });
+  }
+}
+
+async function readPages(prng: Prng, send: Send): Promise<void> {
+  const selection = { queue: QUEUES[0], state: prng.pick(JOB_STATES), cursor: null, limit: 1_000 };
+  await send("jobs", selection);
+  await send("ids", { ...selection, skip: 0 });
+  await send("children", { queue: QUEUES[0], id: prng.pick(IDS), first: 0, withResults: true });
+}
+
+async function fuzz(seed: number): Promise<void> {
+  const [prng, machine] = [new Prng(seed), createMachine()];
+  const commands = new RandomCommands(prng);
+  machine.quota = { ...machine.quota, room: { ...machine.quota.room, historyBytes: prng.pick([1e9, 1e6]) } };
+  const send = (async (name: never, args: never): Promise<unknown> =>
+    name in queues.queries
+      ? machine.query(name, enlarge(args) as never)
+      : machine.command(name, enlarge(args) as never)) as Send;
+  for (let step = 0; step < STEPS; step++) {
+    const isLarge = step < 2 || prng.chance(0.08);
+    const large = prng.pick(
+      step < 2 ? [addFlow, addDependencies] : [addFlow, addDependencies, runJobs, runJobs, runJobs, readPages],
+    );
+    await (isLarge ? large(prng, send) : commands.sendOne(prng, send, machine.timeMs)).catch((error: unknown) => {
+      if (!(error instanceof RejectedCall && REJECTIONS.includes(error.message))) throw error;
+    });
+    if (prng.chance(0.1)) machine.advance(prng.below(700), prng.pick([1, 200]));
+  }
+  for (const queue of QUEUES) {
+    await send("pause", { queue });
+    while ((await send("obliterate", { queue, force: true })) === "more");
+  }
+  machine.advance(3_600_000, 10_000);
+  assert.equal(machine.query("leftovers", undefined), [0, 0, 0, 0]);
+}
+
+test("no command or timer throws or exceeds its batch, whatever the size of the flows and values", () =>
+  fc.assert(fc.asyncProperty(fc.noBias(fc.noShrink(fc.nat())), fuzz), { numRuns: 12, includeErrorInReport: true }));
+
+test.run();
