@@ -55,6 +55,14 @@ test("a tree with an active job stays whole, even if a later command finds that 
   assert.equal([count, refusal, machine.counts().waiting], [0, { reason: "active" }, 3]);
 });
 
+test("a tree stays whole if its root starts while its descendants are checked", () => {
+  const machine = withFlow(1);
+  for (const taker of "abcmd") machine.ack(machine.takeReady(taker));
+  const first = remove("tree")(machine);
+  machine.takeReady("p");
+  assert.equal([machine.finish(first).refusal, machine.ids("completed").length], [{ reason: "active" }, 5]);
+});
+
 function withFailedFlow(): TestQueues {
   const machine = withFlow(1);
   for (const taker of "abcd") machine.nack(machine.takeReady(taker));

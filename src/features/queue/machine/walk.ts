@@ -59,8 +59,9 @@ export function continueWalk(state: State, walk: Walk, visitor: Visitor): Walked
     if (visit === undefined) refusal = isChecked ? undefined : place.link && visitor.checkMissing?.(place.link);
     else if (visitor.includes?.(visit) ?? true) {
       enter(path, visit, visitor);
-      if (isChecked) count += visitor.change(visit);
-      else refusal = visitor.check?.(visit);
+      // The root is checked in both passes, because it can start in between, and has to keep its children then.
+      if (!isChecked || visit.link === undefined) refusal = visitor.check?.(visit);
+      if (isChecked && refusal === undefined) count += visitor.change(visit);
     }
     if (refusal !== undefined) return { walk: null, count, refusal };
     path.length = path.findLastIndex((level) => level.visited < level.count) + 1;
