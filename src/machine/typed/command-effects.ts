@@ -81,8 +81,9 @@ export class CommandEffects implements CommandContext {
     return new PayloadHandle(this.fencingToken(), value.byteLength, value);
   }
 
-  fencingToken(): number {
-    return ++this.serial;
+  fencingToken(count = 1): number {
+    this.serial += count;
+    return this.serial - count + 1;
   }
 
   emit(change: unknown, topic = ""): void {

@@ -21,9 +21,9 @@ export interface CommandContext<Change = unknown> {
   readonly elapsedMs: number;
   /**
    * Returns a number that is larger than every number that it has returned for this machine before, for use as a
-   * fencing token.
+   * fencing token. With `count`, reserves that many consecutive numbers, and returns the first.
    */
-  fencingToken(): number;
+  fencingToken(count?: number): number;
   /**
    * The revision of the latest change before this command. Subscribe from `revision + 1` to receive all later changes.
    */

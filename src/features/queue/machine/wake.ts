@@ -36,7 +36,7 @@ function endDelays(queue: QueueState, untilMs: number, context: Context): void {
   for (let job = delayed.first; job?.dueMs !== undefined && job.dueMs <= untilMs; job = delayed.first) {
     if (queue.state.batch.isFull) {
       // A job that is delayed from now on is due after `elapsedMs`, so it can't take one of the reserved positions.
-      const position = reserved ?? reservePositions(delayed.size, context);
+      const position = reserved ?? context.fencingToken(delayed.size);
       queue.update({ waking: { untilMs: Math.min(untilMs, context.elapsedMs), position } });
       return;
     }
@@ -45,11 +45,4 @@ function endDelays(queue: QueueState, untilMs: number, context: Context): void {
     transition(queue, "due", { ...waiting, position }, context);
   }
   if (reserved !== undefined) queue.update({ waking: null });
-}
-
-/** Returns the first of `count` consecutive positions that no other job gets. */
-function reservePositions(count: number, context: Context): number {
-  const first = context.fencingToken();
-  for (let i = 1; i < count; i++) context.fencingToken();
-  return first;
 }
