@@ -98,7 +98,7 @@ export interface Queue<T> {
   getJobLogs(id: string | number, options?: ReadOptions): Promise<string[] | null>;
   /**
    * Lists the jobs in one state. Waiting jobs are sorted by group, and then in the order in which they will be taken.
-   * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they have waited, and
+   * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they have started, and
    * jobs in other states newest first.
    */
   getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]>;

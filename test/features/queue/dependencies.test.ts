@@ -111,6 +111,18 @@ test("removing a tree skips a job that the failure of the tree's parent has push
   assert.equal(machine.ids("failed"), ["parent"]);
 });
 
+test("active jobs and waiting parents are listed by the time at which they entered that state", () => {
+  const machine = new TestQueues();
+  add(machine, { id: "a", priority: 1 }, { id: "b" });
+  const jobs = machine.takeAll();
+  assert.equal(machine.ids("active", 1), ["b", "a"]);
+  for (const job of jobs) {
+    add(machine, childOf(job.id, `child of ${job.id}`));
+    machine.command("waitForChildren", machine.taken(job));
+  }
+  assert.equal(machine.ids("waiting-children", 1), ["a", "b"]);
+});
+
 test("obliterate deletes a job that has waited behind another job", () => {
   const machine = new TestQueues();
   machine.pushWith("a", { ordered: true, delayMs: 100 });

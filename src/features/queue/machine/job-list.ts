@@ -7,7 +7,8 @@ import { MAX_PRIORITY } from "../bounds.ts";
 import { groupOf, type OpenJob, type StoredOptions } from "../records.ts";
 
 /** The fields by which lists sort jobs. */
-export interface SortKey extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind" | "deduplicationId"> {
+export interface SortKey
+  extends Pick<OpenJob, "serial" | "position" | "dueMs" | "isBehind" | "deduplicationId" | "taken"> {
   readonly options: Pick<StoredOptions, "group" | "priority" | "schedule">;
 }
 
@@ -40,7 +41,7 @@ const rankOf = ({ isBehind, options }: SortKey): number => (isBehind ? MAX_PRIOR
 export const cursorOf = (job: SortKey): Cursor => ({
   group: groupOf(job),
   rank: job.dueMs ?? rankOf(job),
-  position: positionOf(job),
+  position: job.taken?.token ?? positionOf(job),
 });
 
 export const sortKeyOf = ({ group, rank, position }: Cursor): SortKey => ({
@@ -57,7 +58,8 @@ export const ORDERS = {
   /** By group, then by priority, then oldest first. The first job of each group is the job that it starts next. */
   waiting: (a, b) => compareGroups(a, b) || rankOf(a) - rankOf(b) || positionOf(a) - positionOf(b),
   delayed: (a, b) => (a.dueMs ?? 0) - (b.dueMs ?? 0) || positionOf(a) - positionOf(b),
-  oldestFirst: (a, b) => positionOf(a) - positionOf(b),
+  /** The key of a cursor has the token as its serial. */
+  started: (a, b) => (a.taken?.token ?? a.serial) - (b.taken?.token ?? b.serial),
   newestFirst: (a, b) => positionOf(b) - positionOf(a),
   /** By group, and then in the order in which the jobs were added. */
   added: (a, b) => compareGroups(a, b) || a.serial - b.serial,

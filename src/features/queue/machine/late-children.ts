@@ -4,6 +4,7 @@ import { invalid } from "../../shared/checks.ts";
 import type { Children, OfJob, OpenJob, Report } from "../records.ts";
 import { findReported, giveBack, withUncountedStart } from "./attempts.ts";
 import { newChildren } from "./children.ts";
+import { keepsPosition } from "./flows.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { deepenFlow } from "./steps.ts";
@@ -41,7 +42,8 @@ export function waitForChildren(
     return "no-children";
   }
   const waiting = { ...children, runsAhead: undefined, delayMs: 0 };
-  giveBack(queue, job, { ...withUncountedStart(job), taken: undefined, children: waiting }, context);
+  const next = { ...withUncountedStart(job), taken: undefined, children: waiting };
+  giveBack(queue, job, keepsPosition(next) ? next : { ...next, position: context.fencingToken() }, context);
   return "waiting";
 }
 

@@ -257,7 +257,7 @@ export class QueueState {
     delayed: new JobList(ORDERS.delayed),
     // Newest first puts a parent before its children, which were added earlier.
     "waiting-children": new JobList(ORDERS.newestFirst),
-    active: new JobList(ORDERS.oldestFirst),
+    active: new JobList(ORDERS.started),
   };
   /** The ordered jobs, in any state. */
   readonly ordered = new JobList<OpenJob>(ORDERS.added);

@@ -70,17 +70,6 @@ const DELIBERATE: readonly Difference[] = [
       ["retryJobs", "promoteJobs"].includes(situation.name) &&
       jobsIn(situation, argsOf(situation)["state"] ?? "delayed").some(({ priority }) => priority > 0),
   },
-  // Active jobs, and jobs that wait for children, are not listed by the time at which they entered that state.
-  {
-    avoids: (situation) =>
-      situation.name === "getRanges" &&
-      ["active", "waiting-children"].some(
-        (state) => (argsOf(situation)["types"] as string[]).includes(state) && jobsIn(situation, state).length > 1,
-      ),
-    mask({ jobs }) {
-      for (const state of ["active", "waiting-children"]) sortSome(jobs, (job) => job.state === state, byKey);
-    },
-  },
   // If the cluster refuses the end of an attempt, the worker has already taken the next job, and gives it back.
   {
     avoids: (situation) => {
@@ -262,6 +251,14 @@ const QUIRKS: readonly Difference[] = [
     mask({ queues }, { name, queue, names }) {
       if (name === "obliterate") queues[names.indexOf(queue)]?.events.splice(0);
     },
+  },
+  // Redis orders the parents that have begun to wait in the same millisecond by their ids.
+  {
+    avoids: (situation) =>
+      situation.name === "getRanges" &&
+      (argsOf(situation)["types"] as string[]).includes("waiting-children") &&
+      jobsIn(situation, "waiting-children").length > 1,
+    mask: ({ jobs }) => sortSome(jobs, (job) => job.state === "waiting-children", byKey),
   },
   // Redis returns the keys of children in no particular order.
   {
