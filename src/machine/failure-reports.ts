@@ -83,7 +83,7 @@ export function commandIn(bytes: Uint8Array): CommandDescription | undefined {
   }
 }
 
-/** Returns, for example, `queues.drain of "mail"`. */
+/** Returns, for example, `queues.sweep of "mail"`. */
 export const describeCommand = ({ machine, command, name }: Partial<CommandDescription>): string =>
   `${machine || "keys"}.${command}${name ? ` of "${name}"` : ""}`;
 
