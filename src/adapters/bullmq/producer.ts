@@ -116,10 +116,8 @@ export abstract class Producer extends Getters {
   async addFlow(entries: FlowEntries): Promise<[Error | null, string | number][]> {
     if (entries.length > MAX_ADDED_JOBS) {
       const problem = `One call can add ${MAX_ADDED_JOBS} jobs of flows, and this one has ${entries.length}.`;
-      throw new ConclaveError(
-        "TOO_LARGE",
-        `${problem} Add further children with \`addBulk\` and the option \`parent\`.`,
-      );
+      const remedy = "Let the running parent add its children with `addBulk`, and then call `moveToWaitingChildren`.";
+      throw new ConclaveError("TOO_LARGE", `${problem} ${remedy}`);
     }
     const jobs = entries.map(({ jobData, jobId, parentKeyOpts, prefix, queueName }) => ({
       ...toLinkedEntry(jobData, jobId, parentKeyOpts.addToWaitingChildren),

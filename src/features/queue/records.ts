@@ -203,7 +203,7 @@ export interface StallRisk {
  * - `continue`: the parent runs at once, although other children are unfinished.
  * - `abort`: like `continue`, but the parent can't complete until the child is retried.
  */
-export type OnFailure = "fail" | "optional" | DependencyRule;
+type OnFailure = "fail" | "optional" | DependencyRule;
 export type DependencyRule = (typeof DEPENDENCY_RULES)[number];
 export const DEPENDENCY_RULES = ["wait", "ignore", "detach", "continue", "abort"] as const;
 

@@ -554,13 +554,16 @@ test("the stack of a call that the cluster rejects names the function that has a
   }
 });
 
-test.slow("a flow can have at most 10,000 jobs", async () => {
+test.slow("one call adds a flow of at most 10,000 jobs, and later calls add more children", async () => {
   await using system = await start();
   const { queue, flows, work } = system;
   const children = Array.from({ length: 9_999 }, (_, data) => ({ queueName: "work", name: "child", data }));
   const { job } = await flows.add({ queueName: "work", name: "parent", children });
   const parent = { id: job.id ?? "", queue: queue.qualifiedName };
-  assert.is(await codeOf(queue.add("child", 0, { parent })), "TOO_LARGE");
+  children.push({ queueName: "work", name: "child", data: 9_999 });
+  assert.is(await codeOf(flows.add({ queueName: "work", name: "parent", children })), "TOO_LARGE");
+  await queue.add("child", 9_999, { parent });
+  assert.equal(await job.getDependenciesCount({ unprocessed: true }), { unprocessed: 10_000 });
   const values = await new Promise<object>((resolve) => {
     work(async (one) => (one.name === "child" ? one.data : resolve(await one.getChildrenValues())), {
       concurrency: 64,
