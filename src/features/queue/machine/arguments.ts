@@ -185,7 +185,8 @@ const RESUME = v.optional(plain(fields({ resetsAttempts: FLAG, resetsStarts: FLA
 /** One job with its queue. A client checks each job by itself, so that its error can name the invalid job. */
 export const JOB_WITH_TARGET = args({ ...TARGET, ...NEW_JOB });
 
-export const QUEUE_ARGS = {
+/** A function, so that bundlers leave these schemas out of the client. */
+export const createQueueArgs = () => ({
   push: args({ ...TARGET, jobs: list(fields(ENTRY), MAX_ADDED_JOBS), isFromBullmq: FLAG }),
   pushFromOutbox: args({
     queue: NAME,
@@ -303,4 +304,4 @@ export const QUEUE_ARGS = {
   series: args(SCHEDULE),
   seriesPage: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
   ends: args({ queue: NAME }),
-};
+});

@@ -10,7 +10,7 @@
 import { defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
 import { QUEUE_MACHINE } from "../../../transport/protocol/machine-calls.ts";
 import type { QueueChange } from "../transitions.ts";
-import { QUEUE_ARGS } from "./arguments.ts";
+import { createQueueArgs } from "./arguments.ts";
 import { takerCommands } from "./attempts.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { detach, releaseWaitingParents } from "./dependencies.ts";
@@ -52,7 +52,7 @@ export const queues = defineMachine({
   // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
-  args: QUEUE_ARGS,
+  args: createQueueArgs(),
   commands: settling(
     {
       ...producerCommands,
