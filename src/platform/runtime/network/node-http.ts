@@ -3,6 +3,4 @@
  * `fetch`. That library takes 7 MB, and more time than loading the whole client of the package.
  */
 
-import process from "node:process";
-
 export const http = process.getBuiltinModule("node:http");

@@ -4,7 +4,6 @@
  */
 
 import * as os from "node:os";
-import process from "node:process";
 import type { Clock, Resolver } from "../environment.ts";
 import { isPermitted } from "./permissions.ts";
 

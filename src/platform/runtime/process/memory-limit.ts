@@ -1,7 +1,6 @@
 /** Finds out how much memory this process can use before its runtime or the operating system ends it. */
 
 import { totalmem } from "node:os";
-import process from "node:process";
 import { getHeapStatistics } from "node:v8";
 import { resourceLimits } from "node:worker_threads";
 import { isPermitted } from "./permissions.ts";

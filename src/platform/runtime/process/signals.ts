@@ -5,7 +5,6 @@
 
 import type { EventEmitter } from "node:events";
 import { constants } from "node:os";
-import process from "node:process";
 import { sleep } from "../async/abort.ts";
 import { standardClock } from "../clock.ts";
 

@@ -1,7 +1,6 @@
 /** Finds the task whose code ends a thread, by an uncaught error or by `process.exit`. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import process from "node:process";
 
 /**
  * Returns the `AsyncLocalStorage` in which to run each task. `onExit` is not called if the runtime can't tell which

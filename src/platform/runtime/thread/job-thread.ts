@@ -1,6 +1,5 @@
 /** Starts a worker thread for the jobs of a queue. */
 
-import process from "node:process";
 import { Worker } from "node:worker_threads";
 import { ConclaveError, messageOf } from "../../errors.ts";
 import type { ProgramThread } from "../environment.ts";

@@ -2,7 +2,6 @@
 
 import cluster from "node:cluster";
 import { stat } from "node:fs/promises";
-import process from "node:process";
 import { Worker } from "node:worker_threads";
 import { isPermitted } from "../process/permissions.ts";
 import { isCommonJsBuild } from "./files.ts";
