@@ -1,10 +1,10 @@
 /** Errors of the disk and of damaged files, and files that are replaced atomically. */
 
-import { ConclaveError, messageOf } from "../platform/errors.ts";
+import { ConclaveError, isError, messageOf } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 
 const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
-  error instanceof Error && "code" in error && typeof error.code === "string" && codes.includes(error.code);
+  isError(error) && "code" in error && typeof error.code === "string" && codes.includes(error.code);
 
 /** The disk is full, or the disk quota of the system user is used up. */
 export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, ["ENOSPC", "EDQUOT"]);

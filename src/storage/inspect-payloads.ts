@@ -1,6 +1,6 @@
 /** Checks the payload files that the snapshots of a node list, as streams. The node may be running. */
 
-import { hasCode } from "../platform/errors.ts";
+import { hasCode, isError } from "../platform/errors.ts";
 import type { OnProgress } from "../platform/runtime/async/progress.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
 import { isNotFoundError, withFile } from "./files.ts";
@@ -37,7 +37,7 @@ export function damageIn(error: unknown): FileDamage {
 
 /** Returns true if reading a file has failed because the file does not exist. */
 export const isDeleted = (error: unknown): boolean =>
-  isNotFoundError(error) || (error instanceof Error && isNotFoundError(error.cause));
+  isNotFoundError(error) || (isError(error) && isNotFoundError(error.cause));
 
 /**
  * Returns a report for each file, the oldest first. @param snapshots oldest first @throws ConclaveError `DISK_FAILED`

@@ -45,6 +45,18 @@ test("a schedule runs on each of three days, also after a kill", async () => {
 });
 `;
 
+/** Jest runs the package in a realm of its own, where the errors of `node:fs` are no instances of `Error`. */
+const JOIN = `
+import { join } from "conclave";
+
+test("a node keeps its data on a real disk", async () => {
+  for (const count of [1, 2]) {
+    const node = await join({ oneHost: true });
+    expect(await node.client.counter("starts").add().finally(node.close)).toBe(count);
+  }
+});
+`;
+
 const toCommonJs = (code: string): string => code.replaceAll(/^import (.*) from (".*");$/gm, "const $1 = require($2);");
 
 interface Framework {
@@ -77,7 +89,7 @@ const FRAMEWORKS: Readonly<Record<string, Framework>> = {
     imports: "",
     useFakeTimers: "jest.useFakeTimers()",
     followCluster: 'jest.spyOn(Date, "now").mockImplementation(cluster.now)',
-    others: [GREETING.replace(/^import .* from "vitest";$/m, "")],
+    others: [GREETING.replace(/^import .* from "vitest";$/m, ""), JOIN],
     isCommonJs: true,
     getCommand: (project) => [binOf(project, "jest"), "--testTimeout=120000"],
   },

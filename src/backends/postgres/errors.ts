@@ -1,6 +1,6 @@
 /** Turns the errors of `pg` into errors with a code and a remedy. */
 
-import { ConclaveError, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, invalidArgument, isError, messageOf } from "../../platform/errors.ts";
 
 /** Error codes of PostgreSQL (SQLSTATE); see appendix A of its manual. */
 const READ_ONLY = "25006";
@@ -74,10 +74,10 @@ function grantRights({ schema, user }: Session): string {
  */
 const IS_TRANSIENT = /^(08|40|53|55|57)/;
 
-const codeOf = (error: unknown): string => (error instanceof Error && "code" in error ? String(error.code) : "");
+const codeOf = (error: unknown): string => (isError(error) && "code" in error ? String(error.code) : "");
 
 /** Whether the server has sent this error, and not the network or the driver. */
-const isFromServer = (error: unknown): boolean => error instanceof Error && "severity" in error;
+const isFromServer = (error: unknown): boolean => isError(error) && "severity" in error;
 
 /**
  * Returns `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` or `INVALID_ARGUMENT`. `details.sqlState` is the code of

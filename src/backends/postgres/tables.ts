@@ -10,7 +10,7 @@
  *     messages   the links between the processes: `messages.ts`
  */
 
-import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument, isError } from "../../platform/errors.ts";
 import type { Environment } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/network/http.ts";
 import { redact } from "../../platform/security/redact.ts";
@@ -147,7 +147,7 @@ export class Tables {
     await this.connection
       .run(null, (query) => query(insertFirstRows(s)))
       // The failure does not matter if another process was faster, or if the tables were only emptied.
-      .catch((error: unknown) => Promise.reject(isMissingTable(error) && failure instanceof Error ? failure : error));
+      .catch((error: unknown) => Promise.reject(isMissingTable(error) && isError(failure) ? failure : error));
   }
 
   /** Fails now, and not at a takeover, if the database user lacks a right that the node needs. @throws as `exist` */

@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { decodeTextFile } from "../codec/text-file.ts";
-import { ConclaveError } from "../errors.ts";
+import { ConclaveError, isError } from "../errors.ts";
 
 /**
  * Returns the content of the file that an option or variable names.
@@ -41,7 +41,7 @@ export async function loadSecretFiles(paths: readonly (string | undefined)[]): P
 }
 
 function unreadable(source: string, error: unknown): ConclaveError {
-  const reason = error instanceof Error ? ("code" in error && error.code) || error.name : "unknown reason";
+  const reason = isError(error) ? ("code" in error && error.code) || error.name : "unknown reason";
   const remedy = "Set it to the path of a file that this process may read, and not to its content.";
   return new ConclaveError("SECRET_INVALID", `The file in ${source} can't be read (${reason}). ${remedy}`);
 }

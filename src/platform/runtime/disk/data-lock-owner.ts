@@ -19,6 +19,7 @@ import * as net from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import { nanoid } from "nanoid";
+import { isError } from "../../errors.ts";
 import { onAbort, sleep } from "../async/abort.ts";
 import { standardClock } from "../clock.ts";
 import { getPidNamespace, readBootId, readSystemFile } from "../process/host.ts";
@@ -316,7 +317,7 @@ async function processState({ pid, started }: Owner): Promise<State> {
   try {
     process.kill(pid, 0);
   } catch (error) {
-    const code = error instanceof Error && "code" in error ? error.code : null;
+    const code = isError(error) && "code" in error ? error.code : null;
     if (code !== "EPERM") return code === "ESRCH" ? "dead" : "unknown";
   }
   const present = await processStart(pid);

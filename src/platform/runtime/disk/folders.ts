@@ -2,6 +2,7 @@
 
 import * as fsp from "node:fs/promises";
 import * as path from "node:path";
+import { isError } from "../../errors.ts";
 import { sleep } from "../async/abort.ts";
 import { standardClock } from "../clock.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
@@ -27,7 +28,7 @@ const IN_USE_DELAYS_MS = [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000, 1_000, 1_
 const isWindows = (): boolean => process.platform === "win32";
 
 const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
-  error instanceof Error && "code" in error && codes.includes(String(error.code));
+  isError(error) && "code" in error && codes.includes(String(error.code));
 
 /**
  * Creates a folder and its missing parents. It avoids `recursive`, because Deno would ask for the permission to read

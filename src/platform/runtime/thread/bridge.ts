@@ -1,6 +1,6 @@
 /** Lets two threads call each other's functions. Arguments and results are copied, and arrive in order. */
 
-import { ConclaveError, isErrorCode, messageOf } from "../../errors.ts";
+import { ConclaveError, isError, isErrorCode, messageOf } from "../../errors.ts";
 import type { ProgramThread } from "../environment.ts";
 
 type Functions = Readonly<Record<string, (...args: never[]) => unknown>>;
@@ -86,7 +86,7 @@ export class Bridge<Remote extends Functions> {
 }
 
 export function encodeError(error: unknown, maxCauses = MAX_CAUSES): SentError {
-  if (!(error instanceof Error)) return { name: "Error", message: messageOf(error), stack: "" };
+  if (!isError(error)) return { name: "Error", message: messageOf(error), stack: "" };
   const { name, message, stack = "", cause } = error;
   return {
     name,
