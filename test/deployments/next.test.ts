@@ -164,6 +164,58 @@ test.slow(
   LONG,
 );
 
+const BULLMQ_FILES = {
+  "lib/queues.js": programOf("lib/queues.js", "replace-bullmq"),
+  "instrumentation.js": programOf("instrumentation.js", "replace-bullmq"),
+  "app/layout.js": FILES["app/layout.js"],
+  "app/page.js": `
+    import { connection } from "next/server";
+    import { mails } from "../lib/queues.js";
+
+    export default async function Page() {
+      await connection();
+      return (await mails.add("welcome", { to: "page" })).id;
+    }`,
+  "app/mail/route.js": `
+    import { QueueEvents } from "bullmq";
+    import { mails } from "../../lib/queues.js";
+
+    export async function POST() {
+      const events = new QueueEvents("mails", { connection: {} });
+      const job = await mails.add("welcome", { to: "route" });
+      await job.waitUntilFinished(events).finally(() => events.close());
+      return Response.json(job.id);
+    }`,
+};
+
+for (const bundler of ["--turbopack", "--webpack"]) {
+  test.slow(
+    `with ${bundler}, BullMQ's jobs from routes and pages reach the worker, under next dev and next start`,
+    async () => {
+      const packages = { ...PACKAGES, bullmq: "6.9.0", ioredis: "6.2.0" };
+      const project = await installProject(`bullmq${bundler}`, { packages, files: BULLMQ_FILES });
+      const check = async (command: readonly string[], nextId: string): Promise<void> => {
+        const { port, running } = await serve(project, [binOf(project, "next"), ...command, "--hostname", "127.0.0.1"]);
+        try {
+          assert.is(await post(port, "/mail"), nextId);
+          assert.ok((await fetch(`http://127.0.0.1:${port}/`)).ok);
+          await running.text(/mail to route.*mail to page/s);
+          assert.not.match(running.errors, /ECONNREFUSED|ConclaveError/);
+        } finally {
+          await running.kill("SIGTERM");
+        }
+      };
+      const { code, output } = await build(project, bundler);
+      assert.is(code, 0, output);
+      assert.not.match(output, /ECONNREFUSED|Conclave(Error|Warning)/);
+      assert.not(existsSync(path.join(project, ".conclave")));
+      await check(["start"], "1");
+      await check(["dev", bundler], "3");
+    },
+    LONG,
+  );
+}
+
 const REPLICA = `
   import { join } from "conclave";
 
