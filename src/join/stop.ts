@@ -1,6 +1,6 @@
 /** Makes a replica give its vote away before its process ends. If that fails, the replica emits `vote-kept`. */
 
-import { onProcessStop } from "../platform/runtime/process/signals.ts";
+import { endAtRepeatedSignal, onProcessStop } from "../platform/runtime/process/signals.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { harmless } from "../transport/mailbox/index.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
@@ -14,8 +14,7 @@ interface StopListeners {
 }
 
 /**
- * Listens for signals and the exit of the process. Returns null if the node is not a replica, or its network is
- * simulated.
+ * Listens for signals and the exit of the process. Returns null if the node's network is simulated.
  */
 export function leaveAtStop(
   starting: Promise<EmbeddedNode>,
@@ -24,7 +23,8 @@ export function leaveAtStop(
   hooks: JoinHooks,
 ): StopListeners | null {
   const listen = hooks.onProcessStop ?? (environment.network === realEnvironment.network ? onProcessStop : null);
-  if (hooks.discovery === undefined || listen === null) return null;
+  if (listen === null) return null;
+  if (hooks.discovery === undefined) return { isEnding: () => false, remove: endAtRepeatedSignal() };
   let node: EmbeddedNode | undefined;
   const started = starting.then((result) => {
     node = result;

@@ -125,6 +125,22 @@ asProcessOne(`${STOPS}, with PostgreSQL`, async () => {
   await checkStop(`() => join({ storage: require("conclave/postgres").postgres("${database.url}") })`);
 });
 
+for (const joining of ["join({ oneHost: true })", PEERS]) {
+  asProcessOne(`${STOPS}, although it never closes its own ${joining}`, () =>
+    checkStop(`${joining}.then((node) => node.client)`, 143),
+  );
+}
+
+asProcessOne("a program without a listener ignores SIGTERM, as it does without a node", async () => {
+  const { running } = await startAsProcessOne(`
+    require("conclave").join({ oneHost: true }).then(async (node) => {
+      process.kill(1);
+      await node.client.put("still", "running");
+      await node.close();
+    });`);
+  assert.is((await running.exited).code, 0, running.errors);
+});
+
 asProcessOne("NestJS is unhealthy while join fails, and still ends at SIGTERM", async () => {
   const { running, readHealth, terminate } = await startAsProcessOne(mainOf("() => join()"));
   await running.text(/^CONFIG_INVALID$/m);

@@ -45,7 +45,7 @@ test("a schedule runs on each of three days, also after a kill", async () => {
 });
 `;
 
-/** Jest runs the package in a realm of its own, where the errors of `node:fs` are no instances of `Error`. */
+/** Jest runs the package in a realm of its own, where the errors of `node:fs` are not instances of `Error`. */
 const JOIN = `
 import { join } from "conclave";
 

@@ -18,6 +18,8 @@ export interface StopActions {
   beforeEnd(): Promise<void>;
   /** Called at `process.exit` or after an uncaught error. The process ends when this returns. */
   onExit(): void;
+  /** Returns true if a signal for which the program has no listener should not end the process. */
+  isIgnored?(): boolean;
 }
 
 /**
@@ -32,7 +34,7 @@ type Signal = (typeof SIGNALS)[number];
 /**
  * Calls one of the actions at each SIGTERM and SIGINT, and at the exit. Returns a function that removes the listeners.
  */
-export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): () => void {
+export function onProcessStop({ onHandled, beforeEnd, onExit, isIgnored }: StopActions): () => void {
   let isListening = true;
   const listeners = SIGNALS.map((signal) => {
     const end = (): void => {
@@ -44,7 +46,7 @@ export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): ()
     };
     const listener = (): void => {
       if (process.listenerCount(signal) === 1) {
-        Promise.race([beforeEnd(), sleep(standardClock, MAX_STOP_MS)]).then(end, end);
+        if (!isIgnored?.()) Promise.race([beforeEnd(), sleep(standardClock, MAX_STOP_MS)]).then(end, end);
         return;
       }
       onHandled().catch(() => {});
@@ -76,6 +78,22 @@ export function onProcessStop({ onHandled, beforeEnd, onExit }: StopActions): ()
     deno?.removeEventListener("unload", exit);
   }
   return stopListening;
+}
+
+/**
+ * Ends PID 1 of a container if the program has handled a signal, has removed its listener, and the signal comes again.
+ * NestJS and `signal-exit` end a process in that way. PID 1 ignores such a signal, so an open node would keep it alive.
+ * Returns a function that removes the listeners.
+ */
+export function endAtRepeatedSignal(): () => void {
+  if (process.pid !== 1) return () => {};
+  let isHandled = false;
+  return onProcessStop({
+    onHandled: async () => (isHandled = true),
+    isIgnored: () => !isHandled,
+    beforeEnd: async () => {},
+    onExit: () => {},
+  });
 }
 
 /**
