@@ -32,8 +32,6 @@ interface GarbageRow extends Row, Pick<Children, "key" | "count" | "payloadBytes
 
 /** The memory of a `Children` object. */
 export const CHILDREN_BYTES = 160;
-/** The time after which garbage that was still in use is checked again. */
-const IN_USE_MS = 1_000;
 // biome-ignore format: one line for each kind of field
 const NO_OUTCOMES = {
   pending: 0, completed: 0, failed: 0, aborts: 0, ignored: 0,
@@ -50,6 +48,8 @@ export class ChildTables {
   readonly links: Table<LinkRow>;
   readonly outcomes: Table<OutcomeRow>;
   readonly garbage: Table<GarbageRow>;
+  /** Set if the running command has added garbage, or has moved a walk. `settle.ts` then deletes garbage. */
+  hasNewGarbage = false;
   readonly #batch: Batch;
   /** The ids of the outcomes that have made their parents fail. */
   readonly #failures = emptyTree<string, undefined>();
@@ -143,18 +143,14 @@ export class ChildTables {
     this.#addGarbage({ queue, table: "links", key, count, bytes, payloadBytes: 0 }, context);
   }
 
-  get garbageCount(): number {
-    return this.garbage.countOf(NO_NAME);
-  }
-
-  /** Deletes one batch of garbage, the oldest first. Sets a timer for the rest. */
+  /** Deletes one batch of garbage, the oldest first, and sets a timer for the rest. */
   deleteGarbage(context: Context): void {
     let stepsLeft = this.#batch.sizes.flowBatchSize;
     for (const garbage of this.garbage.valuesOf(NO_NAME)) {
       if (!this.#walks.has(garbage.key)) stepsLeft -= this.#deleteRows(garbage, stepsLeft);
       if (stepsLeft === 0) break;
     }
-    if (this.garbageCount > 0) context.setTimer("garbage", stepsLeft === 0 ? 0 : IN_USE_MS, "deleteGarbage");
+    if (stepsLeft === 0 && this.garbage.countOf(NO_NAME) > 0) context.setTimer("garbage", 0, "deleteGarbage");
   }
 
   /** Counts one unfinished walk more or less among the children with this key. */
@@ -165,6 +161,7 @@ export class ChildTables {
   }
 
   #addGarbage(garbage: Omit<GarbageRow, "id">, context: Context): void {
+    this.hasNewGarbage = true;
     if (garbage.bytes > 0) this.garbage.put(NO_NAME, { id: `${context.fencingToken()}`, ...garbage });
   }
 

@@ -50,11 +50,10 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
     (state, args, context) => {
       try {
         const { bytes, payloadBytes } = state.history;
-        const { garbageCount } = state.children;
         const result = run(state, args, context);
         state.history.makeRoom({ bytes, payloadBytes }, context);
         afterDeletions(state, context);
-        if (state.children.garbageCount > garbageCount) state.children.deleteGarbage(context);
+        if (state.children.hasNewGarbage) state.children.deleteGarbage(context);
         for (const queue of state.opened) settle(queue, context);
         reportEvictions(state, context);
         return result;
@@ -62,6 +61,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
         for (const queue of state.opened) queue.transitions.length = queue.emitted = 0;
         state.opened.clear();
         state.history.reset();
+        state.children.hasNewGarbage = false;
         state.batch.reset();
       }
     };
