@@ -407,6 +407,20 @@ for (const [quota, bytes] of [
   });
 }
 
+test.slow("obliterate works when finished jobs have used up the quota and its reserve", async () => {
+  await using system = await start({ quotaBytes: 4 * 2 ** 20 });
+  const { queue, work } = system;
+  const jobs = await queue.addBulk(Array.from({ length: 400 }, () => ({ name: "a", data: {} })));
+  const worker = work(async () => {}, { concurrency: 50 });
+  await eventually("all jobs", async () => (await queue.getCompletedCount()) === jobs.length);
+  await worker.close();
+  for (const length of [15_000, 1_000, 50]) {
+    while ((await codeOf((jobs.pop() as Job).updateProgress("x".repeat(length)))) === "succeeds");
+  }
+  await queue.obliterate();
+  await queue.add("again", {});
+});
+
 test("a worker that has lost its lock can't end the next attempt, and a job that stalls too often fails", async () => {
   await using system = await start();
   const { queue, work, listen } = system;

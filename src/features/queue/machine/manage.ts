@@ -12,6 +12,7 @@ import {
 } from "../records.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
+import { countsOf } from "./queries.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, Pause, State } from "./state.ts";
 import { enqueued, newPosition, toDueMs } from "./steps.ts";
@@ -125,6 +126,8 @@ function changePause(state: State, of: OfGroup, change: (old: Pause | null) => P
     updateGroup(queue, { ...group, pause: change(group.pause) }, context);
     return;
   }
+  // `obliterate` needs a pause, and frees memory. A queue that has only finished jobs gets one row for that.
+  if (Object.values(countsOf(state, of.queue)).some((count) => count > 0)) context.skipQuota();
   queue.update({ pause: change(queue.row.pause) });
   notify(queue, { type: queue.row.pause === null ? "resumed" : "paused" }, context);
 }
