@@ -3,7 +3,7 @@
 import type { IQueueBackend, JobJson, JobProgress, MinimalJob, RetryOptions } from "bullmq";
 import type { CallOptions } from "../../client/options.ts";
 import { LARGEST_QUEUE, MAX_ADDED_JOBS, MAX_LINE_LENGTH, MAX_PROGRESS_BYTES } from "../../features/queue/bounds.ts";
-import { JobBatch, toBatches } from "../../features/queue/caller/batches.ts";
+import { JobBatch, toBatches, toBulkError } from "../../features/queue/caller/batches.ts";
 import { JOBS, STARTS, STARTS_AND_JOBS, type Subject } from "../../features/queue/caller/call-order.ts";
 import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
@@ -102,7 +102,10 @@ export abstract class Producer extends Getters {
     const all: Pushed[] = [];
     await this.link.sendInTurn(async (machine, release) => {
       for (const batch of batches) {
-        const adding = push(machine, this.queue, batch);
+        const adding = push(machine, this.queue, batch).catch((error: unknown) => {
+          const ids = all.map(({ id }) => id);
+          throw toBulkError(error, ids);
+        });
         if (batch === batches.at(-1)) release();
         for (const added of await adding) {
           if (added.problem === undefined) onAdded?.(all.length, added.id);

@@ -421,6 +421,19 @@ test.slow("obliterate works when finished jobs have used up the quota and its re
   await queue.add("again", {});
 });
 
+test.slow("a call that fails after its first command says how many jobs it has changed", async () => {
+  await using system = await start({ quotaBytes: 4 * 2 ** 20 });
+  const { queue, hooks } = system;
+  const jobs = Array.from({ length: 20_000 }, () => ({ name: "a", data: {}, opts: { delay: 3_600_000 } }));
+  const ofBulk = await queue.addBulk(jobs).catch((error) => error);
+  assert.equal([ofBulk.code, ofBulk.details.ids?.length], ["QUOTA_EXCEEDED", await queue.count()]);
+  assert.not.match(ofBulk.message, "Nothing was changed");
+
+  hooks.set("continueOperation", () => Promise.reject(new ConclaveError("BUSY", "Busy. Nothing was changed.")));
+  const { message } = await queue.clean(0, 0, "delayed").catch((error) => error);
+  assert.is(message, `Busy. The call has already changed ${ofBulk.details.ids.length - (await queue.count())} jobs.`);
+});
+
 test("a worker that has lost its lock can't end the next attempt, and a job that stalls too often fails", async () => {
   await using system = await start();
   const { queue, work, listen } = system;

@@ -1,5 +1,7 @@
 /** Divides jobs among commands. */
 
+import { ConclaveError } from "../../../platform/errors.ts";
+import { translateRejection } from "../../shared/rejections.ts";
 import { MAX_BULK_SIZE } from "../machine/arguments.ts";
 import type { Entry } from "../machine/producers.ts";
 import { sumOfBytes } from "../records.ts";
@@ -42,3 +44,21 @@ export function* toBatches<Job extends Entry>(jobs: Iterable<Job>): Generator<Jo
 
 const sizeOf = ({ queue, id, name, group, metadata, data }: Omit<Entry, "parent">): number =>
   ENTRY_BYTES + sumOfBytes(queue, id, name, group, metadata, data);
+
+/** Returns the error of a call whose earlier commands have taken effect. @param effect a sentence that says which */
+export function toPartialError(thrown: unknown, effect: string, details: object = {}): unknown {
+  const cause = translateRejection(thrown);
+  if (!(cause instanceof ConclaveError)) return cause;
+  const message = `${cause.message.replace(" Nothing was changed.", "")} ${effect}`;
+  // The first cause decides whether the error is an `AbortError`.
+  return new ConclaveError(cause.code, message, {
+    cause: cause.cause ?? cause,
+    details: { ...cause.details, ...details },
+  });
+}
+
+/** Returns the error of a call that has added the jobs with these ids before. */
+export const toBulkError = (error: unknown, ids: readonly string[]): unknown =>
+  ids.length === 0
+    ? translateRejection(error)
+    : toPartialError(error, `The first ${ids.length} jobs were added before: see \`details.ids\`.`, { ids });

@@ -6,6 +6,7 @@ import { ConclaveError } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { queues } from "../machine/machine.ts";
 import type { Progress } from "../machine/operation-records.ts";
+import { toPartialError } from "./batches.ts";
 
 const EXPIRED = "The call was interrupted for so long that it may have changed only some of its jobs. Repeat it.";
 
@@ -24,7 +25,12 @@ export async function finishOperation(
   const ids = [...first.ids];
   let progress = first;
   while (!progress.isDone) {
-    const next = await translateRejections(machine.continueOperation({ queue, id: first.id }, options));
+    const { id, count } = progress;
+    const next = await translateRejections(machine.continueOperation({ queue, id }, options)).catch(
+      (error: unknown) => {
+        throw count === 0 ? error : toPartialError(error, `The call has already changed ${count} jobs.`);
+      },
+    );
     if (next === null) throw new ConclaveError("UNKNOWN_OUTCOME", EXPIRED);
     ids.push(...next.ids);
     progress = next;

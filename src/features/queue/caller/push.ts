@@ -33,7 +33,7 @@ import {
   toSentOptions,
 } from "../options.ts";
 import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
-import { toBatches } from "./batches.ts";
+import { toBatches, toBulkError } from "./batches.ts";
 import { STARTS, STARTS_AND_JOBS, type Subject } from "./call-order.ts";
 
 /**
@@ -138,11 +138,7 @@ export class Pusher {
       const request = { ...this.#target, jobs: toEntries(batch) };
       const pushing = this.#client.machine().push(request, callOptionsOf(options));
       if (batch === batches.at(-1)) onSent();
-      const pushed = await translateRejections(pushing).catch((error: unknown) => {
-        if (ids.length === 0 || !(error instanceof ConclaveError)) throw error;
-        const message = `${error.message} The first ${ids.length} jobs were added before: see \`details.ids\`.`;
-        throw new ConclaveError(error.code, message, { cause: error, details: { ...error.details, ids } });
-      });
+      const pushed = await pushing.catch((error: unknown) => Promise.reject(toBulkError(error, ids)));
       for (const one of pushed) ids.push(idOf(one, all[ids.length] ?? {}));
     }
     return ids;
