@@ -165,7 +165,7 @@ export class EventStream {
     }
     // Reads the change of the last event again, because it can have further events.
     const afterRevision = after === 0 ? "oldest" : after <= latest ? after - 1 : latest;
-    for await (const item of followEvents(queues, { queue, afterRevision, signal })) {
+    for await (const item of followEvents(queues, { queue, afterRevision, needsRecent: true, signal })) {
       signal.throwIfAborted();
       const entries = this.#toEntries(item);
       yield item.revision === after ? entries.slice(afterIndex + 1) : entries;

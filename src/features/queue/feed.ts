@@ -22,6 +22,8 @@ export interface FeedRequest {
   readonly topic?: string | null;
   /** "oldest" begins with the oldest change that the cluster keeps. */
   readonly afterRevision: number | "oldest";
+  /** If true, the newer half of the kept changes follows a gap. For readers that do not read the state after a gap. */
+  readonly needsRecent?: boolean;
   readonly signal: AbortSignal;
 }
 
@@ -48,10 +50,12 @@ export async function* followChanges(client: FeedClient, request: FeedRequest): 
       return;
     } catch (error) {
       if (!hasCode(error, "COMPACTED")) throw error;
-      if (after === "oldest") after = Number(error.details["firstRevision"]) - 1;
+      const lastMissed = Number(error.details["firstRevision"]) - 1;
+      if (after === "oldest") after = lastMissed;
       else {
-        // Continues with the newest change. In a busy cluster, the oldest change would be gone before it is read.
-        after = await readRevision(client, queue, signal);
+        // Does not continue with the oldest change. In a busy cluster, that would be gone before it is read.
+        const newest = await readRevision(client, queue, signal);
+        after = request.needsRecent ? Math.floor((lastMissed + newest) / 2) : newest;
         yield { revision: after, change: { type: "gap" } };
       }
     }

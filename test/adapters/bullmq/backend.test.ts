@@ -434,6 +434,25 @@ test.slow("a call that fails after its first command says how many jobs it has c
   assert.is(message, `Busy. The call has already changed ${ofBulk.details.ids.length - (await queue.count())} jobs.`);
 });
 
+test.slow("a listener that has missed events still gets the recent ones", async () => {
+  await using system = await start({ quotaBytes: 4 * 2 ** 20 });
+  const { queue, work, listen } = system;
+  const [[, lastEventId]] = await Promise.all([once(listen(), "added"), queue.add("a", {})]);
+  const worker = work(async (job) => {
+    for (let i = 0; i < 60; i++) await job.updateProgress("x".repeat(20_000));
+  });
+  await once(worker, "completed");
+  const seen: string[] = [];
+  listen(lastEventId)
+    .on("error", (error) => seen.push((error as ConclaveError).code))
+    .on("completed", () => seen.push("completed"))
+    .on("paused", () => seen.push("paused"));
+  await eventually("the gap", async () => seen.length > 0);
+  await queue.pause();
+  await eventually("the pause", async () => seen.includes("paused"));
+  assert.equal(seen, ["COMPACTED", "completed", "paused"]);
+});
+
 test("a worker that has lost its lock can't end the next attempt, and a job that stalls too often fails", async () => {
   await using system = await start();
   const { queue, work, listen } = system;
