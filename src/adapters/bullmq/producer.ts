@@ -47,10 +47,6 @@ interface SharedPush {
   readonly subjects: readonly Subject[];
 }
 
-/** New jobs depend on the existing jobs if they can be duplicates, or have parents. */
-const subjectsOf = (jobs: readonly Entry[]): readonly Subject[] =>
-  jobs.some(({ id, deduplication, parent }) => id ?? deduplication ?? parent) ? STARTS_AND_JOBS : STARTS;
-
 /** Selects the jobs of one of BullMQ's types up to a time. A sweep never changes an active job. */
 function toSwept(type: string, timeMs: number): Pick<SweepRequest, "states" | "isPrioritized" | "until"> {
   const { state = "active", isPrioritized } = toKind(type) ?? {};
@@ -76,8 +72,14 @@ export abstract class Producer extends Getters {
     }
   }
 
+  /** New jobs depend on the existing jobs if they can be duplicates, or have parents. */
+  #subjectsOf(jobs: readonly Entry[]): readonly Subject[] {
+    const dependsOnJobs = jobs.some(({ id, deduplication, parent }) => id ?? deduplication ?? parent);
+    return dependsOnJobs ? this.link.queues.callOrder.subjectsOfPush(this.queue, jobs) : STARTS;
+  }
+
   #addToBatch(entry: Entry): SharedPush {
-    const [open, subjects] = [this.#shared, subjectsOf([entry])];
+    const [open, subjects] = [this.#shared, this.#subjectsOf([entry])];
     const canJoin = open && this.link.isLast(open.added) && subjects.every((one) => open.subjects.includes(one));
     if (canJoin && open.batch.add(entry)) return open;
     const batch = new JobBatch();
@@ -112,7 +114,7 @@ export abstract class Producer extends Getters {
           all.push(added);
         }
       }
-    }, subjectsOf(batches.flat()));
+    }, this.#subjectsOf(batches.flat()));
     return jobs.map(({ job }, i) => toId(all[i] as Pushed, job));
   }
 
@@ -130,7 +132,12 @@ export abstract class Producer extends Getters {
     if (root === undefined) return [];
     const { callOrder } = this.link.queues;
     const all = await this.link.send((machine) =>
-      callOrder.start(root.queue, {}, () => push(machine, root.queue, jobs)),
+      callOrder.start(
+        root.queue,
+        {},
+        () => push(machine, root.queue, jobs),
+        callOrder.subjectsOfPush(root.queue, jobs),
+      ),
     );
     return all.map(({ id, problem }) => [null, problem === undefined ? id : CODES[PROBLEMS[problem]]]);
   }
@@ -214,7 +221,9 @@ export abstract class Producer extends Getters {
     const id = String(given);
     if (!isJobId(id)) return 1;
     const request = { queue: this.queue, id, scope: removeChildren ? "tree" : "job" } as const;
-    const { refusal } = await this.link.sendOneInTurn((machine) => this.#finish(machine.remove(request)), JOBS);
+    const { refusal } = await this.link.send((machine) =>
+      this.link.queues.callOrder.startOperation(request, {}, () => this.#finish(machine.remove(request))),
+    );
     if (refusal?.reason === "scheduled") throw bullError("scheduled", id, "removeJob");
     return Number(refusal === undefined);
   }

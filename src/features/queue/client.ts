@@ -20,7 +20,7 @@ import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { MAX_BYTES, MAX_ITEMS } from "./bounds.ts";
-import { JOBS, type Release, type Subject } from "./caller/call-order.ts";
+import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
 import { finishOperation } from "./caller/operations.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
 import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./caller/reader.ts";
@@ -63,6 +63,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
+import type { OfJob } from "./records.ts";
 import { DEFAULT_ATTEMPTS, type JobLimits, type QueueLimits, type TakeOptions } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
@@ -216,7 +217,7 @@ export class WorkQueue<T> implements Queue<T> {
   async retry(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.retry", options, CALL_OPTIONS);
     const request = { queue: this.name, id: toId(id), state: "failed" } as const;
-    return this.#finish(await this.#inOrder(options, () => this.#machine.retry(request, options)), options);
+    return this.#operate(request, options, () => this.#machine.retry(request, options), STARTS_AND_JOBS);
   }
 
   async retryAll(options: RetryAllOptions = {}): Promise<number> {
@@ -227,12 +228,14 @@ export class WorkQueue<T> implements Queue<T> {
 
   async cancel(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.cancel", options, CALL_OPTIONS);
-    for (const job = { queue: this.name, id: toId(id) }; ; ) {
-      const answer = await this.#inOrder(options, () => this.#machine.cancel(job, options), JOBS);
-      const { schedule } = answer;
-      if (schedule === undefined) return this.#finish(answer, options);
-      await translateRejections(this.#machine.continueSchedule(await toContinuation(this.name, schedule), options));
-    }
+    const job = { queue: this.name, id: toId(id) };
+    return this.#operate(job, options, async () => {
+      for (;;) {
+        const answer = await this.#machine.cancel(job, options);
+        if (answer.schedule === undefined) return answer;
+        await this.#machine.continueSchedule(await toContinuation(this.name, answer.schedule), options);
+      }
+    });
   }
 
   async updateData(id: string | number, data: T, options: CallOptions = {}): Promise<boolean> {
@@ -268,7 +271,7 @@ export class WorkQueue<T> implements Queue<T> {
   async remove(id: string | number, options: CallOptions = {}): Promise<boolean> {
     checkOptions("queue.remove", options, CALL_OPTIONS);
     const request = { queue: this.name, id: toId(id), scope: "unstarted" } as const;
-    return this.#finish(await this.#inOrder(options, () => this.#machine.remove(request, options), JOBS), options);
+    return this.#operate(request, options, () => this.#machine.remove(request, options));
   }
 
   async drain(given: DrainOptions = {}): Promise<number> {
@@ -319,9 +322,10 @@ export class WorkQueue<T> implements Queue<T> {
     return translateRejections(this.#client.callOrder.start(this.name, options, send, subjects));
   }
 
-  /** Finishes the operation on a job and its descendants. Returns false if it has changed none of them. */
-  async #finish(first: Progress, options: CallOptions): Promise<boolean> {
-    return (await finishOperation(this.#machine, this.name, first, options)).count > 0;
+  /** Runs an operation on a job and its descendants. Returns false if it has changed none of them. */
+  #operate(job: OfJob, options: CallOptions, begin: () => Promise<Progress>, subjects = JOBS): Promise<boolean> {
+    const run = async () => (await finishOperation(this.#machine, this.name, await begin(), options)).count > 0;
+    return translateRejections(this.#client.callOrder.startOperation(job, options, run, subjects));
   }
 
   /** Returns the number of changed jobs. */

@@ -453,6 +453,31 @@ test.slow("a listener that has missed events still gets the recent ones", async 
   assert.equal(seen, ["COMPACTED", "completed", "paused"]);
 });
 
+test.slow("calls for a job keep their order, even if its large flow takes several commands", async () => {
+  await using system = await start();
+  const { queue, flows, client } = system;
+  const [own, opts] = [client.queue("work"), { jobId: "root" }];
+  const children = Array.from({ length: 2_100 }, () => ({ queueName: "rows", name: "row" }));
+  const addFlow = () => flows.add({ queueName: "work", name: "old", opts, children });
+  for (const add of [
+    () => queue.add("new", {}, opts),
+    () => queue.addBulk([{ name: "new", data: {}, opts }]),
+    () => flows.add({ queueName: "work", name: "new", opts }),
+    () => own.push({}, { id: "root", name: "new" }),
+  ]) {
+    await addFlow();
+    await Promise.all([queue.remove("root"), add()]);
+    assert.is((await queue.getJob("root"))?.name, "new");
+    await queue.remove("root");
+  }
+
+  await own.push({}, { id: "root", children: [1, 2, 3].map((data) => ({ data })) });
+  const leaves = Array.from({ length: 700 }, () => ({ queue: "rows", data: 0 }));
+  for (let i = 0; i < 3; i++) await (await own.take()).waitForChildren(leaves);
+  assert.equal(await Promise.all([own.cancel("root"), own.retry("root"), own.cancel("root")]), [true, true, true]);
+  assert.is((await client.queue("rows").getJobCounts()).failed, 2_100);
+});
+
 test("a worker that has lost its lock can't end the next attempt, and a job that stalls too often fails", async () => {
   await using system = await start();
   const { queue, work, listen } = system;

@@ -10,13 +10,15 @@ import { withResolvers } from "../../../platform/runtime/async/resolvers.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { joinNames } from "../../shared/checks.ts";
 import { rejectOnAbort, withTimeout } from "../../shared/waiting.ts";
+import type { OfJob } from "../records.ts";
 
 /**
  * - `starts`: the call affects which job starts next, as adding a job does.
  * - `jobs`: the call changes existing jobs, or depends on them, as the check for a duplicate does.
+ * - `job ID`: the call is an operation on this job, or depends on one. See `startOperation`.
  * - `schedule ID`: the call changes this schedule or job scheduler.
  */
-export type Subject = "starts" | "jobs" | `schedule ${string}`;
+export type Subject = "starts" | "jobs" | `job ${string}` | `schedule ${string}`;
 
 export const STARTS: readonly Subject[] = ["starts"];
 export const JOBS: readonly Subject[] = ["jobs"];
@@ -111,6 +113,25 @@ export class CallOrder {
     } finally {
       release();
     }
+  }
+
+  /**
+   * Like `start`, for a call that cancels, removes or retries a job with its descendants. A large flow takes further
+   * commands. Only the later operations on the same job wait for those, and the calls that add a job with its id.
+   */
+  startOperation<T>({ queue, id }: OfJob, options: CallOptions, call: () => Promise<T>, subjects = JOBS): Promise<T> {
+    const send = (release: Release): Promise<T> => {
+      const sending = call();
+      for (const subject of subjects) release(subject);
+      return sending;
+    };
+    return this.startSeveral(queue, options, send, [...subjects, `job ${id}`]);
+  }
+
+  /** Returns the subjects of a call whose new jobs depend on the existing jobs. */
+  subjectsOfPush(queue: string, jobs: readonly { readonly id?: string | number | undefined }[]): readonly Subject[] {
+    const ofJobs = jobs.map((job): Subject => `job ${job?.id ?? ""}`);
+    return [...STARTS_AND_JOBS, ...new Set(ofJobs.filter((one) => this.#unsent.whenEnded(toKeys(queue, [one]))))];
   }
 
   /** Lets the later calls about jobs wait for a query, which has itself waited for no call. */

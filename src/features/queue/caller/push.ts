@@ -34,7 +34,7 @@ import {
 } from "../options.ts";
 import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
 import { toBatches, toBulkError } from "./batches.ts";
-import { STARTS, STARTS_AND_JOBS, type Subject } from "./call-order.ts";
+import { STARTS, type Subject } from "./call-order.ts";
 
 /**
  * The maximum total size of all descendants of a job. Together with the job's own data, they must fit into one command.
@@ -106,7 +106,8 @@ export class Pusher {
   /** New jobs depend on the existing jobs if they can be duplicates, or if the queue can be full. */
   #subjectsOf(jobs: readonly NewJobOptions[]): readonly Subject[] {
     const isBounded = this.#target.maxItems < MAX_ITEMS || this.#target.maxBytes < MAX_BYTES;
-    return isBounded || jobs.some((job) => hasKnownId(job) || job?.deduplication) ? STARTS_AND_JOBS : STARTS;
+    const dependsOnJobs = isBounded || jobs.some((job) => hasKnownId(job) || job?.deduplication);
+    return dependsOnJobs ? this.#client.callOrder.subjectsOfPush(this.#target.queue, jobs) : STARTS;
   }
 
   /**
