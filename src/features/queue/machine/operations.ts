@@ -32,7 +32,7 @@ const SWEPT_STATES = ["waiting-children", "delayed", "waiting", "failed", "compl
  * A timer continues these actions too, so that they end even if their client dies. The others need their client,
  * because it has to get the ids, or the error of a full quota.
  */
-const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "remove"];
+const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "remove", "promote"];
 const MAX_OPERATIONS = 100;
 /** The time for which an operation waits for its client. */
 const CLIENT_WAIT_MS = 60_000;
@@ -58,7 +58,7 @@ export const operationCommands = {
 
   remove(state: State, { scope, ...of }: OfJob & { readonly scope: RemovalScope }, context: Context): Progress {
     const finished = state.history.find(of);
-    // Such a job was already removed, and only its result is left.
+    // A job without data was already removed, and only its result is left.
     if (finished !== undefined && finished.data === undefined) state.history.delete(of.queue, finished, context);
     return beginAt(state, of, { action: "remove", scope }, context);
   },
@@ -138,8 +138,8 @@ function forget(state: State, of: OfJob, context: Context): void {
 /** Returns the operation after one more batch. @param ids gets the ids for `Progress` */
 function runBatch(state: State, queue: string, operation: Operation, ids: string[], context: Context): Operation {
   openQueue(state, queue);
-  // Ending jobs must work when the quota is used up. Their errors are brief, and `MAX_OPERATIONS` bounds the rows.
-  if (operation.action !== "retry" && operation.action !== "promote") context.skipQuota();
+  // Only a retry adds work. The errors of cancelled jobs are brief, and `MAX_OPERATIONS` bounds the rows.
+  if (operation.action !== "retry") context.skipQuota();
   const visitor = createVisitor(state, operation, context);
   let next = operation;
   if (next.walk !== null) {
