@@ -268,7 +268,7 @@ export interface Children extends ChildCounts {
   readonly abortedBy?: OfJob | undefined;
 }
 
-/** Returns true if some of the children are no dependencies. */
+/** Returns true if `client.queue` has added some of the children. */
 export const hasOwnChildren = ({ count, dependencies }: Children): boolean => count > dependencies;
 
 /**

@@ -157,7 +157,7 @@ function* findWrongLinks(state: State, name: string, jobs: readonly StoredJob[])
       if (outcome?.state === "failed" && link.onFailure === "abort" && !outcome.isDetached) counts.aborts++;
       if (isRenamed) continue;
       const what = `the ${stateOfAny(job)} job ${job.id}`;
-      if ((child?.children?.levels ?? 0) >= levels) yield `${what} has no more levels than its child ${link.id}`;
+      if ((child?.children?.levels ?? 0) >= levels) yield `${what} does not count the levels of its child ${link.id}`;
       if (outcome === undefined && !canReport(link, child)) {
         yield `${what} waits for its child ${link.id}, which is ${child ? stateOfAny(child) : "gone"}`;
       }
