@@ -31,6 +31,8 @@ export class CommandChecker {
   readonly #numbers = new Map<string, number>();
   /** The jobs whose most recent event has left them finished, by `joinNames` of their queue and id. */
   readonly #finished = new Set<string>();
+  /** The command that has most recently added a job, by the same key. */
+  readonly #addedBy = new Map<string, string>();
 
   constructor(report: ReportViolation, transitions: TransitionLog) {
     this.#report = report;
@@ -116,6 +118,9 @@ export class CommandChecker {
 
   /** Checks that a series keeps its next job, until a worker has had the chance to add the job after it. */
   #checkSeries(command: string, { queue, type, id, from, cause }: LoggedTransition, machine: MachineReader): void {
+    if (type === "added") this.#addedBy.set(joinNames(queue, id), command);
+    // Another job can reuse the id after the job of the series has finished.
+    if (this.#addedBy.get(joinNames(queue, id)) !== "addToSeries") return;
     const isRemoved = type === "removed" && from !== "completed" && from !== "failed";
     const isCancelled = type === "cancelling" || (cause === "cancelled" && from !== "active");
     // `addToSeries` can replace the job by a job with the same id.
