@@ -63,8 +63,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import type { OfJob } from "./records.ts";
-import { DEFAULT_ATTEMPTS, type JobLimits, type QueueLimits, type TakeOptions } from "./records.ts";
+import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits, type TakeOptions } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";
