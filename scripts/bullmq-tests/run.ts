@@ -102,7 +102,10 @@ function writeConfig(): string {
     const require = createRequire(import.meta.url);
     const { connect } = require(${from(sources, "index.ts")});
     const { createBackend } = require(${from(sources, "adapters/bullmq.ts")});
-    setDefaultBackendFactory(createBackend(await connect({ dataDir: ${from(dataDir)} }), { fakeTimers: true }));
+    const [client, RealDate] = [await connect({ dataDir: ${from(dataDir)} }), Date];
+    const [real, fake] = [false, true].map((fakeTimers) => createBackend(client, { fakeTimers }));
+    // The tests are unchanged, so those with fake timers can't pass that option themselves.
+    setDefaultBackendFactory((...args) => (Date === RealDate ? real : fake)(...args));
 
     // The tests pass this as the option "connection", and close it.
     const unused = Object.assign(new EventEmitter(), { connect() {}, disconnect() {}, quit() {}, duplicate: () => unused });
