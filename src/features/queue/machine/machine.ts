@@ -33,7 +33,7 @@ import { take } from "./take.ts";
 import { throttle } from "./throttle.ts";
 import { wake } from "./wake.ts";
 
-/** The state machine of `client.queue`. */
+/** The state machine of `client.queue`, and of the backend for BullMQ. */
 export const queues = defineMachine({
   ...QUEUE_MACHINE,
   version: 1,
