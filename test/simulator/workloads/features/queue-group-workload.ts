@@ -190,7 +190,7 @@ class GroupWorkload implements FeatureWorkload {
       // Also removes completed jobs that are not kept, because their results would stay for a minute.
       if (state === "removed" && outcome?.state === "completed") await getQueue(worker, queue).remove(id);
     }
-    // The result of a drain would wait for a minute for its client.
+    // The result of an operation would wait for a minute for its client.
     for (const one of this.#model.operations) await worker.client.machine(queues).continueOperation(one);
     // Events carry results too, so this replaces all changes that the cluster keeps.
     const other = getQueue(worker, "other changes");
@@ -205,7 +205,7 @@ class GroupWorkload implements FeatureWorkload {
       await Promise.all([queue.setLimits({}), ...GROUPS.map((group) => queue.setGroupLimits(group, {}))]);
     }
     // The timer of a queue might still apply the new limits.
-    while (this.#context.log.timers.delayOf(`queues:queue ${this.#mix.queues[0]}`) === 0)
+    while (this.#mix.queues.some((name) => this.#context.log.timers.delayOf(`queues:queue ${name}`) === 0))
       await worker.sleep(MAX_DELAY_MS);
     const { items } = await worker.client.machine(queues).list({ queue: this.#mix.queues[0], after: "", limit: 10 });
     // A queue with idle workers may stay, because the connection of a killed worker might not have ended yet.
