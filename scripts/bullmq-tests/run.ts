@@ -163,8 +163,8 @@ function printSummary({ testResults }: Report): void {
 
 /** Returns the exit code. */
 function printVerdict(run: Run): number {
-  const { problems, passing } = judge(run, readJson(new URL("known-failures.json", import.meta.url)));
-  for (const test of passing) console.log(`passed, although it is listed: ${test}`);
+  const { problems, unexpectedPasses } = judge(run, readJson(new URL("known-failures.json", import.meta.url)));
+  for (const test of unexpectedPasses) console.log(`passed, although it is listed: ${test}`);
   for (const problem of problems) console.log(`FAILED: ${problem}`);
   console.log(`Failures that are not in scripts/bullmq-tests/known-failures.json: ${problems.length}`);
   return problems.length === 0 ? 0 : 1;

@@ -45,6 +45,8 @@ export function judge({ files, testResults, errors }: Run, known: readonly Known
     ...errors.map(({ file, message }) => `${nameOf(file)}: ${firstLine(message)}`).filter((id) => !knownErrors.has(id)),
     ...(started.length === 0 ? ["No test has run."] : []),
   ];
-  const passing = started.filter(({ id, status }) => status === "passed" && knownTests.has(id)).map(({ id }) => id);
-  return { problems, passing };
+  const unexpectedPasses = started
+    .filter(({ id, status }) => status === "passed" && knownTests.has(id))
+    .map(({ id }) => id);
+  return { problems, unexpectedPasses };
 }

@@ -14,16 +14,16 @@ const test = virtualSuite("replicated state: failures of machines");
 
 const MEGABYTE = "x".repeat(1_000_000);
 
-type Door = { readonly door: string; readonly bug: string };
+type File = { readonly file: string; readonly bug: string };
 
-const doors = definePlainMachine({
-  name: "doors",
+const files = definePlainMachine({
+  name: "files",
   version: 1,
-  key: "door",
+  key: "file",
   state: () => ({ isBroken: true, closed: 0 }),
   changes: defineChanges<string>(),
   commands: {
-    closeDoor(state, { bug }: Door, context) {
+    closeFile(state, { bug }: File, context) {
       state.closed++;
       if (!state.isBroken) return null;
       if (bug === "throws") throw new TypeError("a bug");
@@ -31,8 +31,8 @@ const doors = definePlainMachine({
       if (bug === "returns too much") return Array(10).fill(MEGABYTE);
       for (;;) context.emit(MEGABYTE);
     },
-    timer: (_, door: Door, context) => context.setTimer("id", 1, "closeDoor", door),
-    attachment: (_, door: Door, context) => context.attach("id", "closeDoor", door),
+    timer: (_, file: File, context) => context.setTimer("id", 1, "closeFile", file),
+    attachment: (_, file: File, context) => context.attach("id", "closeFile", file),
     repair(state) {
       state.isBroken = false;
     },
@@ -43,7 +43,7 @@ const doors = definePlainMachine({
 async function start(failures: MachineFailure[]) {
   const onEvent = (_id: string, event: NodeEvent): void =>
     void (event.type === "machine-failed" && failures.push(event));
-  return clusterWithMachines({ machines: [doors], nodes: 1, onEvent });
+  return clusterWithMachines({ machines: [files], nodes: 1, onEvent });
 }
 
 const commandsOf = (failures: readonly MachineFailure[]) =>
@@ -53,12 +53,12 @@ for (const bug of ["throws", "emits too much", "returns too much"]) {
   test(`a command that ${bug} changes nothing, and is reported to its caller and to the operator`, async () => {
     const failures: MachineFailure[] = [];
     await using cluster = await start(failures);
-    const machine = cluster.client.machine(doors);
-    const error = await machine.closeDoor({ door: "front", bug }).catch((thrown) => thrown);
-    assert.match(`${error.code} ${error.message}`, /^MACHINE_FAILED doors.closeDoor of "front" .* bug in Conclave/);
+    const machine = cluster.client.machine(files);
+    const error = await machine.closeFile({ file: "front", bug }).catch((thrown) => thrown);
+    assert.match(`${error.code} ${error.message}`, /^MACHINE_FAILED files.closeFile of "front" .* bug in Conclave/);
     assert.is(await machine.closed(), 0);
-    assert.equal(commandsOf(failures), ["doors closeDoor front"]);
-    assert.match(failures[0]?.stack ?? "", bug === "returns too much" ? /\n +at / : /at .*closeDoor/);
+    assert.equal(commandsOf(failures), ["files closeFile front"]);
+    assert.match(failures[0]?.stack ?? "", bug === "returns too much" ? /\n +at / : /at .*closeFile/);
     assert.match(await cluster.client.cluster.metrics(), /^conclave_machine_failures_total 1$/m);
   });
 }
@@ -68,16 +68,16 @@ for (const kind of ["timer", "attachment"] as const) {
     test(`each ${kind} that ${bug} is reported once, and repeated until it succeeds, also after a restart`, async () => {
       const failures: MachineFailure[] = [];
       await using cluster = await start(failures);
-      const machine = cluster.client.machine(doors);
+      const machine = cluster.client.machine(files);
       const lease = await cluster.client.lease();
-      await machine[kind]({ door: "front", bug }, { lease });
+      await machine[kind]({ file: "front", bug }, { lease });
       await lease.release();
       await sleep(12_000);
-      assert.equal(commandsOf(failures), ["doors closeDoor front"]);
+      assert.equal(commandsOf(failures), ["files closeFile front"]);
       assert.match(await cluster.client.cluster.metrics(), /^conclave_machine_failures_total 3$/m);
       await cluster.restart("n1");
       await machine.repair();
-      await eventually("the door to close", async () => (await machine.closed()) > 0);
+      await eventually("the file to close", async () => (await machine.closed()) > 0);
       await sleep(12_000);
       assert.is(await machine.closed(), 1);
     });

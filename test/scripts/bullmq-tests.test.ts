@@ -22,8 +22,11 @@ function verdictOn(statuses: Record<string, string>, more: Partial<Run> = {}) {
 
 test("listed failures are accepted, and a listed test that passes is named", () => {
   const errors = [{ file: FILE, message: "Channel closed" }];
-  assert.equal(verdictOn({ listed: "failed", a: "passed", b: "skipped" }, { errors }), { problems: [], passing: [] });
-  assert.equal(verdictOn({ listed: "passed" }), { problems: [], passing: ["flow: listed"] });
+  assert.equal(verdictOn({ listed: "failed", a: "passed", b: "skipped" }, { errors }), {
+    problems: [],
+    unexpectedPasses: [],
+  });
+  assert.equal(verdictOn({ listed: "passed" }), { problems: [], unexpectedPasses: ["flow: listed"] });
 });
 
 test("a run fails for an unlisted failure or error, an unfinished test, a missing file, or no test at all", () => {

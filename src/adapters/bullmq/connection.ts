@@ -17,9 +17,9 @@ import { translateRejections } from "../../features/shared/rejections.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
+import { BackendBase, type Options } from "./base.ts";
 import { CallWindow } from "./call-window.ts";
 import { claimDatabase, SHARES_JOBS } from "./databases.ts";
-import { Identity, type Options } from "./identity.ts";
 import { createRedisClient } from "./redis-client.ts";
 import { toQueueName } from "./translate.ts";
 
@@ -154,7 +154,7 @@ interface Appearance {
   readonly sinceMs: number;
 }
 
-export abstract class Connection extends Identity {
+export abstract class Connection extends BackendBase {
   closing: Promise<void> | undefined;
   protected readonly conclave: Client;
   protected readonly isWorker: boolean;

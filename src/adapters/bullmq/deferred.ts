@@ -6,13 +6,13 @@
 import type { Client } from "../../features/client.ts";
 import { withCaller } from "../../platform/caller.ts";
 import { Backend } from "./backend.ts";
-import { Identity, type Options } from "./identity.ts";
+import { BackendBase, type Options } from "./base.ts";
 import { closedError, type SharedClient } from "./shared-client.ts";
 
 /** A "flow-queue" is a result of `forQueue`. BullMQ never closes it, so it does not keep the client open. */
 type Role = "producer" | "worker" | "listener" | "flow-queue";
 
-export class DeferredBackend extends Identity {
+export class DeferredBackend extends BackendBase {
   closing: Promise<void> | undefined;
   readonly #shared: SharedClient;
   readonly #role: Role;
@@ -24,7 +24,7 @@ export class DeferredBackend extends Identity {
 
   // Forwards each method of `Backend` that this class lacks. Those that BullMQ calls are all asynchronous.
   static {
-    for (let layer = Backend.prototype; layer !== Identity.prototype; layer = Object.getPrototypeOf(layer)) {
+    for (let layer = Backend.prototype; layer !== BackendBase.prototype; layer = Object.getPrototypeOf(layer)) {
       for (const name of Object.getOwnPropertyNames(layer)) {
         if (name in DeferredBackend.prototype) continue;
         Reflect.set(DeferredBackend.prototype, name, function (this: DeferredBackend, ...args: unknown[]) {

@@ -20,8 +20,8 @@ import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { MAX_TTL_MS, MIN_TTL_MS } from "../../transport/protocol/leases.ts";
 import { JobsAhead, type ReceivedJob } from "./ahead.ts";
+import type { Options } from "./base.ts";
 import type { QueueLink } from "./connection.ts";
-import type { Options } from "./identity.ts";
 import { toJobJson } from "./translate.ts";
 
 /** A job, or the time for which the rate limit lets none start. */

@@ -9,7 +9,7 @@ import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { encodeJson, encodeJsonData } from "../../features/queue/data.ts";
 import { isJobId } from "../../features/queue/machine/arguments.ts";
 import type { Pushed } from "../../features/queue/machine/deduplication.ts";
-import type { Progress, SweepRequest } from "../../features/queue/machine/operation-records.ts";
+import type { OperationStatus, SweepRequest } from "../../features/queue/machine/operation-records.ts";
 import type { Entry } from "../../features/queue/machine/producers.ts";
 import { LOG_IS_FULL } from "../../features/queue/worker/log.ts";
 import { isName } from "../../features/shared/checks.ts";
@@ -233,7 +233,7 @@ export abstract class Producer extends Getters {
     await this.link.send((machine) => this.#finish(machine.remove(request)));
   }
 
-  async #finish(first: Promise<Progress>): Promise<Progress> {
+  async #finish(first: Promise<OperationStatus>): Promise<OperationStatus> {
     return finishOperation(this.link.queues.machine(), this.queue, await first);
   }
 
@@ -278,7 +278,7 @@ export abstract class Producer extends Getters {
     await this.#sweep({ action: "drain", states: withDelayed ? ["waiting", "delayed"] : ["waiting"] });
   }
 
-  #sweep(request: Omit<SweepRequest, "queue">): Promise<Progress> {
+  #sweep(request: Omit<SweepRequest, "queue">): Promise<OperationStatus> {
     const cleansHistory =
       request.action === "clean" && request.states.every((one) => one === "completed" || one === "failed");
     const subjects = cleansHistory ? JOBS : STARTS_AND_JOBS;

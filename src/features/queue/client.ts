@@ -29,7 +29,7 @@ import type { QueueClientOptions } from "./context.ts";
 import { encodeJobData } from "./data.ts";
 import type { QueueEvent } from "./events.ts";
 import type { queues } from "./machine/machine.ts";
-import type { Progress, SweepRequest } from "./machine/operation-records.ts";
+import type { OperationStatus, SweepRequest } from "./machine/operation-records.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import {
   type BulkJob,
@@ -322,7 +322,7 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   /** Runs an operation on a job and its descendants. Returns false if it has changed none of them. */
-  #operate(job: OfJob, options: CallOptions, begin: () => Promise<Progress>, subjects = JOBS): Promise<boolean> {
+  #operate(job: OfJob, options: CallOptions, begin: () => Promise<OperationStatus>, subjects = JOBS): Promise<boolean> {
     const run = async () => (await finishOperation(this.#machine, this.name, await begin(), options)).count > 0;
     return translateRejections(this.#client.callOrder.startOperation(job, options, run, subjects));
   }

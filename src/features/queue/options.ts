@@ -8,11 +8,11 @@ import { MISSED_RUNS, type MissedRuns } from "../schedule/last-runs.ts";
 import type { DeduplicationOptions } from "./machine/deduplication.ts";
 import {
   type Backoff,
+  type DefaultRetention,
   type JobLimits,
   type JobState,
   type KeepJobs,
   type QueueLimits,
-  type Retention,
   type SentOptions,
   withoutUndefined,
 } from "./records.ts";
@@ -68,7 +68,7 @@ export interface JobOptions {
 }
 
 const DAY_MS = 24 * 3_600_000;
-export const DEFAULT_RETENTION: Retention = [10_000, DAY_MS, 14 * DAY_MS];
+export const DEFAULT_RETENTION: DefaultRetention = [10_000, DAY_MS, 14 * DAY_MS];
 
 const GROUP = "string or number or null?" as "string or number?";
 

@@ -37,7 +37,7 @@ export interface KeepJobs {
 }
 
 /** The limits for a finished job without `removeOnComplete` or `removeOnFail`. A tuple, because each job has it. */
-export type Retention = readonly [count: number, completedAgeMs: number, failedAgeMs: number];
+export type DefaultRetention = readonly [count: number, completedAgeMs: number, failedAgeMs: number];
 
 /** The options that a client sends with a job, see `JobOptions`. */
 export interface SentOptions {
@@ -55,7 +55,7 @@ export interface SentOptions {
    * The client's default for those two options. It applies as far as there is spare room. Without a default, as in
    * BullMQ, the job counts as data, and stays until the limit of a later job or of a worker removes it.
    */
-  readonly retention?: Retention | undefined;
+  readonly retention?: DefaultRetention | undefined;
   /** The options that only the library which has added the job understands. The cluster does not read them. */
   readonly metadata?: string | undefined;
 }

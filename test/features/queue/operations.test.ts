@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { LARGEST_QUEUE } from "../../../src/features/queue/bounds.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
-import type { Progress, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
+import type { OperationStatus, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { suite } from "../../support/suite.ts";
@@ -26,7 +26,7 @@ function withFlow(batchSize?: number): TestQueues {
 }
 
 const remove = (scope: RemovalScope) => (machine: TestQueues) => machine.command("remove", { ...ROOT, scope });
-const ENDINGS: Readonly<Record<string, (machine: TestQueues) => Progress>> = {
+const ENDINGS: Readonly<Record<string, (machine: TestQueues) => OperationStatus>> = {
   cancel: (machine) => machine.command("cancel", ROOT),
   drain: (machine) => machine.command("sweep", DRAIN),
   "remove (unstarted)": remove("unstarted"),

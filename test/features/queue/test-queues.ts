@@ -3,7 +3,7 @@
 import type { Pushed } from "../../../src/features/queue/machine/deduplication.ts";
 import type { Cursor } from "../../../src/features/queue/machine/job-list.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
-import type { Progress, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
+import type { OperationStatus, RemovalScope } from "../../../src/features/queue/machine/operation-records.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import type { ScheduleRequest } from "../../../src/features/queue/machine/schedules.ts";
 import { State } from "../../../src/features/queue/machine/state.ts";
@@ -45,9 +45,9 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   /** Continues an operation to its end. */
-  finish(first: Progress, queue = "q"): Progress {
+  finish(first: OperationStatus, queue = "q"): OperationStatus {
     let progress = first;
-    while (!progress.isDone) progress = this.command("continueOperation", { queue, id: first.id }) as Progress;
+    while (!progress.isDone) progress = this.command("continueOperation", { queue, id: first.id }) as OperationStatus;
     return progress;
   }
 
@@ -64,7 +64,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   /** Sends only the first command. */
-  retryAll(): Progress {
+  retryAll(): OperationStatus {
     return this.command("sweep", { queue: "q", action: "retry", states: ["failed"], isSelective: true });
   }
 

@@ -5,7 +5,7 @@ import type { CallOptions } from "../../../client/options.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import type { queues } from "../machine/machine.ts";
-import type { Progress } from "../machine/operation-records.ts";
+import type { OperationStatus } from "../machine/operation-records.ts";
 import { toPartialError } from "./batches.ts";
 
 const EXPIRED = "The call was interrupted for so long that it may have changed only some of its jobs. Repeat it.";
@@ -19,9 +19,9 @@ const EXPIRED = "The call was interrupted for so long that it may have changed o
 export async function finishOperation(
   machine: ClientOf<typeof queues>,
   queue: string,
-  first: Progress,
+  first: OperationStatus,
   options: CallOptions = {},
-): Promise<Progress> {
+): Promise<OperationStatus> {
   const ids = [...first.ids];
   let progress = first;
   while (!progress.isDone) {

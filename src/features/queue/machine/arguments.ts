@@ -34,12 +34,12 @@ import {
 } from "../bounds.ts";
 import {
   DEPENDENCY_RULES,
+  type DefaultRetention,
   EARLIER,
   JOB_STATES,
   type JobData,
   jobIdOf,
   type KeepJobs,
-  type Retention,
   SCHEDULED,
   type SimilarJob,
 } from "../records.ts";
@@ -96,7 +96,10 @@ const plain = <T>(schema: v.GenericSchema<T>): v.GenericSchema<T> =>
     schema,
   );
 const KEEP = plain<KeepJobs>(fields({ count: v.exactOptional(COUNT), ageMs: v.exactOptional(DURATION) }));
-const RETENTION: v.GenericSchema<Retention> = v.strictTuple([COUNT, COUNT, COUNT], "must be a count and two ages");
+const RETENTION: v.GenericSchema<DefaultRetention> = v.strictTuple(
+  [COUNT, COUNT, COUNT],
+  "must be a count and two ages",
+);
 const JOB_OPTIONS = {
   name: v.optional(text(MAX_NAME_LENGTH)),
   group: v.optional(NAME),

@@ -97,14 +97,14 @@ export type Refusal =
   | { readonly reason: "no-child" | "no-ancestor"; readonly job: OfJob };
 
 export type Operation = Action &
-  Pick<Progress, "id" | "count" | "refusal"> & {
+  Pick<OperationStatus, "id" | "count" | "refusal"> & {
     /** The flow in which the operation has stopped, and the jobs after that flow. Both are null when it is done. */
     readonly walk: Walk | null;
     readonly sweep: Sweep | null;
   };
 
 /** The answer to each command of an operation. */
-export interface Progress {
+export interface OperationStatus {
   readonly id: string;
   readonly isDone: boolean;
   /** The number of jobs that all commands so far have changed. */

@@ -11,7 +11,7 @@ import { cursorOf, positionOf } from "./job-list.ts";
 import type {
   Action,
   Operation,
-  Progress,
+  OperationStatus,
   RemovalScope,
   RetryOptions,
   Sweep,
@@ -46,7 +46,7 @@ export const operationCommands = {
    * If the job's schedule still waits for its next time, changes nothing, and returns that schedule. The client has to
    * send `continueSchedule` first, because the schedule would otherwise stop.
    */
-  cancel(state: State, of: OfJob, context: Context): Progress & { readonly schedule?: PendingSchedule } {
+  cancel(state: State, of: OfJob, context: Context): OperationStatus & { readonly schedule?: PendingSchedule } {
     const job = state.jobs.get(of.queue, of.id);
     const schedule = job && pendingSchedule(openQueue(state, of.queue), job, context);
     if (schedule) return { ...UNCHANGED, schedule };
@@ -56,7 +56,7 @@ export const operationCommands = {
     return beginAt(state, of, { action: "cancel" }, context);
   },
 
-  remove(state: State, { scope, ...of }: OfJob & { readonly scope: RemovalScope }, context: Context): Progress {
+  remove(state: State, { scope, ...of }: OfJob & { readonly scope: RemovalScope }, context: Context): OperationStatus {
     const finished = state.history.find(of);
     // A job without data was already removed, and only its result is left.
     if (finished !== undefined && finished.data === undefined) state.history.delete(of.queue, finished, context);
@@ -69,7 +69,7 @@ export const operationCommands = {
     return beginAt(state, request, { action: "retry", resume: request.resume }, context);
   },
 
-  sweep(state: State, request: SweepRequest, context: Context): Progress {
+  sweep(state: State, request: SweepRequest, context: Context): OperationStatus {
     const { queue, action, resume, isSelective, states: given, limit = Number.POSITIVE_INFINITY, ...filter } = request;
     const [states, lastSerial] = [SWEPT_STATES.filter((one) => given.includes(one)), context.fencingToken()];
     const sweep = { filter, lastSerial, states, index: 0, cursor: null, limit, mustRepeat: false };
@@ -78,7 +78,7 @@ export const operationCommands = {
   },
 
   /** Returns null if the operation has expired. */
-  continueOperation(state: State, { queue, id }: OfJob, context: Context): Progress | null {
+  continueOperation(state: State, { queue, id }: OfJob, context: Context): OperationStatus | null {
     const operation = state.operations.get(queue, id);
     return operation === undefined ? null : answer(state, queue, operation, context);
   },
@@ -92,13 +92,13 @@ export const operationCommands = {
   operationExpired: (state: State, of: OfJob, context: Context): void => forget(state, of, context),
 };
 
-const UNCHANGED: Progress = { id: "", isDone: true, count: 0, ids: [] };
+const UNCHANGED: OperationStatus = { id: "", isDone: true, count: 0, ids: [] };
 
 const isDone = ({ walk, sweep }: Operation): boolean => walk === null && sweep === null;
 const dueTimer = ({ queue, id }: OfJob): string => `operation ${joinNames(queue, id)}`;
 const expiryTimer = ({ queue, id }: OfJob): string => `expiry ${joinNames(queue, id)}`;
 
-function beginAt(state: State, of: OfJob, action: Action, context: Context): Progress {
+function beginAt(state: State, of: OfJob, action: Action, context: Context): OperationStatus {
   const job = state.findJob(of);
   if (job === undefined) return UNCHANGED;
   const start = { id: `${context.fencingToken()}`, count: 0, walk: newWalk(of.queue, job), sweep: null };
@@ -106,7 +106,7 @@ function beginAt(state: State, of: OfJob, action: Action, context: Context): Pro
 }
 
 /** Runs a batch for the client of an operation. */
-function answer(state: State, queue: string, before: Operation, context: Context): Progress {
+function answer(state: State, queue: string, before: Operation, context: Context): OperationStatus {
   const ids: string[] = [];
   const operation = runBatch(state, queue, before, ids, context);
   const { id, count, refusal } = operation;
@@ -135,7 +135,7 @@ function forget(state: State, of: OfJob, context: Context): void {
   state.children.hasNewGarbage = true;
 }
 
-/** Returns the operation after one more batch. @param ids gets the ids for `Progress` */
+/** Returns the operation after one more batch. @param ids gets the ids for `OperationStatus` */
 function runBatch(state: State, queue: string, operation: Operation, ids: string[], context: Context): Operation {
   openQueue(state, queue);
   // Only a retry adds work. The errors of cancelled jobs are brief, and `MAX_OPERATIONS` bounds the rows.

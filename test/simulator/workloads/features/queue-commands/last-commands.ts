@@ -1,6 +1,6 @@
 /** Ends all jobs that random commands have left. A job that can't end shows a deadlock, or a job that was forgotten. */
 
-import type { Progress } from "../../../../../src/features/queue/machine/operation-records.ts";
+import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
 import { takerOf } from "../../../../../src/features/queue/records.ts";
 import { GROUPS, QUEUES, REPEATED, type Send, VISIBILITY_TIMEOUT_MS } from "./random-commands.ts";
 
@@ -22,7 +22,7 @@ export async function runJobs(send: Send): Promise<string | null> {
     hasRun = false;
     for (const queue of QUEUES) {
       // A parent is allowed to wait for a failed dependency, until that is removed.
-      let progress: Progress | null = await send("sweep", { queue, states: ["failed"], action: "clean" });
+      let progress: OperationStatus | null = await send("sweep", { queue, states: ["failed"], action: "clean" });
       while (progress?.isDone === false) progress = await send("continueOperation", { queue, id: progress.id });
       hasRun = (await runJob(send, queue)) || progress?.count !== 0 || hasRun;
     }

@@ -5,7 +5,7 @@
 
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
-import type { Progress } from "../../../../../src/features/queue/machine/operation-records.ts";
+import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
 import { DEFAULT_RETENTION } from "../../../../../src/features/queue/options.ts";
 import { DEPENDENCY_RULES, JOB_STATES, type OfTakenJob, takerOf } from "../../../../../src/features/queue/records.ts";
@@ -92,7 +92,7 @@ export class RandomCommands {
       Object.assign(args, { queue, id });
     }
     const result: unknown = await send(name, args as never);
-    const progress = result as Progress | null | undefined;
+    const progress = result as OperationStatus | null | undefined;
     if (progress?.isDone === false) this.#operations.set(progress.id, args.queue);
     if (name === "push") {
       const ids = (result as Pushed[]).flatMap(({ id }) => id || []);

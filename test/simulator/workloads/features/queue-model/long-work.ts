@@ -3,7 +3,7 @@
  * command does. For the order of jobs, the work must be like one command.
  */
 
-import type { Progress, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
+import type { OperationStatus, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
 import { joinNames } from "../../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { ModelJobs } from "./jobs.ts";
@@ -47,7 +47,7 @@ export class LongWork {
   }
 
   /** Follows one command of a drain. @param answer undefined if a timer has continued the drain */
-  drain(id: string, emitted: readonly LoggedTransition[], answer?: Progress): void {
+  drain(id: string, emitted: readonly LoggedTransition[], answer?: OperationStatus): void {
     const { report, count } = this.#context;
     const drain = this.#drains.get(id);
     if (drain === undefined) return;

@@ -6,7 +6,7 @@
 import { decodeData } from "../../../../../src/features/queue/data.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { Logged } from "../../../../../src/features/queue/machine/logs.ts";
-import type { Progress, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
+import type { OperationStatus, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { Entry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
 import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
 import type { TakeAnswer, TakeRequest } from "../../../../../src/features/queue/machine/take.ts";
@@ -42,7 +42,7 @@ const rootsOf = (args: Args): NewJob[] =>
 
 /** Returns the result that a client makes of the answer to an operation, or the code of its error. */
 function toResult(answer: unknown): boolean | "JOB_NOT_FOUND" {
-  const { count, refusal } = answer as Progress;
+  const { count, refusal } = answer as OperationStatus;
   return refusal !== undefined && "job" in refusal ? "JOB_NOT_FOUND" : count > 0;
 }
 
@@ -125,10 +125,11 @@ export class QueueModel {
     } else if (name === "setLimits") {
       queue.setLimits(null, args.limits);
       longWork.changeLimits();
-    } else if (name === "sweep" || name === "continueOperation") this.#sweep(longWork, args, result as Progress | null);
+    } else if (name === "sweep" || name === "continueOperation")
+      this.#sweep(longWork, args, result as OperationStatus | null);
   }
 
-  #sweep(longWork: LongWork, args: Args, answer: Progress | null): void {
+  #sweep(longWork: LongWork, args: Args, answer: OperationStatus | null): void {
     const id = answer?.id ?? args.id;
     if (answer?.isDone === false) this.#unanswered.set(id, args.queue);
     else this.#unanswered.delete(id);

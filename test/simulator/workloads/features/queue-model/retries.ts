@@ -1,6 +1,6 @@
 /** The rules of `retry` and `retryAll`. */
 
-import type { Progress, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
+import type { OperationStatus, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { ModelJobs } from "./jobs.ts";
 import { failedChildrenOf, groupOf, type ModelJob } from "./model-job.ts";
@@ -55,7 +55,7 @@ export class Retries {
    * Follows one command of `retryAll`. It can stop after any job, but must keep the order of the failures. Returns the
    * number of jobs that the call has retried, or undefined for another operation.
    */
-  retryAll({ id, count: retried, isDone }: Progress, emitted: readonly LoggedTransition[]): number | undefined {
+  retryAll({ id, count: retried, isDone }: OperationStatus, emitted: readonly LoggedTransition[]): number | undefined {
     const call = this.#calls.get(id);
     if (call === undefined) return undefined;
     let { candidates, count } = call;

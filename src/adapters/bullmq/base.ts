@@ -9,7 +9,7 @@ import { DEFAULT_PREFIX } from "./translate.ts";
 /** The options of an object of BullMQ, and those of `createBackend`. */
 export type Options = QueueBaseOptions & Partial<Omit<WorkerOptions, "connection">> & { readonly fakeTimers: boolean };
 
-export abstract class Identity extends EventEmitter {
+export abstract class BackendBase extends EventEmitter {
   readonly qualifiedName: string;
   /** The keys in Redis. No job is addressed by a key here. */
   readonly keys = {};
