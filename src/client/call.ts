@@ -7,7 +7,7 @@ import { List, type ListNode } from "../platform/runtime/collections/short-lived
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import { abortedError, closedError } from "./errors.ts";
 
-const DEFAULT_TIMEOUT_MS = 5_000;
+export const DEFAULT_TIMEOUT_MS = 5_000;
 
 export interface CallStart<T> {
   readonly startMs: number;

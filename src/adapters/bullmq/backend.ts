@@ -18,10 +18,12 @@ import type { Client } from "../../features/client.ts";
 import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
+import { payloadDelayOf } from "../../features/queue/unavailable.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
 import { sendFailure, toSmallerOutcome } from "../../features/queue/worker/endings.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { nameCallers } from "../../platform/caller.ts";
+import { messageOf } from "../../platform/errors.ts";
 import { mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
@@ -140,6 +142,16 @@ export class Backend extends Schedulers implements IQueueBackend {
     if (stalls <= (this.options.maxStalledCount ?? 1)) return;
     if (job.repeatJobKey !== undefined && (await this.isJobScheduler(job.repeatJobKey))) return;
     job.deferredFailure ??= "job stalled more than allowable limit";
+  }
+
+  /** Gives a job of this worker back while the node can't read a child's result, so that it loses no attempt. */
+  protected async handleChildrenError(id: string, error: unknown): Promise<never> {
+    const [held, delayMs] = [this.#held.get(id), payloadDelayOf(error)];
+    if (held === undefined || held.isEnding || delayMs === null) throw error;
+    this.#held.delete(id);
+    await this.link.queues.openJobs.leave({ queue: this.queue, taker: held.attempt.taker }, delayMs);
+    // BullMQ knows by this name that the attempt has ended without a failure.
+    throw Object.assign(new Error(`Job "${id}" was delayed. ${messageOf(error)}`), { name: "DelayedError" });
   }
 
   /** The cluster itself recovers a job as soon as its lock expires. This only reports such jobs. */

@@ -13,6 +13,7 @@ import { type QueueClientOptions, warnOfQueue } from "../../features/queue/conte
 import { isJobId } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { queues } from "../../features/queue/machine/machine.ts";
+import { waitForPayloads } from "../../features/queue/unavailable.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -114,7 +115,8 @@ export class QueueLink {
     window = this.#queryWindow,
   ): Promise<T> {
     await this.whenEnded(subjects);
-    return window.run(() => translateRejections(query(this.queues.machine())));
+    const { environment, machine } = this.queues;
+    return waitForPayloads(environment, () => window.run(() => translateRejections(query(machine()))));
   }
 
   /** Repeats a call of a worker until the cluster answers, or the signal is aborted. It must be safe to repeat. */

@@ -14,7 +14,7 @@ import { sendFailure } from "../../features/queue/worker/endings.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
 import { TakeRequests } from "../../features/queue/worker/take-requests.ts";
-import { isDamagedPayload } from "../../platform/codec/payload.ts";
+import { isMissingPayload } from "../../platform/codec/payload.ts";
 import { messageOf } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
@@ -76,6 +76,8 @@ function toFetched({ job }: ReceivedJob): readonly [Fetched, dataProblem: string
   try {
     const record = { ...(job.record as JobRecordView), data: job.data };
     const json = toJobJson(record);
+    // BullMQ stores the earlier stacks again with the next failure, so the job waits for them too.
+    if (isMissingPayload(record.stack) && !record.stack.isLost) return [{ throttledMs: 0 }, "Its stack can't be read."];
     if (job.hasStalled) JSON.parse(json.data); // With invalid JSON, BullMQ would drop the job, and it would stall again.
     return [{ job: { record, json }, throttledMs: 0 }, null];
   } catch (error) {
@@ -270,16 +272,15 @@ export class Fetcher {
 
   #toUnstarted({ taker, job }: ReceivedJob, dataProblem: string | null): UnstartedJob {
     const { queues, closed } = this.#link;
-    const { id, serial, token, schedule, data } = job;
+    const { id, serial, token, schedule, data, record } = job;
     const attempt = { ...taker, id, serial, token };
     return {
       id,
       schedule,
       dataProblem,
-      damage: isDamagedPayload(data) ? data : null,
+      damage: isMissingPayload(data) ? data : isMissingPayload(record?.stack) ? record.stack : null,
       ended: closed,
-      releaseUnstarted: () => queues.openJobs.leave(taker),
-      moveToDelayed: (delay) => queues.machine().moveToDelayed({ ...attempt, ...delay }),
+      releaseUnstarted: (delayMs) => queues.openJobs.leave(taker, delayMs),
       // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
       nack: ({ delayMs, reason }) =>
         sendFailure(queues, { ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),

@@ -196,7 +196,9 @@ export abstract class Getters extends Connection {
     const children: Child[] = [];
     const request = { queue: this.queue, id, withResults: kind === null || kind === "processed", limit: MAX_BULK_SIZE };
     for (let index = first, count = isJobId(id) ? first + 1 : 0; index < count; ) {
-      const answer = await this.link.read((machine) => machine.children({ ...request, first: index }));
+      const answer = await this.link.read((machine) =>
+        machine.children({ ...request, first: index }).catch((error: unknown) => this.handleChildrenError(id, error)),
+      );
       count = answer?.count ?? 0;
       for (const child of answer?.page ?? []) {
         if (kind === null || isOfKind(child, kind)) {
@@ -208,6 +210,9 @@ export abstract class Getters extends Connection {
     }
     return { children, next: 0 };
   }
+
+  /** Handles the failure of a query for the children of a job. */
+  protected abstract handleChildrenError(id: string, error: unknown): Promise<never>;
 
   async getDependencies(id: string, options: DependenciesOpts = {}): Promise<Dependencies> {
     const kinds = Object.keys(CURSORS) as ChildKind[];

@@ -5,7 +5,7 @@
  * Decoding does not trust the bytes, because any client could have written them.
  */
 
-import { isDamagedPayload } from "../../platform/codec/payload.ts";
+import { isMissingPayload } from "../../platform/codec/payload.ts";
 import { toJsonOrBytes } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, messageOf } from "../../platform/errors.ts";
@@ -96,7 +96,7 @@ export const damagedError = (name: string): ConclaveError =>
  * @throws ConclaveError `BAD_MESSAGE`; `DATA_CORRUPT` if the cluster has no intact copy
  */
 export function decodeData<T>(name: string, data: Stored<JobData> | undefined): T {
-  if (isDamagedPayload(data)) throw damagedError(name);
+  if (isMissingPayload(data)) throw damagedError(name);
   try {
     const decoded = data instanceof Uint8Array ? decodeUntrusted(data) : data;
     if (decoded === undefined) return undefined as T;

@@ -6,6 +6,7 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { queues } from "./machine/machine.ts";
 import type { QueueChange, Transition } from "./transitions.ts";
+import { waitForPayloads } from "./unavailable.ts";
 
 export interface FeedClient {
   readonly environment: ClientEnvironment;
@@ -107,7 +108,8 @@ async function addResults(
   const addResult = async (transition: Transition): Promise<Transition> => {
     const [type, id, serial, name, from, to, attempt] = transition;
     // A retry, and a later job with the same id, have another serial number, so this never reads their results.
-    const read = () => machine().job({ queue: change.queue, id, serial, isBrief: true }, { signal });
+    const query = () => machine().job({ queue: change.queue, id, serial, isBrief: true }, { signal });
+    const read = () => waitForPayloads(environment, query, { signal });
     const value = (await retryUntilAvailable(environment, read, signal).catch(() => null))?.job?.result;
     return value === undefined ? transition : [type, id, serial, name, from, to, attempt, { value }];
   };

@@ -116,7 +116,7 @@ export type JobData = string | Uint8Array;
 
 /**
  * A value in the cluster, where large bytes are a payload on the disk. A client never gets the handle: it gets the
- * bytes in its place, or a `DamagedPayload`.
+ * bytes in its place, or a `MissingPayload`.
  */
 export type Stored<Value> = Value | PayloadHandle;
 

@@ -48,10 +48,11 @@ export interface Hole {
 export const bytesInHoles = (holes: readonly Hole[] | undefined): number =>
   holes?.reduce((sum, { payload }) => sum + payload.byteLength, 0) ?? 0;
 
-/** The value that a client gets in place of a payload that is damaged on the node's disk. */
-export interface DamagedPayload {
-  /** True if no member has an intact copy. Otherwise the node still looks for one. */
-  readonly isLost: boolean;
-}
+/** The value that a client gets in place of a payload that is damaged on the node's disk, or can't be read now. */
+export type MissingPayload =
+  /** No member has an intact copy. */
+  | { readonly isLost: true }
+  /** The payload can come back, so the job should wait for `delayMs`. */
+  | { readonly isLost: false; readonly delayMs: number };
 
-export const isDamagedPayload = (value: unknown): value is DamagedPayload => isObject(value) && "isLost" in value;
+export const isMissingPayload = (value: unknown): value is MissingPayload => isObject(value) && "isLost" in value;

@@ -21,7 +21,7 @@
  */
 
 import { asNodeBuffer, asPlainBytes, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "./bytes.ts";
-import { type DamagedPayload, type Hole, PayloadHandle } from "./payload.ts";
+import { type Hole, type MissingPayload, PayloadHandle } from "./payload.ts";
 import {
   bytesOf,
   checkPrimitive,
@@ -259,7 +259,7 @@ export const MAX_HOLE_BYTES = 16;
 export function fillHoles(
   answer: Uint8Array,
   holes: readonly Hole[],
-  contentOf: (payload: PayloadHandle) => Uint8Array | DamagedPayload,
+  contentOf: (payload: PayloadHandle) => Uint8Array | MissingPayload,
 ): Uint8Array {
   const bytes = holes.reduce((sum, { payload }) => sum + payload.byteLength + MAX_HOLE_BYTES, answer.byteLength);
   const writer = new ByteWriter(bytes);

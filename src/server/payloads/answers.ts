@@ -1,16 +1,20 @@
 /**
  * Puts payloads into the holes of answers, see `Hole`. Commands and queries never read a payload, so this is where a
- * payload comes back from the disk. A damaged payload is replaced by a `DamagedPayload`, and is never sent.
+ * payload comes back from the disk. A payload that is damaged or can't be read is replaced by a `MissingPayload`.
  */
 
-import type { Hole, PayloadHandle } from "../../platform/codec/payload.ts";
+import type { Hole } from "../../platform/codec/payload.ts";
 import { fillHoles } from "../../platform/codec/value-codec.ts";
-import { busy, ConclaveError } from "../../platform/errors.ts";
+import { ConclaveError } from "../../platform/errors.ts";
 import type { Outcome } from "../../transport/protocol/outcome.ts";
 import type { NodeContext } from "../context.ts";
-import { type PayloadRepair, REPAIR_RETRY_MS } from "./repair.ts";
+import { JobDelay } from "./job-delay.ts";
+import type { PayloadRepair } from "./repair.ts";
 
 type ContentOf = Parameters<typeof fillHoles>[2];
+
+const NOT_AVAILABLE =
+  "The node can't read the data or the result of a job now. Try again later. The log of the node names the file.";
 
 const isInMemory = ({ payload }: Hole): boolean => payload.home instanceof Uint8Array;
 const fromMemory: ContentOf = ({ home }) => home as Uint8Array;
@@ -18,16 +22,18 @@ const fromMemory: ContentOf = ({ home }) => home as Uint8Array;
 export class PayloadAnswers {
   readonly #context: Pick<NodeContext, "store" | "fail">;
   readonly #repair: Pick<PayloadRepair, "isLost" | "run">;
+  readonly #delay: JobDelay;
 
-  constructor(context: Pick<NodeContext, "store" | "fail">, repair: Pick<PayloadRepair, "isLost" | "run">) {
+  constructor(context: Pick<NodeContext, "clock" | "store" | "fail">, repair: Pick<PayloadRepair, "isLost" | "run">) {
     this.#context = context;
     this.#repair = repair;
+    this.#delay = new JobDelay(context.clock);
   }
 
   /**
    * Fills the outcomes of commands. Returns a promise only if it needs the disk.
    *
-   * @throws ConclaveError `UNKNOWN_OUTCOME` if the disk has failed
+   * @throws ConclaveError `UNKNOWN_OUTCOME` if the node has stopped
    */
   fillOutcomes(outcomes: readonly Outcome[]): readonly Outcome[] | Promise<readonly Outcome[]> {
     if (outcomes.every((outcome) => holesOf(outcome).length === 0)) return outcomes;
@@ -44,7 +50,8 @@ export class PayloadAnswers {
   /**
    * Fills the result of a query. Returns a promise only if it needs the disk.
    *
-   * @throws ConclaveError `BUSY` while a payload is being repaired, `UNREACHABLE` if the disk has failed
+   * @throws ConclaveError `DISK_FAILED` with `delayMs` while a payload is not available. With `BUSY`, the client would
+   * hold back all its other queries. `UNREACHABLE` if the node has stopped
    */
   fillResult(result: Uint8Array, holes: readonly Hole[]): Uint8Array | Promise<Uint8Array> {
     if (holes.length === 0) return result;
@@ -53,10 +60,7 @@ export class PayloadAnswers {
       fillHoles(result, holes, (payload) => {
         const content = contentOf(payload);
         if (content instanceof Uint8Array || content.isLost) return content;
-        throw busy(
-          "The data of a job is damaged on this node, which waits for the copy of another member.",
-          REPAIR_RETRY_MS,
-        );
+        throw new ConclaveError("DISK_FAILED", NOT_AVAILABLE, { details: { delayMs: content.delayMs } });
       }),
     );
   }
@@ -70,10 +74,13 @@ export class PayloadAnswers {
       throw new ConclaveError(code, "The node has stopped, because it can't read its disk.", { cause });
     });
     if (contents.includes(null)) this.#repair.run();
-    const byPayload = new Map<PayloadHandle, Uint8Array | null | undefined>(
-      payloads.map((one, i) => [one, contents[i]]),
-    );
-    return (payload) => byPayload.get(payload) ?? { isLost: this.#repair.isLost(payload) };
+    const byPayload = new Map(payloads.map((one, i) => [one, contents[i]]));
+    return (payload) => {
+      const content = byPayload.get(payload);
+      if (content instanceof Uint8Array) return content;
+      const isLost = content === null && this.#repair.isLost(payload);
+      return isLost ? { isLost } : { isLost, delayMs: this.#delay.next(payload) };
+    };
   }
 }
 

@@ -15,6 +15,7 @@ import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queri
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
 import type { Child, FailureCause, JobState, OfJob, WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
+import { waitForPayloads } from "../unavailable.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface JobInfo<T> {
@@ -112,7 +113,8 @@ export class JobReader<T> {
     let cursor = after === undefined ? null : parseCursor(after);
     do {
       const request = { queue: this.#queue, state, cursor, limit: Math.min(limit - listed.length, MAX_PAGE_SIZE) };
-      const { jobs, next } = await this.#client.machine().jobs({ ...request, ...filter }, options);
+      const read = () => this.#client.machine().jobs({ ...request, ...filter }, options);
+      const { jobs, next } = await waitForPayloads(this.#client.environment, read, options);
       for (const job of jobs) listed.push({ ...toJobInfo<T>(job), cursor: formatCursor(job.cursor) });
       cursor = next;
     } while (cursor !== null && listed.length < limit);
@@ -216,7 +218,8 @@ export class JobReader<T> {
   }
 
   #read(request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
-    return translateRejections(this.#client.machine().job(request, options));
+    const { environment, machine } = this.#client;
+    return translateRejections(waitForPayloads(environment, () => machine().job(request, options), options));
   }
 }
 

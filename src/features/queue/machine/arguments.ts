@@ -216,7 +216,7 @@ export const createQueueArgs = () => ({
     at: AT,
   }),
   extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
-  leave: args(TAKER),
+  leave: args({ ...TAKER, delayMs: v.optional(DURATION) }),
   available: args({ queue: NAME }),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args(ACK),

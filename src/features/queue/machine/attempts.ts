@@ -42,6 +42,11 @@ export interface Extension extends OfTakenJob {
   readonly durationMs?: number | undefined;
 }
 
+export interface LeaveRequest extends OfTaker {
+  /** Without a delay, the job returns to its position. */
+  readonly delayMs?: number | undefined;
+}
+
 const STALLED = {
   delayMs: 0,
   reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
@@ -66,9 +71,9 @@ export const takerCommands = {
   },
 
   /** Gives the job of a taker back, without counting the attempt. Returns false if the taker has no job. */
-  leave(state: State, { queue: name, taker }: OfTaker, context: Context): boolean {
+  leave(state: State, { queue: name, taker, delayMs }: LeaveRequest, context: Context): boolean {
     context.useReserve();
-    return removeTaker(openQueue(state, name), taker, context);
+    return removeTaker(openQueue(state, name), taker, context, delayMs);
   },
 
   /** Stores the progress of a job. Returns false if the taker has lost the job. */
@@ -271,12 +276,13 @@ export function pendingSchedule({ state, name }: QueueState, job: OpenJob, conte
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;
 
-/** Returns the job of a taker to its position in its group. Returns false if the taker has no job. */
-function removeTaker(queue: QueueState, taker: string, context: Context): boolean {
+/** Returns the job of a taker to its position in its group, or delays it. Returns false if the taker has no job. */
+function removeTaker(queue: QueueState, taker: string, context: Context, delayMs = 0): boolean {
   cancelStalledAttempt(queue, taker);
   const job = queue.job(queue.takers.get(taker) ?? "");
   if (job === undefined) return false;
-  giveBack(queue, job, { ...withoutAttempt(job), taken: undefined }, context);
+  const next = { ...withoutAttempt(job), taken: undefined };
+  giveBack(queue, job, delayMs > 0 ? enqueued(next, delayMs, context) : next, context);
   return true;
 }
 

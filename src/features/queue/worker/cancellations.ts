@@ -13,6 +13,7 @@ import { followChanges } from "../feed.ts";
 import type { queues } from "../machine/machine.ts";
 import type { OfTakenJob } from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
+import { waitForPayloads } from "../unavailable.ts";
 
 const WATCH_AFTER_MS = 50;
 /** The watch outlasts the last job by up to this time, so that a series of jobs shares it. */
@@ -134,7 +135,8 @@ export class Cancellations {
    */
   #check(hold: Hold, signal: AbortSignal): void {
     const { queue, id, serial } = hold.job;
-    const read = () => this.#machine().job({ queue, id, serial, isBrief: true }, { signal });
+    const query = () => this.#machine().job({ queue, id, serial, isBrief: true }, { signal });
+    const read = () => waitForPayloads(this.#environment, query, { signal });
     retryUntilAvailable(this.#environment, read, signal).then(
       ({ job }) => job?.isCancelling === true && hold.cancel(),
       () => {}, // The next extension of the job finds out.

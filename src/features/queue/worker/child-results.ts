@@ -7,6 +7,7 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { decodeData, readData, resultNotStored } from "../data.ts";
 import type { queues } from "../machine/machine.ts";
 import type { ChildLink, ChildOutcome, OfJob } from "../records.ts";
+import { payloadDelayOf, waitForPayloads } from "../unavailable.ts";
 
 /** A finished child of a running job, as `job.getChildren` returns it. */
 export interface ChildResult<R> {
@@ -26,15 +27,27 @@ export interface ChildResult<R> {
 /** A child as the cluster sends it. */
 export type SentChild = ChildLink & ChildOutcome;
 
-/** Reads the children of a job, page by page. Returns null if the job has finished. @throws the reason of the signal */
+/**
+ * Reads the children of a job, page by page. Returns null if the job has finished.
+ *
+ * @param onUnavailable is called while the node can't read a result. The read is repeated unless it aborts the signal
+ * @throws the reason of the signal
+ */
 export async function fetchChildren(
   environment: ClientEnvironment,
   machine: ClientOf<typeof queues>,
   parent: OfJob & { readonly serial: number },
   signal: AbortSignal,
+  onUnavailable: (delayMs: number) => void,
 ): Promise<SentChild[] | null> {
   const children: SentChild[] = [];
-  const read = () => machine.children({ ...parent, first: children.length, withResults: true }, { signal });
+  const query = () =>
+    machine.children({ ...parent, first: children.length, withResults: true }, { signal }).catch((error: unknown) => {
+      const delayMs = payloadDelayOf(error);
+      if (delayMs !== null) onUnavailable(delayMs);
+      throw error;
+    });
+  const read = () => waitForPayloads(environment, query, { signal });
   try {
     for (;;) {
       const answer = await retryUntilAvailable(environment, read, signal);

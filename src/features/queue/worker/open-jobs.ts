@@ -37,9 +37,9 @@ export class OpenJobs {
    * Gives the job of a taker back, without counting the attempt. Never rejects, because after a failure the job still
    * returns to its queue at its visibility timeout.
    */
-  async leave(taker: OfTaker): Promise<void> {
+  async leave(taker: OfTaker, delayMs?: number): Promise<void> {
     const released = this.#machine()
-      .leave(taker, { timeoutMs: RELEASE_TIMEOUT_MS })
+      .leave(delayMs === undefined ? taker : { ...taker, delayMs }, { timeoutMs: RELEASE_TIMEOUT_MS })
       .catch(() => {});
     this.#releases.add(released);
     await released;

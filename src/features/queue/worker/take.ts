@@ -10,16 +10,15 @@ import type { TakenJob } from "./taken-job.ts";
 import { type Caller, takeJob } from "./taker.ts";
 
 const RETURNED_MS = 1_000;
-const WAITS_FOR_COPY =
-  "waits, because its data is damaged on the disk of the leader. The leader asks the other members for their copies, " +
-  "so start those that are down.";
+const WAITS_FOR_DATA =
+  "Jobs wait, because their data is damaged or can't be read on the disk of the leader. The log of the leader names " +
+  "the file. Start the members that are down, because they have copies.";
 
 /** The part of a taken job that `prepareStart` needs. */
 export type UnstartedJob = Pick<
   TakenJob<unknown>,
   "id" | "schedule" | "dataProblem" | "damage" | "ended" | "releaseUnstarted"
 > & {
-  moveToDelayed(options: { readonly delayMs: number }): Promise<unknown>;
   nack(options: {
     readonly delayMs: number;
     readonly reason: string;
@@ -59,8 +58,8 @@ export async function prepareStart(
   if (!isDue || !isWanted()) await job.releaseUnstarted();
   else if (problem === null) return true;
   else if (job.damage?.isLost === false) {
-    warnOfQueue(client.environment, "job-damaged", queue, `Job "${job.id}" ${WAITS_FOR_COPY}`);
-    await job.moveToDelayed({ delayMs: RETURNED_MS }).catch(() => {});
+    warnOfQueue(client.environment, "job-damaged", queue, WAITS_FOR_DATA, `One of them is job "${job.id}".`);
+    await job.releaseUnstarted(job.damage.delayMs);
   } else {
     warnOfQueue(client.environment, "job-invalid", queue, `Job "${job.id}" can't start. ${problem}`);
     // Unless the data is lost, gives the job back, because another client might be able to run it.

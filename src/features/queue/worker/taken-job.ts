@@ -9,7 +9,7 @@
 import { abortedError } from "../../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { nameCaller } from "../../../platform/caller.ts";
-import { type DamagedPayload, isDamagedPayload } from "../../../platform/codec/payload.ts";
+import { isMissingPayload, type MissingPayload } from "../../../platform/codec/payload.ts";
 import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import { ConclaveError, hasCode, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
@@ -57,8 +57,8 @@ export class TakenJob<T> implements Job<T> {
   data: T;
   /** The error message if the job's data can't be decoded. Otherwise null. */
   readonly dataProblem: string | null;
-  /** Set if the node has sent no data, because it is damaged on the disk. */
-  readonly damage: DamagedPayload | null;
+  /** Set if the node has sent no data, because it is damaged on the disk, or can't be read. */
+  readonly damage: MissingPayload | null;
   readonly createdAt: number;
   readonly attempt: number;
   readonly maxAttempts: number;
@@ -108,7 +108,7 @@ export class TakenJob<T> implements Job<T> {
     this.name = assigned.name ?? "";
     this.group = assigned.group ?? null;
     [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, data);
-    this.damage = isDamagedPayload(data) ? data : null;
+    this.damage = isMissingPayload(data) ? data : null;
     this.createdAt = assigned.createdAt;
     this.attempt = assigned.attempt;
     this.maxAttempts = getAllowedAttempts(assigned.attempts, request);
@@ -298,7 +298,16 @@ export class TakenJob<T> implements Job<T> {
   async fetchChildren(): Promise<readonly SentChild[]> {
     if (this.#assigned.hasChildren !== true) return [];
     const parent = { queue: this.#hold.job.queue, id: this.id, serial: this.#assigned.serial };
-    const children = await fetchChildren(this.#client.environment, this.#client.machine(), parent, this.ended);
+    const children = await fetchChildren(
+      this.#client.environment,
+      this.#client.machine(),
+      parent,
+      this.ended,
+      (delayMs) => {
+        // A job that waited here would keep its slot from other jobs, and would use up its `maxRunMs`.
+        if (this.canRepeat) void this.release(delayMs);
+      },
+    );
     if (children === null) throw this.#error("LOST");
     return children;
   }
@@ -338,17 +347,17 @@ export class TakenJob<T> implements Job<T> {
   }
 
   /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
-  async release(): Promise<void> {
-    if (this.#client.openJobs.holders.has(this)) await this.releaseUnstarted();
+  async release(delayMs?: number): Promise<void> {
+    if (this.#client.openJobs.holders.has(this)) await this.releaseUnstarted(delayMs);
   }
 
   /** Gives back a job that the program has never seen. The attempt does not count, even if it has timed out. */
-  releaseUnstarted(): Promise<void> {
+  releaseUnstarted(delayMs?: number): Promise<void> {
     this.#ending ??= false;
     this.#hold.stop("released");
     this.#endReturnedSpan();
     const { queue, taker } = this.#hold.job;
-    return this.#client.openJobs.leave({ queue, taker });
+    return this.#client.openJobs.leave({ queue, taker }, delayMs);
   }
 
   async #ack(given: AckOptions): Promise<void> {
