@@ -84,11 +84,12 @@ export const REJOIN_ADVICE =
  */
 export const DAMAGE_ADVICE =
   `If a majority of the cluster runs without this node, ${REJOIN_ADVICE} ` +
+  "If no other node has the data, move the directory aside, and pass a backup in --restore or restore. " +
   "Do not restore an older copy of the directory.";
 
 /** Returns `DATA_CORRUPT` for a file of a node that must exist. */
 export const missingFileError = (file: string): ConclaveError =>
-  new ConclaveError("DATA_CORRUPT", `${file} is missing. ${DAMAGE_ADVICE}`, {
+  new ConclaveError("DATA_CORRUPT", `${file} is missing. If it was moved, put it back. ${DAMAGE_ADVICE}`, {
     details: { file, offset: 0, why: "the file is missing" },
   });
 

@@ -24,7 +24,8 @@ import {
   toDiskError,
 } from "./files.ts";
 import { NOTHING_OBSERVED, type ObservedMember, readObservation, writeObservation } from "./observed-members.ts";
-import { segmentNumbers } from "./wal-format.ts";
+import { snapshotIndexes } from "./snapshot-store.ts";
+import { type SegmentRecord, segmentNumbers } from "./wal-format.ts";
 
 const FILE = "identity.json";
 const FORMAT_VERSION = 1;
@@ -47,11 +48,8 @@ const identitySchema = v.strictObject({
   admitted: v.boolean(),
   /** Whether this node was removed from the cluster. It must not start again with this data. */
   removed: v.boolean(),
-  /**
-   * Whether this node has created its log, so that a missing log counts as damage. A non-empty `members` shows that
-   * too.
-   */
-  hasLog: v.boolean(),
+  /** See `SegmentRecord`. */
+  newestSegment: v.number(),
   /** Why this node has stopped for good: it has proof that its data is wrong. */
   failure: v.nullable(v.strictObject({ code: v.picklist(FAILURE_CODES), message: v.string() })),
   /** Id and incarnation of the other members, as registered at the first contact. */
@@ -66,7 +64,7 @@ export type NodeFailure = NonNullable<Stored["failure"]>;
 
 export type NodeIdentity = Pick<
   Stored,
-  "cluster" | "clusterId" | "node" | "incarnation" | "url" | "admitted" | "removed"
+  "cluster" | "clusterId" | "node" | "incarnation" | "url" | "admitted" | "removed" | "newestSegment"
 >;
 
 /** A member with which the cluster starts. */
@@ -93,8 +91,8 @@ export interface NewCluster {
 export async function readIdentity(disk: Disk, folder: string): Promise<NodeIdentity | null> {
   const stored = await readStored(disk, folder);
   if (stored === null) return null;
-  const { cluster, clusterId, node, incarnation, url, admitted, removed } = stored;
-  return { cluster, clusterId, node, incarnation, url, admitted, removed };
+  const { cluster, clusterId, node, incarnation, url, admitted, removed, newestSegment } = stored;
+  return { cluster, clusterId, node, incarnation, url, admitted, removed, newestSegment };
 }
 
 /** Like `readIdentity`, and also returns null if there is no such folder. */
@@ -109,8 +107,11 @@ export async function findIdentity(disk: Disk, folder: string): Promise<NodeIden
 /** Whether a folder holds data of a node, intact or not. */
 export async function isNodeFolder(disk: Disk, folder: string): Promise<boolean> {
   const names = await disk.list(folder);
-  return names.includes(FILE) || segmentNumbers(names).length > 0;
+  return names.includes(FILE) || hasLogOrSnapshot(names);
 }
+
+const hasLogOrSnapshot = (names: readonly string[]): boolean =>
+  segmentNumbers(names).length > 0 || snapshotIndexes(names).length > 0;
 
 /** The salt of checksums in snapshots, which the members of a cluster exchange. */
 export const clusterSaltOf = ({ cluster }: Pick<NodeIdentity, "cluster">): number => crc32(cluster);
@@ -124,7 +125,7 @@ async function readStored(disk: Disk, folder: string): Promise<Stored | null> {
   try {
     const names = await disk.list(folder);
     if (!names.includes(FILE)) {
-      if (segmentNumbers(names).length === 0) return null;
+      if (!hasLogOrSnapshot(names)) return null;
       throw missingFileError(path);
     }
     bytes = await readFile(disk, path);
@@ -138,15 +139,7 @@ async function readStored(disk: Disk, folder: string): Promise<Stored | null> {
   }
 }
 
-async function hasWal(disk: Disk, folder: string): Promise<boolean> {
-  try {
-    return segmentNumbers(await disk.list(folder)).length > 0;
-  } catch (error) {
-    throw toDiskError(error, `${folder} can't be read`);
-  }
-}
-
-export class IdentityFile {
+export class IdentityFile implements SegmentRecord {
   readonly #disk: Disk;
   readonly #folder: string;
   /** The durable content of the file. */
@@ -193,7 +186,7 @@ export class IdentityFile {
         url,
         admitted: false,
         removed: false,
-        hasLog: false,
+        newestSegment: 0,
         failure: null,
         members: [],
         checksum: 0,
@@ -209,29 +202,24 @@ export class IdentityFile {
           `${cluster}. Start ${node} with its own data directory.`,
       );
     }
-    const hadLog = stored.hasLog || stored.members.length > 0;
-    if (hadLog && !(await hasWal(disk, folder))) throw missingFileError(`${folder}/wal-*.log`);
     const identity = new IdentityFile(disk, folder, stored);
     identity.#observation = await readObservation({ disk, folder, salt: identity.salt });
     if (url !== null && url !== stored.url) await identity.#change({ url });
     return identity;
   }
 
-  /** Deletes the identity file if `open` has created it, and there is no log yet. Undoes a failed first start. */
+  /** Deletes the identity file if `open` has created it, and there is no data yet. Undoes a failed first start. */
   async removeIfNew(): Promise<void> {
-    if (this.#isNew && !(await hasWal(this.#disk, this.#folder))) await this.#disk.remove(`${this.#folder}/${FILE}`);
+    if (!this.#isNew || hasLogOrSnapshot(await this.#disk.list(this.#folder))) return;
+    await this.#disk.remove(`${this.#folder}/${FILE}`);
   }
 
-  /**
-   * Records that the log exists, so that a later start notices if the log is lost. Only a node that starts alone needs
-   * this. On other nodes, the stored `members` show that there was a log. With a full disk, the next start tries again.
-   * @throws ConclaveError `DISK_FAILED`
-   */
-  async markLogCreated(): Promise<void> {
-    if (this.#stored.hasLog || this.#stored.initialMembers.length !== 1) return;
-    await this.#change({ hasLog: true }).catch((error: unknown) => {
-      if (!hasCode(error, "DISK_FULL")) throw error;
-    });
+  get newestSegment(): number {
+    return this.#stored.newestSegment;
+  }
+
+  async storeNewestSegment(newestSegment: number): Promise<void> {
+    await this.#change({ newestSegment });
   }
 
   get files(): string[] {
@@ -277,9 +265,6 @@ export class IdentityFile {
 
   /** Stores the watermarks of the other members durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
   async storeObserved(members: readonly ObservedMember[]): Promise<void> {
-    // Also records that the log exists, because a node that has joined later has no stored `members` that would show
-    // it.
-    await this.#change((stored) => (stored.hasLog || stored.members.length > 0 ? null : { hasLog: true }));
     await this.#write(async () => {
       const observation = { sequence: this.#observation.sequence + 1, members };
       await writeObservation({ disk: this.#disk, folder: this.#folder, salt: this.salt }, observation);
@@ -337,7 +322,7 @@ export class IdentityFile {
       incarnation,
       initialMembers,
       admitted,
-      hasLog: false,
+      newestSegment: 0,
       members: [],
       failure: null,
     });

@@ -123,7 +123,7 @@ async function inspectOnce(
   const identity = await readIdentity(disk, folder);
   if (identity === null) throw invalidArgument(`${folder} is not the data directory of a node.`);
   // Reads the log before the snapshots. If a running node compacts its log in between, the new snapshot covers the gap.
-  const log = await inspectLog(disk, folder, nodeSaltOf(identity), onEntry);
+  const log = await inspectLog(disk, folder, identity, onEntry);
   const snapshots: SnapshotReport[] = [];
   const names = await disk.list(folder);
   for (const index of snapshotIndexes(names)) {
@@ -171,9 +171,10 @@ interface LogInspection {
 async function inspectLog(
   disk: Disk,
   folder: string,
-  salt: number,
+  identity: NodeIdentity,
   onEntry: RecordHandler["entry"],
 ): Promise<LogInspection> {
+  const [salt, recorded] = [nodeSaltOf(identity), identity.newestSegment];
   const numbers = segmentNumbers(await disk.list(folder));
   const segments: SegmentReport[] = [];
   const entries = new ValidEntries();
@@ -185,7 +186,7 @@ async function inspectLog(
     return { report: { segments, state: index.nextSegmentStart.state, base, terms, tornBytes }, baseAt, damage };
   };
 
-  const missing = missingSegment(numbers);
+  const missing = missingSegment(numbers, recorded);
   for (const segment of numbers) {
     if (missing !== null && segment > missing) break;
     const file = segmentName(segment);
@@ -193,7 +194,7 @@ async function inspectLog(
     const start = index.newestSegment === 0 ? null : index.nextSegmentStart;
     let scan: ReturnType<typeof scanSegment>;
     try {
-      scan = scanSegment(salt, bytes, { folder, segment, start, isNewest: segment === numbers.at(-1) });
+      scan = scanSegment(salt, bytes, { folder, segment, start, recorded, isNewest: segment === numbers.at(-1) });
     } catch (error) {
       return result({ file, ...damageIn(error) });
     }

@@ -92,6 +92,17 @@ export interface SegmentHeader extends SegmentStart {
   readonly segment: number;
 }
 
+/**
+ * Keeps the number of the newest segment outside of the log, because a log that has lost its newest segments looks
+ * complete. The number is stored after the segment is durable, and before the segment gets its first frame.
+ */
+export interface SegmentRecord {
+  /** 0 until the log gets its first frame. */
+  readonly newestSegment: number;
+  /** Resolves when the number is durable. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  storeNewestSegment(segment: number): Promise<void>;
+}
+
 /** The sizes of the records, without the payload of an entry, and without the name in a vote. */
 const ENTRY_BYTES = 22;
 const RESET_BYTES = 17;

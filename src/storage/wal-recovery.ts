@@ -40,18 +40,21 @@ export interface RecoveredLog {
   readonly needsEndFrame: boolean;
 }
 
-/** @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, or what the disk throws */
-export async function recoverLog(data: DataFolder, handler: LogHandler): Promise<RecoveredLog> {
+/**
+ * @param recorded see `SegmentRecord`
+ * @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW`, or what the disk throws
+ */
+export async function recoverLog(data: DataFolder, recorded: number, handler: LogHandler): Promise<RecoveredLog> {
   const { disk, folder } = data;
   const numbers = segmentNumbers(await disk.list(folder));
-  const missing = missingSegment(numbers);
+  const missing = missingSegment(numbers, recorded);
   if (missing !== null) throw missingFileError(segmentPath(folder, missing));
   const index = new WalIndex();
   let newest: { readonly file: DiskFile; readonly scan: SegmentScan } | null = null;
   try {
     for (const segment of numbers) {
       const start = index.newestSegment === 0 ? null : index.nextSegmentStart;
-      const expected = { folder, segment, start, isNewest: segment === numbers.at(-1) };
+      const expected = { folder, segment, start, recorded, isNewest: segment === numbers.at(-1) };
       const file = await disk.open(segmentPath(folder, segment), "existing");
       const scan = await recoverSegment(data, expected, file, index, handler);
       if (scan === null) continue;
@@ -174,10 +177,15 @@ async function rewriteLastFrame(
   await disk.syncFolder(folder);
 }
 
-/** Returns the first number that is missing between the oldest and the newest segment; null if none is. */
-export function missingSegment(numbers: readonly number[]): number | null {
+/**
+ * Returns the number of a missing segment; null if the segments have no gap, and reach the recorded segment.
+ *
+ * @param recorded see `SegmentRecord`
+ */
+export function missingSegment(numbers: readonly number[], recorded: number): number | null {
   const before = numbers.find((number, i) => i + 1 < numbers.length && numbers[i + 1] !== number + 1);
-  return before === undefined ? null : before + 1;
+  if (before !== undefined) return before + 1;
+  return (numbers.at(-1) ?? 0) < recorded ? recorded : null;
 }
 
 /** The properties that a segment must have. */
@@ -186,6 +194,8 @@ export interface ExpectedSegment {
   readonly segment: number;
   /** The state of the log after the previous segment; null for the oldest segment. */
   readonly start: SegmentStart | null;
+  /** The segments up to this number were complete once; see `SegmentRecord`. */
+  readonly recorded: number;
   /** Only the newest segment can end in a torn write. */
   readonly isNewest: boolean;
 }
@@ -255,8 +265,12 @@ const EMPTY_LOG: SegmentStart = { firstFrame: 1, base: { index: 0, term: 0 }, st
  * first frame is written only after the header is durable. The only segment of a compacted log is never unfinished,
  * because older segments are deleted only after it is complete.
  */
-function isUnfinished(salt: number, bytes: Uint8Array, { segment, start, isNewest }: ExpectedSegment): boolean {
-  if (!isNewest || (start === null && segment !== 1)) return false;
+function isUnfinished(
+  salt: number,
+  bytes: Uint8Array,
+  { segment, start, recorded, isNewest }: ExpectedSegment,
+): boolean {
+  if (!isNewest || segment <= recorded || (start === null && segment !== 1)) return false;
   return bytes.byteLength <= encodeSegmentHeader(salt, { segment, ...(start ?? EMPTY_LOG) }).byteLength;
 }
 

@@ -27,6 +27,7 @@ import {
   encodeFrame,
   encodeSegmentHeader,
   type LogHandler,
+  type SegmentRecord,
   segmentName,
   segmentPath,
   visitRecords,
@@ -47,6 +48,8 @@ export interface WalOptions {
   /** The salt of the checksums: differs between nodes, and is the same at every start of a node. */
   readonly salt: number;
   readonly clock: Pick<Clock, "nowMs" | "setTimer">;
+  /** Without a record, the loss of the newest segment is not noticed. */
+  readonly record?: SegmentRecord;
   /** Whether an earlier process might still have the log open. Default: false. */
   readonly mayHaveOtherWriter?: boolean;
   /** Called when appends start to wait for disk space, and when they no longer do. */
@@ -117,7 +120,7 @@ export class Wal {
   static async open(disk: Disk, folder: string, options: WalOptions, handler: LogHandler): Promise<Wal> {
     const data = { disk, folder, salt: options.salt };
     const what = `The log in ${folder} can't be opened`;
-    const recovering = recoverLog(data, handler);
+    const recovering = recoverLog(data, options.record?.newestSegment ?? 0, handler);
     const ready = options.mayHaveOtherWriter ? recovering.then((log) => detachNewestSegment(data, log)) : recovering;
     const recovered = await ready.catch((error: unknown) => {
       throw toDiskError(error, what);
@@ -300,8 +303,9 @@ export class Wal {
   /** Writes a frame and makes it durable. @throws ConclaveError `DISK_FULL`, and then nothing has changed */
   async #write(batches: readonly Batch[]): Promise<void> {
     const index = this.#index;
-    const { clock, maxSegmentBytes } = this.#options;
+    const { clock, maxSegmentBytes, record } = this.#options;
     if (index.end >= maxSegmentBytes) await this.#startSegment(index.newestSegment + 1);
+    if (record && record.newestSegment < index.newestSegment) await record.storeNewestSegment(index.newestSegment);
     const file = this.#file;
     if (file === null) throw new Error("the log is closed");
     const { end } = index;

@@ -182,18 +182,6 @@ test("a member may have the name of a property that all objects have", async () 
   }
 });
 
-test("a node with registered members does not start without its log, which may have held a vote", async () => {
-  const disk = new MemoryDisk([FOLDER]);
-  const identity = await open(disk);
-  assert.is(
-    (await open(disk)).incarnation,
-    identity.incarnation,
-    "a node without registered members has not voted yet",
-  );
-  await identity.registerMember("node-2", "two");
-  assert.is(await codeOf(open(disk)), "DATA_CORRUPT");
-});
-
 test("a first start on a full disk fails with DISK_FULL and leaves no file", async () => {
   const disk = new MemoryDisk([FOLDER]);
   disk.failNext("write", "ENOSPC", 10);

@@ -74,6 +74,7 @@ test("inspect reports the valid entries by term, the last vote, and the content 
     admitted: false,
     url: null,
     removed: false,
+    newestSegment: 0,
   });
   assert.equal(terms, [
     { term: 1, first: 1, last: 1 },
