@@ -34,6 +34,8 @@ export class PayloadReceiver {
   /** @throws what the disk throws */
   static async open(disk: Disk, folder: string, info: PayloadFileInfo): Promise<PayloadReceiver> {
     const name = `${info.name}.part`;
+    // Starts this file again on a disk that can't truncate it after its last intact record.
+    if (disk.isAppendOnly) await removeIfExists(disk, `${folder}/${name}`);
     const hasPartial = (await disk.list(folder)).includes(name);
     const file = await disk.open(`${folder}/${name}`, hasPartial ? "existing" : "create");
     const receiver = new PayloadReceiver(disk, folder, info, file);
