@@ -53,7 +53,9 @@ export async function writeNewClusterSnapshot(
 }
 
 /**
- * Installs the first snapshot of a new cluster, if that has not been done yet.
+ * Installs the first snapshot of a new cluster, if that has not been done yet. Deletes the snapshot of an attempt that
+ * has ended before it changed the identity.
+ *
  * @param clusterId the cluster id in the node's identity file
  * @throws ConclaveError `DATA_CORRUPT`, `DISK_FAILED`
  */
@@ -61,7 +63,11 @@ export async function installNewClusterSnapshot({ disk, folder, salt }: DataFold
   const draft = `${folder}/${draftName(clusterId)}`;
   try {
     const names = await disk.list(folder);
-    if (!names.includes(draftName(clusterId))) return;
+    const drafts = names.filter((name) => DRAFT.test(name));
+    // Makes the identity durable before it causes deletions, because a killed process might not have flushed it.
+    if (drafts.length > 0) await disk.syncFolder(folder);
+    for (const name of drafts) if (name !== draftName(clusterId)) await disk.remove(`${folder}/${name}`);
+    if (!drafts.includes(draftName(clusterId))) return;
     const { index } = await readSnapshotInfo(disk, draft, salt);
     const old = [...segmentNumbers(names).map(segmentName), ...names.filter(isSnapshotFile)];
     for (const name of old) await disk.remove(`${folder}/${name}`);
