@@ -21,7 +21,8 @@ import { isSnapshotFile, snapshotName } from "./snapshot-store.ts";
 import { segmentName, segmentNumbers } from "./wal-format.ts";
 
 const DRAFT = /^new-cluster-.+\.snap$/;
-const draftName = (clusterId: string): string => `new-cluster-${clusterId}.snap`;
+/** Returns the name that the first snapshot of a new cluster has until it is installed. */
+export const draftName = (clusterId: string): string => `new-cluster-${clusterId}.snap`;
 
 /**
  * Writes the first snapshot of a new cluster durably, and reads it back. It lists the payload files of the old data.

@@ -3,7 +3,8 @@
 import { invalidArgument, messageOf } from "../platform/errors.ts";
 import type { OnProgress } from "../platform/runtime/async/progress.ts";
 import type { Disk } from "../platform/runtime/environment.ts";
-import { readFile, toDiskError } from "./files.ts";
+import { type DataFolder, readFile, toDiskError } from "./files.ts";
+import { draftName } from "./force-new-cluster.ts";
 import { clusterSaltOf, type NodeIdentity, nodeSaltOf, readIdentity } from "./identity.ts";
 import {
   damageIn,
@@ -14,7 +15,7 @@ import {
   type PayloadFileReport,
 } from "./inspect-payloads.ts";
 import type { PayloadFileInfo } from "./payload-format.ts";
-import { verifySnapshot } from "./snapshot-file.ts";
+import { readSnapshotInfo, verifySnapshot } from "./snapshot-file.ts";
 import { divergedIndex, snapshotIndexes, snapshotName } from "./snapshot-store.ts";
 import { decodeRecords, type RecordHandler, type StoredState, segmentName, segmentNumbers } from "./wal-format.ts";
 import { WalIndex } from "./wal-index.ts";
@@ -122,12 +123,18 @@ async function inspectOnce(
 ): Promise<Inspection> {
   const identity = await readIdentity(disk, folder);
   if (identity === null) throw invalidArgument(`${folder} is not the data directory of a node.`);
+  const salt = clusterSaltOf(identity);
+  const listed = await disk.list(folder);
+  // The first snapshot of a new cluster replaces the log and all other snapshots at the next start.
+  const draft = listed.find((name) => name === draftName(identity.clusterId ?? ""));
   // Reads the log before the snapshots. If a running node compacts its log in between, the new snapshot covers the gap.
-  const log = await inspectLog(disk, folder, identity, onEntry);
+  const log = await inspectLog(disk, folder, identity, draft === undefined ? segmentNumbers(listed) : [], onEntry);
   const snapshots: SnapshotReport[] = [];
   const names = await disk.list(folder);
-  for (const index of snapshotIndexes(names)) {
-    snapshots.push(await inspectSnapshot(disk, folder, index, clusterSaltOf(identity)));
+  const indexes =
+    draft === undefined ? snapshotIndexes(names) : [(await readSnapshotInfo(disk, `${folder}/${draft}`, salt)).index];
+  for (const index of indexes) {
+    snapshots.push(await inspectSnapshot({ disk, folder, salt }, draft ?? snapshotName(index), index));
   }
   const newest = snapshots.at(-1) ?? null;
   const payloadFiles = await inspectPayloadFiles(disk, folder, snapshots, onProgress);
@@ -136,8 +143,11 @@ async function inspectOnce(
   return { identity, ...log.report, snapshots, payloadFiles, divergedAt: divergedIndex(names), damage };
 }
 
-async function inspectSnapshot(disk: Disk, folder: string, index: number, salt: number): Promise<SnapshotReport> {
-  const file = snapshotName(index);
+async function inspectSnapshot(
+  { disk, folder, salt }: DataFolder,
+  file: string,
+  index: number,
+): Promise<SnapshotReport> {
   try {
     const found = await verifySnapshot(disk, `${folder}/${file}`, salt);
     const { term, bytes, pieces, files: payloadFiles, missingPayloads } = found;
@@ -172,10 +182,10 @@ async function inspectLog(
   disk: Disk,
   folder: string,
   identity: NodeIdentity,
+  numbers: readonly number[],
   onEntry: RecordHandler["entry"],
 ): Promise<LogInspection> {
   const [salt, recorded] = [nodeSaltOf(identity), identity.newestSegment];
-  const numbers = segmentNumbers(await disk.list(folder));
   const segments: SegmentReport[] = [];
   const entries = new ValidEntries();
   const index = new WalIndex();
