@@ -132,6 +132,31 @@ test("a save has only the rows that were changed, and a call that changes none i
     );
   }));
 
+test("a change that destroy would drop fails its call, but a one-way call after destroy arrives", () =>
+  withObservedHost(store, async (host) => {
+    const { run, read } = storeOf(host.program);
+    await run(({ rows }) => rows.set("old", 1));
+    const setRow = ({ rows }: Context) => rows.set("new", 1);
+    for (const change of [
+      setRow,
+      ({ schedule }: Context) => schedule({ delayMs: 1 }, "run", 0),
+      ({ state }: Context) => Object.assign(state, { text: "new" }),
+    ]) {
+      assert.match(
+        await run((context) => [context.destroy(), change(context)]).then(String, String),
+        "after `destroy()`",
+      );
+    }
+    assert.equal(await read(), { old: 1 });
+    await run(({ id, rows, destroy, send }) => [
+      destroy(),
+      rows.delete("old"),
+      send(store, id).run(bodies.push(setRow) - 1),
+    ]);
+    await sleep(IDLE_MS);
+    assert.equal(await read(), { new: 1 });
+  }));
+
 test("destroy deletes all rows, also if later calls share its save", () =>
   withObservedHost(store, async (host) => {
     const { run, read } = storeOf(host.program);
@@ -140,7 +165,7 @@ test("destroy deletes all rows, also if later calls share its save", () =>
     await Promise.all([
       run(({ rows }) => rows.set("saving", 1)),
       run(({ rows }) => rows.set("unsaved", 1)),
-      run(({ rows, destroy }) => [destroy(), rows.set("destroyed", 1)]),
+      run(({ rows, destroy }) => [rows.set("destroyed", 1), destroy()]),
       run(({ rows }) => rows.set("new", rows.size)),
     ]);
     assert.is(host.saves.at(-1)?.results.length, 3);

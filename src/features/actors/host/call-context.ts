@@ -3,7 +3,7 @@
 import * as v from "valibot";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
-import { textBytes } from "../../../platform/codec/bytes.ts";
+import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
 import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import { checkDecodable } from "../../../platform/codec/program-values.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
@@ -27,6 +27,7 @@ import { CallRows, type RowChanges } from "./call-rows.ts";
 import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
 import type { RowSet } from "./row-set.ts";
+import { encodeState } from "./saved-state.ts";
 
 export interface CallContextOptions {
   readonly id: string;
@@ -92,7 +93,8 @@ export class CallContext implements ActorContext<object> {
   #hasTimers = false;
   /** Null until the method uses its rows. */
   #rows: CallRows | null = null;
-  #isDestroyed = false;
+  /** The encoded state at the time of `destroy`. Null unless the method has called it. */
+  #destroyedState: Uint8Array | null = null;
   #hasEnded = false;
 
   constructor(options: CallContextOptions) {
@@ -111,16 +113,33 @@ export class CallContext implements ActorContext<object> {
 
   get rows(): Rows {
     const { getRows, run, timers } = this.#options;
-    this.#rows ??= new CallRows(getRows, run.call.usage, () => {
-      if (this.#checkRunning() && timers === null) throw interleavingError("change rows");
+    this.#rows ??= new CallRows(getRows, run.call.usage, (isDeletion) => {
+      if (!this.#checkRunning()) return;
+      if (timers === null) throw interleavingError("change rows");
+      if (this.#destroyedState !== null && !isDeletion) throw destroyedError("set a row");
     });
     return this.#rows.forMethod;
   }
 
-  /** Returns the effects of a method that has returned. For a stream, these are the effects since its last item. */
+  /**
+   * Returns the effects of a method that has returned. For a stream, these are the effects since its last item.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT` if the method has changed the state after `destroy`
+   */
   takeFinalEffects(): CallEffects {
     const effects = this.takeEffects();
-    return this.#isDestroyed ? { ...effects, timers: [], rowChanges: null, isDestroyed: true } : effects;
+    if (this.#destroyedState === null) return effects;
+    if (!isSameBytes(this.#destroyedState, this.#encodeState())) throw destroyedError("change the state");
+    return { ...effects, timers: [], rowChanges: null, isDestroyed: true };
+  }
+
+  /** Returns no bytes for a state that can't be saved, because `destroy` has to work for such a state too. */
+  #encodeState(): Uint8Array {
+    try {
+      return encodeState(this.#options.run.call.name, this.state);
+    } catch {
+      return new Uint8Array(0);
+    }
   }
 
   /**
@@ -147,6 +166,7 @@ export class CallContext implements ActorContext<object> {
   readonly schedule = (when: When | DateObject, method: string, ...args: readonly unknown[]): string => {
     if (!this.#checkRunning()) return "";
     if (this.#options.timers === null) throw interleavingError("schedule calls");
+    if (this.#destroyedState !== null) throw destroyedError("schedule a call");
     const nowMs = this.#options.clock.timeMs();
     const [delayMs] = requireDelay("schedule", when, WHEN, nowMs);
     const atMs = Math.min(nowMs + delayMs, MAX_TIME_MS);
@@ -175,7 +195,7 @@ export class CallContext implements ActorContext<object> {
   readonly destroy = (): void => {
     if (!this.#checkRunning()) return;
     if (this.#options.timers === null) throw interleavingError("destroy the actor");
-    this.#isDestroyed = true;
+    this.#destroyedState = this.#encodeState();
   };
 
   readonly actor = <State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> => {
@@ -223,6 +243,12 @@ export class CallContext implements ActorContext<object> {
 
 const interleavingError = (action: string): ConclaveError =>
   invalidArgument(`A method that interleaves can't ${action}, because it only reads. Remove it from \`interleave\`.`);
+
+const destroyedError = (action: string): ConclaveError =>
+  invalidArgument(
+    `A method can't ${action} after \`destroy()\`, which deletes the actor when the method returns. ` +
+      "Call `destroy()` last. To start again with new data, use another call, for example with `send`.",
+  );
 
 function warnOfLateUse({ name, method }: MethodRun["call"]): void {
   const what = `${splitName(name)[0]}.${method} has used its context after it had returned, which has no effect`;

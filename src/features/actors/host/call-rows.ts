@@ -41,13 +41,13 @@ export class CallRows {
   /** The growth of the number of rows by the changes in `#unmerged`. */
   #addedRows = 0;
   readonly #usage: CallUsage | null;
-  readonly #onWrite: () => void;
+  readonly #onWrite: (isDeletion: boolean) => void;
 
   /**
    * @param getBase returns the rows before the call. For a method that interleaves, it returns the most recent save
    * @param onWrite is called before each write, and throws if the call must not write
    */
-  constructor(getBase: () => RowSet, usage: CallUsage | null, onWrite: () => void) {
+  constructor(getBase: () => RowSet, usage: CallUsage | null, onWrite: (isDeletion: boolean) => void) {
     this.#getBase = getBase;
     this.#usage = usage;
     this.#onWrite = onWrite;
@@ -94,7 +94,7 @@ export class CallRows {
 
   /** Returns whether the row has existed. */
   #write(key: string, value: Uint8Array): boolean {
-    this.#onWrite();
+    this.#onWrite(value === DELETED);
     const before = this.#find(key);
     const hasExisted = before !== undefined;
     if (isSameBytes(before ?? DELETED, value)) return hasExisted;

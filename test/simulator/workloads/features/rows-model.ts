@@ -34,7 +34,7 @@ export const sortRows = (rows: ModelRows): [string, string][] => [...rows].sort(
 export function createSteps(prng: Prng, call: number, mayWrite: boolean): Step[] {
   const keyOf = (length: number): string => Array.from({ length }, () => prng.pick(LETTERS)).join("");
   const bound = (): string | undefined => (prng.chance(0.3) ? keyOf(2) : undefined);
-  return Array.from({ length: 1 + prng.below(MAX_STEPS) }, (_, i): Step => {
+  const steps = Array.from({ length: 1 + prng.below(MAX_STEPS) }, (_, i): Step => {
     const key = keyOf(prng.chance(0.2) ? 1 : 2);
     const choice = prng.between(0, mayWrite ? 1 : 0.3);
     if (choice < 0.15) return { type: "get", key };
@@ -47,6 +47,8 @@ export function createSteps(prng: Prng, call: number, mayWrite: boolean): Step[]
     if (choice < 0.96) return { type: "delete", key };
     return { type: choice < 0.985 ? "refuse" : "destroy" };
   });
+  // A method must not set rows after `destroy`.
+  return steps.sort((a, b) => Number(a.type === "destroy") - Number(b.type === "destroy"));
 }
 
 function runSteps({ rows, destroy }: ActorContext<object>, call: number, steps: readonly Step[]): Report {
