@@ -60,6 +60,7 @@ export async function* readBackup(
     if (hasRead) progressMs = environment.clock.nowMs();
     hasRead = false;
     const releaseLink = leaderTracker.holdLink(url);
+    let failure: unknown;
     try {
       for await (const part of readParts(options, snapshot, leftMs, signal)) {
         yield part;
@@ -70,6 +71,7 @@ export async function* readBackup(
     } catch (error) {
       const isLost = isRetryable(error) || isNodeFault(error) || hasCode(error, "COMPACTED");
       if (!isLost || hasCode(error, "ANSWER_TOO_LARGE", "CLOSED")) throw error;
+      failure = error;
     } finally {
       leaderTracker.tell(url, { type: "release-snapshot", index });
       releaseLink();
@@ -77,7 +79,7 @@ export async function* readBackup(
     const { candidates } = leaderTracker;
     preferred = candidates[candidates.indexOf(url) + 1] ?? null;
     await backoff.wait(null, signal, progressMs + stallMs);
-    if (leftMs() === 0) throw leaderTracker.timeoutError(stallMs);
+    if (leftMs() === 0) throw hasCode(failure, "DISK_FAILED") ? failure : leaderTracker.timeoutError(stallMs);
   }
 }
 

@@ -5,7 +5,7 @@
 import type { ConclaveError } from "../platform/errors.ts";
 import { sleep } from "../platform/runtime/async/abort.ts";
 import type { Disk, FolderLock } from "../platform/runtime/environment.ts";
-import { fenceDisk, IdentityFile, toDiskError, waitForDescriptors } from "../storage/index.ts";
+import { fenceDisk, IdentityFile, retryReads, toDiskError, waitForDescriptors } from "../storage/index.ts";
 import { harmless, normalUrl } from "../transport/mailbox/index.ts";
 import { createClusterId } from "../transport/protocol/cluster-id.ts";
 import { checkForceNewCluster, forceNewCluster } from "./membership/force-new-cluster.ts";
@@ -40,7 +40,8 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
   let isRunning = false;
   const givenDisk = given.shared?.disk ?? given.environment.disk;
   const lock = await lockFolder(givenDisk, given.dataDir);
-  const disk = waitForDescriptors(fenceDisk(givenDisk, lock, given.dataDir), {
+  const fenced = fenceDisk(givenDisk, lock, given.dataDir);
+  const disk = waitForDescriptors(retryReads(fenced, given.environment.clock), {
     clock: given.environment.clock,
     canWait: () => isRunning,
     onWaiting: (isWaiting) => onEvent({ type: isWaiting ? "too-many-open-files" : "can-open-files" }),

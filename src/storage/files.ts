@@ -12,8 +12,8 @@ export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, 
 /** The process or the system has too many open files. */
 export const isNoDescriptorError = (error: unknown): boolean => hasSystemCode(error, ["EMFILE", "ENFILE"]);
 
-/** A part of a file can't be read, for example because of a bad sector. */
-export const isUnreadableError = (error: unknown): boolean => hasSystemCode(error, ["EIO"]);
+/** The device or the server of a volume has failed, which can pass. */
+export const isDeviceError = (error: unknown): boolean => hasSystemCode(error, ["EIO", "ESTALE", "ETIMEDOUT"]);
 
 export const isNotFoundError = (error: unknown): boolean => hasSystemCode(error, ["ENOENT"]);
 

@@ -49,6 +49,7 @@ export { watchForMissingFiles } from "./missing-files.ts";
 export type { ObservedMember } from "./observed-members.ts";
 export type { PayloadFileInfo } from "./payload-format.ts";
 export type { PayloadStore } from "./payload-store.ts";
+export { retryReads } from "./read-retries.ts";
 export {
   readSnapshot,
   verifySnapshot,

@@ -15,7 +15,7 @@ import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { PayloadHandle } from "../platform/codec/payload.ts";
 import { checksumOf, checksumOfBytes } from "../platform/codec/payload-checksum.ts";
 import type { DiskFile } from "../platform/runtime/environment.ts";
-import { dataError, isUnreadableError } from "./files.ts";
+import { dataError } from "./files.ts";
 
 export const RECORD_HEADER_BYTES = 8;
 /** No payload is larger, so a record that claims more is damaged. */
@@ -80,15 +80,6 @@ export function checkRecords(bytes: Uint8Array): IntactRecords {
   }
 }
 
-/**
- * Like `file.read`, but returns no bytes for a bad sector, so that it counts as damage. If it stopped the node, every
- * later start would stop at the same sector.
- */
-export const readUnlessBroken = (file: DiskFile, offset: number, length: number): Promise<Uint8Array> =>
-  file
-    .read(offset, length)
-    .catch((error: unknown) => (isUnreadableError(error) ? new Uint8Array(0) : Promise.reject(error)));
-
 /** The records of a payload file: all of a file on the disk, or a part of a backup. */
 export interface RecordRange {
   readonly path: string;
@@ -104,10 +95,10 @@ export interface RecordRange {
 export async function readRecords(file: DiskFile, range: RecordRange, maxBytes: number): Promise<Uint8Array> {
   const { path, start, end } = range;
   for (let length = Math.min(maxBytes, end - start); ; ) {
-    const bytes = await readUnlessBroken(file, start, length);
+    const bytes = await file.read(start, length);
     const intact = checkRecords(bytes);
     if (intact.end > 0) return bytes.subarray(0, intact.end);
-    if (bytes.byteLength < length) throw dataError(path, start, "the file is incomplete, or can't be read");
+    if (bytes.byteLength < length) throw dataError(path, start, "the file is incomplete");
     if (intact.neededBytes === null || start + intact.neededBytes > end) {
       throw dataError(path, start, "the checksum of a payload does not match");
     }

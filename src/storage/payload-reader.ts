@@ -4,12 +4,16 @@ import type { PayloadHandle } from "../platform/codec/payload.ts";
 import { isContentOf } from "../platform/codec/payload-checksum.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 import { withFile } from "./files.ts";
-import { RECORD_HEADER_BYTES, readUnlessBroken } from "./payload-format.ts";
+import { RECORD_HEADER_BYTES } from "./payload-format.ts";
+import type { UnreadableFiles } from "./unreadable-files.ts";
 
 /** Requests that wait are read together up to this size, so that a database needs only one statement for them. */
 const MAX_BATCH_BYTES = 2 * 1024 * 1024;
 /** Two payloads share one read if at most this many bytes lie between them. */
 const MAX_GAP_BYTES = 4 * 1024;
+
+/** The bytes of a payload; null if they are wrong or missing; "unreadable" if the read has failed, which can pass. */
+export type PayloadContent = Uint8Array | null | "unreadable";
 
 /** A payload that has to be read from the place that its handle had at the time of the request. */
 interface Wanted {
@@ -17,8 +21,7 @@ interface Wanted {
   readonly file: string;
   readonly start: number;
   readonly end: number;
-  /** Null until the payload is read, and if it is damaged. */
-  content: Uint8Array | null;
+  content: PayloadContent;
 }
 
 interface Request {
@@ -30,13 +33,20 @@ interface Request {
 export class PayloadReader {
   readonly #disk: Disk;
   readonly #folder: string;
+  readonly #unreadable: UnreadableFiles;
   readonly #onDamaged: (payload: PayloadHandle, file: string, offset: number) => void;
   /** The requests that are not answered yet. The first ones are being read. */
   readonly #requests: Request[] = [];
 
-  constructor(disk: Disk, folder: string, onDamaged: (payload: PayloadHandle, file: string, offset: number) => void) {
+  constructor(
+    disk: Disk,
+    folder: string,
+    unreadable: UnreadableFiles,
+    onDamaged: (payload: PayloadHandle, file: string, offset: number) => void,
+  ) {
     this.#disk = disk;
     this.#folder = folder;
+    this.#unreadable = unreadable;
     this.#onDamaged = onDamaged;
   }
 
@@ -46,19 +56,20 @@ export class PayloadReader {
   }
 
   /**
-   * Returns the bytes of each payload, or null if they are damaged.
+   * Returns the content of each payload.
    *
    * @param exists says whether a file still exists. A payload in a deleted file is not part of the state any more
-   * @throws ConclaveError `DISK_FAILED`
+   * @throws ConclaveError `DATA_LOCKED`
    */
-  async read(payloads: readonly PayloadHandle[], exists: (file: string) => boolean): Promise<(Uint8Array | null)[]> {
+  async read(payloads: readonly PayloadHandle[], exists: (file: string) => boolean): Promise<PayloadContent[]> {
     const wanted: Wanted[] = [];
     const found = payloads.map((payload) => {
       const { home, offset, byteLength } = payload;
       if (typeof home !== "string") return { content: home };
+      if (!exists(home)) return { content: null };
       const start = offset + RECORD_HEADER_BYTES;
-      const one: Wanted = { payload, file: home, start, end: start + byteLength, content: null };
-      if (exists(home)) wanted.push(one);
+      const one: Wanted = { payload, file: home, start, end: start + byteLength, content: "unreadable" };
+      wanted.push(one);
       return one;
     });
     if (wanted.length > 0) {
@@ -95,29 +106,35 @@ export class PayloadReader {
     return this.#requests.slice(0, count);
   }
 
-  #readFile(name: string, wanted: Wanted[]): Promise<unknown> {
-    return withFile(this.#disk, `${this.#folder}/${name}`, (file) =>
-      Promise.all(neighboursAmong(wanted).map((run) => this.#readRun(file, run))),
-    );
-  }
-
-  /** Reads a payload that seems damaged again, alone. One bad sector fails the read of all its neighbours. */
-  async #readRun(file: DiskFile, run: readonly Wanted[]): Promise<void> {
-    await readContents(file, run);
-    for (const one of run.filter(({ content }) => content === null)) {
-      await readContents(file, [one]);
-      if (one.content === null) this.#onDamaged(one.payload, one.file, one.start - RECORD_HEADER_BYTES);
+  async #readFile(name: string, wanted: Wanted[]): Promise<void> {
+    const path = `${this.#folder}/${name}`;
+    // A read can take long to fail, and the reads of all other files would wait for it.
+    const isFutile = (): boolean => this.#unreadable.get(name)?.isTotal === true;
+    if (isFutile()) return;
+    const readAll = (file: DiskFile) =>
+      Promise.allSettled(neighboursAmong(wanted).map((run) => readContents(file, run)));
+    await withFile(this.#disk, path, readAll).catch(() => {});
+    // Reads each remaining payload again, alone, because one bad sector fails the read of all its neighbours.
+    for (const one of wanted) {
+      if (one.content instanceof Uint8Array) continue;
+      one.content = "unreadable";
+      if (isFutile()) continue;
+      await withFile(this.#disk, path, (file) => readContents(file, [one])).catch((error: unknown) =>
+        this.#unreadable.add(name, one, error),
+      );
+      if (one.content === null) this.#onDamaged(one.payload, name, one.start - RECORD_HEADER_BYTES);
     }
   }
 }
 
-/** Sets the content of the payloads that are intact. */
+/** Sets the content of the payloads. @throws what the disk throws */
 async function readContents(file: DiskFile, run: readonly Wanted[]): Promise<void> {
   const first = (run[0] as Wanted).start;
-  const bytes = await readUnlessBroken(file, first, (run.at(-1) as Wanted).end - first);
+  const bytes = await file.read(first, (run.at(-1) as Wanted).end - first);
   for (const one of run) {
     const content = bytes.subarray(one.start - first, one.end - first);
     if (isContentOf(one.payload, content)) one.content = content;
+    else one.content = null;
   }
 }
 

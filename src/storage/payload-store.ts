@@ -19,9 +19,10 @@ import {
   readRecords,
   scanRecords,
 } from "./payload-format.ts";
-import { PayloadReader } from "./payload-reader.ts";
+import { type PayloadContent, PayloadReader } from "./payload-reader.ts";
 import { PARTIAL_PAYLOADS, PayloadReceiver, RECEIVED_DRAFT } from "./payload-receiver.ts";
 import { PAYLOAD_DRAFT, PayloadWriter } from "./payload-writer.ts";
+import { UnreadableFiles } from "./unreadable-files.ts";
 
 /** In a large backlog, a file counts as small if it has less than this share of all bytes. That bounds their number. */
 const SMALL_FILE_SHARE = 1 / 4_096;
@@ -34,6 +35,7 @@ export class PayloadStore {
   onDamaged: (error: ConclaveError) => void = () => {};
   /** The number of files that were found to be damaged, including those that are replaced by now. */
   damagedFileCount = 0;
+  readonly unreadable: UnreadableFiles;
   readonly #disk: Disk;
   readonly #folder: string;
   readonly #smallFileBytes: number;
@@ -42,9 +44,11 @@ export class PayloadStore {
   readonly #names = new Set<string>();
   readonly #damagedFiles = new Set<string>();
   #damaged = new Set<PayloadHandle>();
+  /** The number of repaired payloads that no snapshot has written yet. */
+  #repairedCount = 0;
   #current = NO_PAYLOADS;
   #bytes = 0;
-  #reclaimableBytes = 0;
+  #sparse: readonly PayloadFileInfo[] = [];
   /** The files that are kept for a snapshot that is being received. */
   #incoming: ReadonlySet<string> = new Set();
   /** The file of a snapshot that is being written. */
@@ -58,11 +62,12 @@ export class PayloadStore {
     this.#disk = disk;
     this.#folder = folder;
     this.#smallFileBytes = smallFileBytes;
-    this.#reader = new PayloadReader(disk, folder, (payload, file, offset) => {
+    this.unreadable = new UnreadableFiles(disk, folder);
+    this.#reader = new PayloadReader(disk, folder, this.unreadable, (payload, file, offset) => {
       this.#damaged.add(payload);
       this.#report(
         file,
-        dataError(this.#pathOf(file), offset, "a payload can't be read, or its checksum does not match"),
+        dataError(this.#pathOf(file), offset, "a payload is incomplete, or its checksum does not match"),
       );
     });
   }
@@ -93,14 +98,17 @@ export class PayloadStore {
 
   /** The dead bytes in files that the next snapshots replace, as counted by the current snapshot. */
   get reclaimableBytes(): number {
-    return this.#reclaimableBytes;
+    return this.#sparse.reduce(
+      (sum, file) => sum + (this.unreadable.has(file.name) ? 0 : file.bytes - file.liveBytes),
+      0,
+    );
   }
 
   /** True if the current snapshot lists a damaged file, or lacks a payload that has been repaired. */
   get needsRewrite(): boolean {
     const { files, missingPayloads } = this.#current;
-    if (missingPayloads > this.#damaged.size) return true;
-    return this.#damagedFiles.size > 0 && files.some(({ name }) => this.#damagedFiles.has(name));
+    if (missingPayloads > this.#damaged.size || this.#repairedCount > 0) return true;
+    return this.#damagedFiles.size > 0 && files.some(({ name }) => this.#mustReplace(name));
   }
 
   /** The payloads that have no intact copy on this node, as far as they were read. */
@@ -108,8 +116,9 @@ export class PayloadStore {
     return this.#damaged;
   }
 
-  /** Gives a damaged payload the bytes of another node's copy. The next snapshot writes them. */
+  /** Gives a damaged or unreadable payload the bytes of another node's copy. The next snapshot writes them. */
   repair(payload: PayloadHandle, content: Uint8Array): void {
+    this.#repairedCount++;
     payload.home = content;
     this.#damaged.delete(payload);
   }
@@ -121,12 +130,12 @@ export class PayloadStore {
   use({ files, missingPayloads }: PayloadList, missing: Iterable<PayloadHandle>): void {
     this.#current = { files, missingPayloads };
     this.#bytes = bytesOfFiles(files);
-    this.#reclaimableBytes = files.filter(isSparse).reduce((sum, file) => sum + file.bytes - file.liveBytes, 0);
+    this.#sparse = files.filter(isSparse);
     this.#damaged = new Set([...missing].filter(({ home }) => home === null));
   }
 
   /** See `PayloadReader.read`. */
-  read(payloads: readonly PayloadHandle[]): Promise<(Uint8Array | null)[]> {
+  read(payloads: readonly PayloadHandle[]): Promise<PayloadContent[]> {
     return this.#reader.read(payloads, (file) => this.#names.has(file));
   }
 
@@ -137,11 +146,13 @@ export class PayloadStore {
    */
   async write<T extends PayloadList>(index: number, save: (writer: PayloadWriter) => Promise<T>): Promise<T> {
     await this.#removing; // An earlier file with the same content, and so the same name, might be on its way out.
+    const repairedCount = this.#repairedCount;
     const writer = new PayloadWriter({
       disk: this.#disk,
       folder: this.#folder,
       index,
       kept: this.#chooseKeptFiles(),
+      files: this.#current.files,
       read: (payloads) => this.read(payloads),
       onNamed: (name) => {
         this.#unlisted = name;
@@ -152,6 +163,7 @@ export class PayloadStore {
     try {
       const list = await save(writer);
       this.use(list, writer.moveHandles());
+      this.#repairedCount -= repairedCount;
       return list;
     } catch (error) {
       await writer.abandon();
@@ -178,7 +190,7 @@ export class PayloadStore {
             hasCode(error, "DATA_CORRUPT") ? null : Promise.reject(error),
           );
         // Reads again, because a read can fail once.
-        const records = (await read()) ?? (await read());
+        const records = (await read().catch(() => null)) ?? (await read());
         if (records !== null) return records;
         // Verifies the whole file, because the cause may be an invalid offset from the other process.
         for await (const _ of scanRecords(file, { path, start: 0, end }));
@@ -186,6 +198,8 @@ export class PayloadStore {
       });
     } catch (error) {
       if (hasCode(error, "DATA_CORRUPT")) this.#report(name, error);
+      else if (!hasCode(error, "INVALID_ARGUMENT"))
+        await this.unreadable.add(name, { start: offset, end: offset + maxBytes }, error);
       throw error;
     } finally {
       this.#scanned.splice(this.#scanned.indexOf(name), 1);
@@ -227,6 +241,7 @@ export class PayloadStore {
       // Forgets all names at once, so that no read starts in a file that is about to be deleted.
       for (const name of unused) this.#names.delete(name);
       for (const name of unused) this.#damagedFiles.delete(name);
+      for (const name of unused) this.unreadable.delete(name);
       for (const name of unused) await removeIfExists(this.#disk, this.#pathOf(name));
     });
     this.#removing = done.catch(() => {});
@@ -246,11 +261,13 @@ export class PayloadStore {
 
   /** Returns the sizes of the current files that the next snapshot does not replace. */
   #chooseKeptFiles(): Map<string, number> {
-    const files = this.#current.files.filter(({ name }) => !this.#damagedFiles.has(name));
+    const files = this.#current.files.filter(({ name }) => !this.#mustReplace(name));
     const kept = new Map(files.map(({ name, bytes }) => [name, bytes]));
     const liveBytes = files.reduce((sum, file) => sum + file.liveBytes, 0);
     const smallBytes = Math.max(this.#smallFileBytes, liveBytes * SMALL_FILE_SHARE);
-    const wasteful = files.filter((file) => isSparse(file) || file.liveBytes < smallBytes);
+    const wasteful = files.filter(
+      (file) => !this.unreadable.has(file.name) && (isSparse(file) || file.liveBytes < smallBytes),
+    );
     // Copying a single small file would only lead to another small file.
     if (wasteful.length === 1 && !wasteful.some(isSparse)) return kept;
     let bytesLeft = Math.max(MIN_COPIED_FILES * smallBytes, liveBytes * COPIED_SHARE);
@@ -260,6 +277,11 @@ export class PayloadStore {
       bytesLeft -= file.liveBytes;
     }
     return kept;
+  }
+
+  /** A damaged file is replaced only while it can be read, because each snapshot would otherwise call for another. */
+  #mustReplace(name: string): boolean {
+    return this.#damagedFiles.has(name) && !this.unreadable.has(name);
   }
 
   #report(name: string, error: ConclaveError): void {

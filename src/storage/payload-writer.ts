@@ -18,6 +18,7 @@ import {
   payloadFileName,
   RECORD_HEADER_BYTES,
 } from "./payload-format.ts";
+import type { PayloadContent } from "./payload-reader.ts";
 
 /** The name of a payload file while it is written or flushed. The next start deletes it. */
 export const PAYLOAD_DRAFT = "payloads.new";
@@ -30,7 +31,9 @@ export interface PayloadWriterParts {
   readonly index: number;
   /** The sizes of the files that the snapshot can keep, by name. Payloads in any other file are copied. */
   readonly kept: ReadonlyMap<string, number>;
-  read(payloads: readonly PayloadHandle[]): Promise<(Uint8Array | null)[]>;
+  /** All files that have payloads now. A payload that can't be read stays in its file, even if that is not `kept`. */
+  readonly files: readonly PayloadFileInfo[];
+  read(payloads: readonly PayloadHandle[]): Promise<PayloadContent[]>;
   /** Called just before the new file gets its name. */
   onNamed(name: string): void;
 }
@@ -45,6 +48,8 @@ export class PayloadWriter {
   /** The offsets of the payloads in the new file. */
   readonly #moved = new Map<PayloadHandle, number>();
   readonly #missing = new Set<PayloadHandle>();
+  /** The files of the payloads that could not be read. */
+  readonly #unmoved = new Map<PayloadHandle, string>();
   #file: DiskFile | null = null;
   #buffer = new ByteWriter();
   #writtenBytes = 0;
@@ -65,12 +70,12 @@ export class PayloadWriter {
       for (let bytes = 0; to < due.length && bytes < BUFFER_BYTES; to++) bytes += (due[to] as PayloadHandle).byteLength;
       await this.#copy(due.slice(from, to));
     }
-    return payloads.map((payload, i) => this.#placeOf(payload, homes[i] as string));
+    return payloads.map((payload, i) => this.#placeOf(payload, this.#unmoved.get(payload) ?? (homes[i] as string)));
   }
 
   /** Makes the new file durable, under its final name. Returns what the snapshot has to list. */
   async finish(): Promise<PayloadList> {
-    const { disk, folder, kept, onNamed } = this.#parts;
+    const { disk, folder, onNamed } = this.#parts;
     if (this.#moved.size > 0) {
       const file = await this.#writeBuffer();
       await file.sync();
@@ -80,8 +85,9 @@ export class PayloadWriter {
       await disk.rename(`${folder}/${PAYLOAD_DRAFT}`, `${folder}/${this.#name}`);
       await disk.syncFolder(folder);
     }
+    const sizes = new Map(this.#parts.files.map(({ name, bytes }) => [name, bytes]));
     const files = Array.from(this.#listed, ([name, { liveBytes }]): PayloadFileInfo => {
-      return { name: name === NEW_FILE ? this.#name : name, bytes: kept.get(name) ?? this.#writtenBytes, liveBytes };
+      return { name: name === NEW_FILE ? this.#name : name, bytes: sizes.get(name) ?? this.#writtenBytes, liveBytes };
     });
     return { files, missingPayloads: this.#missing.size };
   }
@@ -109,15 +115,15 @@ export class PayloadWriter {
   }
 
   async #copy(payloads: readonly PayloadHandle[]): Promise<void> {
+    const homes = payloads.map(({ home }) => home);
     const contents = await this.#parts.read(payloads);
     for (const [i, payload] of payloads.entries()) {
       // Several rows can share a handle, such as a finished child and its parent.
-      if (this.#moved.has(payload) || this.#missing.has(payload)) continue;
+      if (this.#moved.has(payload) || this.#missing.has(payload) || this.#unmoved.has(payload)) continue;
       const content = contents[i] ?? null;
-      if (content === null) {
-        this.#missing.add(payload);
-        continue;
-      }
+      if (content === null) this.#missing.add(payload);
+      if (content === "unreadable") this.#unmoved.set(payload, String(homes[i]));
+      if (!(content instanceof Uint8Array)) continue;
       if (this.#buffer.length + RECORD_HEADER_BYTES + content.byteLength > BUFFER_BYTES && this.#buffer.length > 0) {
         await this.#writeBuffer();
         this.#buffer = new ByteWriter(BUFFER_BYTES);

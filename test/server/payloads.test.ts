@@ -1,79 +1,32 @@
 /** Clusters whose jobs have their payloads on disk: restarts, new members, damage, and the bounds. */
 
 import * as assert from "uvu/assert";
-import { type Client, type ConclaveError, hasCode, type JoinOptions, type Queue, saveBackup } from "../../src/index.ts";
+import { type ConclaveError, hasCode, type Queue, saveBackup } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { DiskSpace } from "../../src/platform/runtime/environment.ts";
-import type { NodeEvent } from "../../src/server/index.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarnings } from "../support/warnings.ts";
-import { type Hosts, urlOf, withHosts } from "./hosts.ts";
+import { withHosts } from "./hosts.ts";
+import {
+  bytesOf,
+  damage,
+  dataOf,
+  diskOf,
+  drain,
+  fill,
+  find,
+  MAX_LOG_BYTES,
+  optionsOf,
+  range,
+  start,
+  THREE,
+} from "./payload-hosts.ts";
 
 const test = suite("payloads in a cluster");
 
 const MiB = 1024 * 1024;
-const MAX_LOG_BYTES = 64 * 1024;
-const THREE = ["n1", "n2", "n3"];
-
-const dataOf = (number: number, length = 1_000): string => `data of ${number};`.padEnd(length, "x");
-const range = (length: number): number[] => Array.from({ length }, (_, i) => i);
-const diskOf = (hosts: Hosts, host: string): MemoryDisk => hosts.disks.get(host) as MemoryDisk;
-const filesOf = (disk: MemoryDisk): string[] => disk.paths().filter((path) => path.includes("payloads-"));
-const bytesOf = (disk: MemoryDisk): number => filesOf(disk).reduce((sum, path) => sum + disk.bytesOf(path).length, 0);
-
-/** Starts nodes that write a payload file for every 32 KiB. Returns their events. */
-async function start(hosts: Hosts, ids: readonly string[], config: object = {}): Promise<NodeEvent[]> {
-  const events: NodeEvent[] = [];
-  await hosts.found(ids, { ...optionsOf(ids, config), onEvent: (event) => events.push(event) });
-  return events;
-}
-
-const optionsOf = (ids: readonly string[], config: object = {}): Partial<JoinOptions> => ({
-  config: {
-    cluster: "conclave",
-    nodes: ids.map((id) => ({ id, url: urlOf(id) })),
-    limits: { maxLogBytes: MAX_LOG_BYTES },
-    ...config,
-  },
-});
-
-/** Adds jobs with one attempt. On each host, at least the first half of them is then in files. */
-async function fill(client: Client, count = 100): Promise<Queue<string>> {
-  const queue = client.queue<string>("q", { defaultJobOptions: { attempts: 1, removeOnComplete: true } });
-  for (const i of range(count)) await queue.push(dataOf(i), { id: `${i}` });
-  await sleep(1_000);
-  return queue;
-}
-
-/** Runs jobs, and checks that each of these arrives once, with its own data. */
-async function drain(queue: Queue<string>, numbers: readonly number[]): Promise<void> {
-  const taken: (readonly [string, string, number])[] = [];
-  for (const _ of numbers) {
-    const job = await queue.take({ signal: AbortSignal.timeout(30_000) });
-    taken.push([job.id, job.data, job.attempt]);
-    await job.ack();
-  }
-  taken.sort(([a], [b]) => Number(a) - Number(b));
-  assert.equal(
-    taken,
-    numbers.map((i) => [`${i}`, dataOf(i), 1]),
-  );
-}
-
-/** Returns the file with the data of a job, and the offset of that data. */
-function find(disk: MemoryDisk, number: number): readonly [path: string, offset: number] | undefined {
-  const offsetIn = (path: string): number => Buffer.from(disk.bytesOf(path)).indexOf(dataOf(number));
-  return filesOf(disk)
-    .map((path) => [path, offsetIn(path)] as const)
-    .find(([, offset]) => offset >= 0);
-}
-
-function damage(disk: MemoryDisk, number: number): void {
-  const [path, offset] = find(disk, number) ?? assert.unreachable(`job ${number} is in no file`) ?? ["", 0];
-  disk.flipBit(path, 8 * (offset + 500));
-}
 
 function failSnapshots(disk: MemoryDisk): void {
   disk.onOperation = (operation, path) => {

@@ -48,7 +48,9 @@ async function intactOn(disk: MemoryDisk): Promise<number[]> {
     store.latest.index,
   );
   const contents = await store.payloads.read(payloads);
-  return payloads.filter(({ id }, i) => contents[i]?.every((byte) => byte === id)).map(({ id }) => id);
+  return payloads
+    .filter(({ id }, i) => contents[i] instanceof Uint8Array && contents[i].every((byte) => byte === id))
+    .map(({ id }) => id);
 }
 
 /** Sends a snapshot in parts of one record, and stops after `maxParts`. Returns the number of bytes. */
@@ -188,7 +190,7 @@ test("whichever bit of a file flips, no wrong payload is read or sent, and the n
   }
 });
 
-test("a read that fails once loses nothing, and a bad sector counts as damage", async () => {
+test("a read that fails once loses nothing, and a read that keeps failing is no damage", async () => {
   const { disk, store, save } = await setUp();
   const payloads = payloadsOf(1, 2);
   const { bytes } = await save(1, payloads);
@@ -198,8 +200,27 @@ test("a read that fails once loses nothing, and a bad sector counts as damage", 
   assert.ok((await store.readChunks(1, bytes, 1e6)).done);
   const badSector = Object.assign(new Error("bad sector"), { code: "EIO" });
   disk.delay = (operation) => (operation === "read" ? Promise.reject(badSector) : null);
-  assert.equal(await store.payloads.read(payloads), [null, null]);
-  assert.is(await codeOf(store.readChunks(1, bytes, 1e6)), "DATA_CORRUPT");
+  assert.equal(await store.payloads.read(payloads), ["unreadable", "unreadable"]);
+  assert.is(await codeOf(store.readChunks(1, bytes, 1e6)), "DISK_FAILED");
+  assert.not(store.payloads.needsRewrite);
+  disk.delay = () => null;
+  await store.payloads.unreadable.retry();
+  assert.equal(await store.payloads.read(payloads), [1, 2].map(contentOf));
+});
+
+test("a snapshot that can't read the file that it wants to replace keeps the file, and replaces it later", async () => {
+  const { disk, store, save } = await setUp();
+  const payloads = payloadsOf(1, 3);
+  await save(1, payloads.slice(0, 2));
+  disk.flipBit(filesOn(disk)[0] as string, 8 * 20);
+  await store.payloads.read(payloads);
+  disk.delay = (operation) => (operation === "read" ? Promise.reject(new Error("ESTALE")) : null);
+  assert.equal([(await save(2, payloads)).missingPayloads, store.payloads.needsRewrite], [0, false]);
+  disk.delay = () => null;
+  assert.equal(await intactOn(disk), [2, 3]);
+  await store.payloads.unreadable.retry();
+  assert.ok(store.payloads.needsRewrite);
+  assert.equal([(await save(3, payloads)).missingPayloads, await intactOn(disk)], [1, [2, 3]]);
 });
 
 test("an invalid offset from another process is not taken for damage", async () => {

@@ -1,7 +1,8 @@
 /**
  * Replaces damaged payloads by the copies of other members, and answers their requests for copies. A payload is *lost*
  * once every other member has said, in the same round of requests, that it has no intact copy. An earlier answer does
- * not count, because that member might have repaired its own copy since. On a single node, that is at once.
+ * not count, because that member might have repaired its own copy since. On a single node, that is at once. A member
+ * that can't read its copy now has not said that it has none.
  */
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
@@ -64,7 +65,7 @@ export class PayloadRepair {
    * Answers another node with intact copies of the payloads that it has named, as many as fit into a message.
    *
    * @param index all these payloads were added up to this entry
-   * @throws ConclaveError `BUSY`, `DISK_FAILED`
+   * @throws ConclaveError `BUSY`, `DATA_LOCKED`
    */
   async find(ids: readonly number[], index: number): Promise<Copies> {
     const { limits, replicated, state, store } = this.#context;
@@ -76,6 +77,7 @@ export class PayloadRepair {
       const answer = {
         type: "payloads",
         copies: [] as [number, Uint8Array][],
+        unreadable: [] as number[],
         isBehind: snapshot.index < index,
       } as const;
       const wanted = new Set(ids);
@@ -86,13 +88,25 @@ export class PayloadRepair {
           bytes += payload.byteLength;
           if (answer.copies.length > 0 && bytes > limits.maxMessageBytes / 2) return { ...answer, hasMore: true };
           const [content] = await store.payloads.read([payload]);
-          if (content && wanted.delete(payload.id)) answer.copies.push([payload.id, content]);
+          if (content === "unreadable") answer.unreadable.push(payload.id);
+          else if (content && wanted.delete(payload.id)) answer.copies.push([payload.id, content]);
         }
         if (wanted.size === 0) break;
       }
       return { ...answer, hasMore: false };
     } finally {
       this.#isSearching = false;
+    }
+  }
+
+  /** Gives payloads the copies of a member, as far as it has them. Never rejects. */
+  async fetchFrom(id: string, payloads: readonly PayloadHandle[]): Promise<void> {
+    const wanted = [...payloads];
+    try {
+      while (wanted.length > 0 && !this.#context.state.isStopped)
+        wanted.push(...(await this.#ask(id, wanted.splice(0, MAX_PAYLOAD_IDS))));
+    } catch {
+      // The member is down or busy. The next round asks it again.
     }
   }
 
@@ -107,13 +121,10 @@ export class PayloadRepair {
     const open = [...store.payloads.damaged].filter((one) => !this.isLost(one));
     for (const payload of open) this.#refusals.get(payload)?.certain.clear();
     for (const id of this.#others) {
-      const wanted = open.filter((one) => store.payloads.damaged.has(one));
-      try {
-        while (wanted.length > 0 && !state.isStopped)
-          wanted.push(...(await this.#ask(id, wanted.splice(0, MAX_PAYLOAD_IDS))));
-      } catch {
-        // The member is down or busy. The next round asks it again.
-      }
+      await this.fetchFrom(
+        id,
+        open.filter((one) => store.payloads.damaged.has(one)),
+      );
     }
     await sleep(
       clock,
@@ -145,7 +156,9 @@ export class PayloadRepair {
       requestAdvance(); // Writes them with the next snapshot.
     }
     if (answer.hasMore) return count > 0 ? left : [];
+    const unreadable = new Set(answer.unreadable);
     for (const payload of left) {
+      if (unreadable.has(payload.id) || !store.payloads.damaged.has(payload)) continue;
       const refusals = this.#refusals.get(payload) ?? { asked: new Set(), certain: new Set() };
       this.#refusals.set(payload, refusals);
       refusals.asked.add(from);

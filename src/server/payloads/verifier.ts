@@ -42,7 +42,7 @@ export class PayloadVerifier {
         store.payloads.has(file.name) && (await store.payloads.readRecords(file, this.#offset, READ_BYTES));
       this.#offset = records === false ? file.bytes : this.#offset + records.byteLength;
     } catch (error) {
-      if (!hasCode(error, "DATA_CORRUPT", "INVALID_ARGUMENT")) return fail(error);
+      if (hasCode(error, "DATA_LOCKED")) return fail(error);
       this.#offset = file.bytes; // The store has either reported the file, or read all of it without an error.
     }
     if (this.#offset === file.bytes) {

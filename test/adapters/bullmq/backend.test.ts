@@ -14,6 +14,7 @@ import { ConclaveError } from "../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { eventually } from "../../support/network.ts";
+import { failReads } from "../../support/read-errors.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { freePort } from "../../support/systems.ts";
 import { replace } from "../../support/virtual-time.ts";
@@ -67,6 +68,7 @@ async function start({
   return {
     [Symbol.asyncDispose]: () => Promise.all(opened.map((one) => one.close(true))).then(() => node.close()),
     client,
+    disk: environment.disk,
     calls,
     /** Replaces the calls with a name. */
     hooks,
@@ -93,6 +95,25 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   await waited.promise;
   assert.equal(calls, ["take", "wait"]);
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
+});
+
+test("a read error of a job's data or of its child's result costs no attempt, and holds up no other job", async () => {
+  await using system = await start();
+  const { client, disk, queue, flows, work } = system;
+  const large = "x".repeat(1_000);
+  await flows.add({ name: "parent", queueName: "work", children: [{ name: "child", queueName: "parts" }] });
+  await (await client.queue("parts").take()).ack({ result: large });
+  await queue.addBulk([
+    { name: "large", data: large },
+    { name: "small", data: "" },
+  ]);
+  for await (const _ of client.cluster.backup()); // Writes the payload file.
+  const heal = failReads(disk);
+  const run = async (job: Job) => (job.name === "parent" ? Object.values(await job.getChildrenValues())[0] : job.data);
+  const results: unknown[] = [];
+  work(run, { maxStartedAttempts: 1 }).on("completed", (_, result) => [results.push(result), heal()]);
+  await eventually("all jobs", () => results.length === 3);
+  assert.equal(results, ["", large, large]);
 });
 
 test("a worker emits drained only when no job waits, also if another worker leaves its share of a burst", async () => {

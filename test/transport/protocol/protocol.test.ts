@@ -153,6 +153,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     copies: fc.array(fc.tuple(count, bytes)),
     hasMore: fc.boolean(),
     isBehind: fc.boolean(),
+    unreadable: fc.array(fc.nat()),
   }),
   chunks: fc.record({
     type: literal("chunks"),

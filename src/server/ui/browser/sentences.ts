@@ -72,6 +72,8 @@ function describeEvent({ atMs, node, event }: EventAt): Sentence[] {
       return [sentence(atMs, "plain", `The disk of ${node} has space again.`)];
     case "payloads-damaged":
       return [sentence(atMs, "bad", `The disk of ${node} has damaged the data of jobs.`, text("reason"))];
+    case "payloads-unreadable":
+      return [sentence(atMs, "bad", `${node} can't read the data of some jobs.`, text("reason"))];
     case "payloads-repaired":
       return [sentence(atMs, "plain", `${node} replaced damaged data by the copy of ${text("from")}.`)];
     case "quota-exceeded":

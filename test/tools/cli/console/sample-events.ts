@@ -154,6 +154,11 @@ const SAMPLES: Samples = {
     reason:
       "data/n1/payloads-0000000000000042-1a2b3c4d is damaged at offset 3080: the checksum of a payload does not match.",
   },
+  "payloads-unreadable": {
+    type: "payloads-unreadable",
+    reason: "data/n1/payloads-0000000000000042-1a2b3c4d can't be read: EIO: i/o error, read",
+    count: 1,
+  },
   "payloads-repaired": { type: "payloads-repaired", from: "n2", count: 3 },
   "fetch-progress": { type: "fetch-progress", from: "n2", bytes: 2 ** 28, totalBytes: 2 ** 30 },
   "restore-progress": { type: "restore-progress", step: "copied", bytes: 2 ** 28, totalBytes: 2 ** 30 },
