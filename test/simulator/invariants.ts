@@ -51,7 +51,7 @@ export const INVARIANTS = {
   "payloads-durable":
     "After any crash, every payload of the newest durable snapshot is intact in a durable file, unless a fault has damaged it.",
   "payloads-exact":
-    "No client gets wrong bytes. A payload counts as lost only if faults have damaged every copy. Damage does not replace the copy of another node.",
+    "No client gets wrong bytes. A payload counts as lost only if faults have damaged every copy. Damage does not replace the copy of another node. A read error costs no job its data, an attempt or its result.",
   "payloads-bounded":
     "Payloads stay within the disk quota, at which workers still drain a queue. Unwritten payloads are bounded, and unused files are deleted.",
 

@@ -14,7 +14,14 @@ import { Prng } from "./engine/prng.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
 import { IdlePeriods } from "./faults/idle-periods.ts";
-import { FAULT_PROFILES, FAULTS, type FaultKind, type FixedProfile, type Profile } from "./faults/profiles.ts";
+import {
+  FAULT_PROFILES,
+  FAULTS,
+  type FaultKind,
+  type FixedProfile,
+  LONE_NODE_FAULTS,
+  type Profile,
+} from "./faults/profiles.ts";
 import { ClusterRecovery } from "./recovery.ts";
 import { simulateReplicas } from "./replicas/simulation.ts";
 import { RunLog } from "./run-log.ts";
@@ -120,6 +127,8 @@ class Simulation {
     const createOldMachine = workload.oldMachine?.bind(workload) ?? null;
     const hasSecrets = settings.hasSecrets || workload.needsSecrets === true;
     const limits = { ...settings.limits, ...workload.limits };
+    const isLone = workload.prefersLoneNode && profile === "faulty" && !options.nodes && !options.faultKinds;
+    if (isLone) settings.nodes = 1;
     const context = { ...settings, hasSecrets, limits, scheduler, network, report, prng: prng.fork() };
     const idle = new IdlePeriods(scheduler, settings.idleShare * DEFAULT_EVENTS);
     this.#idle = idle;
@@ -158,7 +167,7 @@ class Simulation {
       idle,
       isPostponed: () => this.#liveness.isWaiting,
       onStep: () => this.#liveness.disturb(),
-      kinds: options.faultKinds ?? null,
+      kinds: isLone ? LONE_NODE_FAULTS : (options.faultKinds ?? null),
       addedKinds: workload.faultKinds ?? [],
       only: options.faults === undefined ? null : new Set(options.faults),
       onFault: (number, kind, detail) => this.#faultOccurred(number, kind, detail),

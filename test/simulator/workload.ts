@@ -67,6 +67,8 @@ export interface Workload {
   diskBytesOf?(node: string): number | undefined;
   /** The kinds of faults that occur in addition to those that the seed picks. */
   readonly faultKinds?: readonly FaultKind[] | undefined;
+  /** If true, the profile `faulty` has a single node, unless the options of the run choose the nodes or the faults. */
+  readonly prefersLoneNode?: boolean | undefined;
   /** Replaces some limits of the nodes. */
   readonly limits?: Partial<Limits> | undefined;
   /** True if the processes need secrets, whatever the seed picks. */

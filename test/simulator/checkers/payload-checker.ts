@@ -54,6 +54,8 @@ class HostPayloads {
 export class PayloadChecker {
   /** How often a node has rejected a command while failed snapshots had lowered the disk quota to 0. */
   zeroQuotaRejections = 0;
+  /** True once a fault has let reads fail. */
+  hasHadReadErrors = false;
   #hasAnySnapshotFailed = false;
   readonly #hosts: ReadonlyMap<string, Host>;
   readonly #raftChecker: RaftChecker;
@@ -161,6 +163,7 @@ export class PayloadChecker {
    * @param isLost true if the claim is that no member has an intact copy
    */
   checkDamaged(name: string, contents: readonly Uint8Array[], isLost: boolean): void {
+    if (!isLost && this.hasHadReadErrors) return; // The node only says that it has no bytes now.
     const checksums = contents.map(checksumOfBytes);
     const ids = [...this.#origins].flatMap(([id, { checksum }]) => (checksums.includes(checksum) ? [id] : []));
     const damaged = ids.filter((id) => [...this.#observed.values()].some(({ excused }) => excused.has(id)));

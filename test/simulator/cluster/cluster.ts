@@ -8,6 +8,7 @@ import { type CrashOptions, MemoryDisk } from "../../../src/platform/runtime/dis
 import { findMember, type Raft } from "../../../src/raft/index.ts";
 import type { DirectoryEvent } from "../../../src/server/directory/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
+import { INJECTED_READ_ERROR } from "../../support/read-errors.ts";
 import { DurableLog } from "../checkers/durable-log.ts";
 import { EventChecker } from "../checkers/event-checker.ts";
 import { PayloadChecker } from "../checkers/payload-checker.ts";
@@ -57,10 +58,13 @@ const MAX_ADDED_HOSTS = 20;
 
 /**
  * Returns true for a disk error that is allowed to stop the node. `EMFILE` is allowed to stop only a node that is
- * starting or shutting down, because a running node has to wait for a free file descriptor.
+ * starting or shutting down, because a running node has to wait for a free file descriptor. A read error that
+ * passes must stop no node.
  */
 const isDiskError = ({ node, isShuttingDown }: Host, error: unknown): boolean =>
-  hasCode(error, "DISK_FAILED", "DISK_FULL") && (node === null || isShuttingDown || !error.message.includes("EMFILE"));
+  hasCode(error, "DISK_FAILED", "DISK_FULL") &&
+  !error.message.includes(INJECTED_READ_ERROR) &&
+  (node === null || isShuttingDown || !error.message.includes("EMFILE"));
 
 /** Returns true if an old program has stopped because the cluster uses a version of a state machine that it lacks. */
 const isOutdated = ({ runsOldVersion }: Host, error: unknown): boolean =>

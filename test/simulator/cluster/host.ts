@@ -5,6 +5,7 @@ import type { RawMachine } from "../../../src/machine/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { DiskSpace } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
+import type { ReadFault } from "../../support/read-errors.ts";
 import type { DurableLog } from "../checkers/durable-log.ts";
 import type { Prng } from "../engine/prng.ts";
 import type { Process } from "../engine/process.ts";
@@ -57,6 +58,8 @@ export interface Host {
   readonly slowdowns: Set<{ readonly minSyncMs: number; readonly maxSyncMs: number }>;
   /** The active faults that fill the disk. */
   readonly fillers: Set<object>;
+  /** The active faults that let reads fail. */
+  readonly readFaults: Set<ReadFault>;
   /** True if a fault has made an operation on the disk fail, or will do so, since the process has started. */
   hasDiskError: boolean;
   /** True if a snapshot has failed since the process has started. */
@@ -95,6 +98,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   hasLostRegisteredDisk: false,
   slowdowns: new Set(),
   fillers: new Set(),
+  readFaults: new Set(),
   hasDiskError: false,
   hasFailedSnapshot: false,
   maxApplyMs: 0,

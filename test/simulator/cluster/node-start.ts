@@ -8,6 +8,7 @@ import type { Disk } from "../../../src/platform/runtime/environment.ts";
 import type { Raft } from "../../../src/raft/index.ts";
 import type { NodeEvent } from "../../../src/server/index.ts";
 import { Recorder } from "../../../src/server/monitoring/recorder.ts";
+import { openWithFaults } from "../../support/read-errors.ts";
 import type { EventChecker } from "../checkers/event-checker.ts";
 import { observeState } from "../checkers/observed-machine.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
@@ -109,6 +110,7 @@ export class NodeStarter {
       if (/\/(snapshot-|payloads)/.test(path) || isSegmentDeleted) onMoment("snapshot-written", id);
     };
     const observed = durableLog.observe(disk);
+    observed.open = openWithFaults(observed, host.readFaults);
     const space = async () => measureSpace(disk, getDiskBytes(id) ?? 0);
     return getDiskBytes(id) === undefined ? observed : { ...observed, space };
   }

@@ -1,6 +1,7 @@
 /** Faults of the disks, other than crashes. */
 
 import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/disk/memory-disk.ts";
+import type { ReadFault } from "../../support/read-errors.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
 import { flipRandomBit, getClosedSegments, getNewestSnapshot, getPayloadFiles, type Host } from "../cluster/host.ts";
 import type { Undo } from "../engine/network.ts";
@@ -54,11 +55,32 @@ export class DiskFaults {
     host.disk.failNext(operation, "EIO");
   }
 
+  /** Lets reads fail, also across restarts of the node, until the returned function is called. */
+  failReads(id: string, prng: Prng): Undo {
+    const { disk, readFaults } = this.#getHost(id);
+    const at = prng.pick(["open", "read"] as const);
+    const sectors = getPayloadFiles(disk).map((path) => ({
+      code: "EIO",
+      path,
+      at: prng.below(disk.bytesOf(path).byteLength + 1),
+    }));
+    const fault = prng.pick<ReadFault>([
+      { code: "EIO", path: "/payloads-", at },
+      { code: prng.pick(["EACCES", "ESTALE", "ETIMEDOUT"]), path: "/payloads-", at },
+      { code: prng.pick(["EIO", "ESTALE", "ETIMEDOUT"]), path: "", at },
+      ...(sectors.length > 0 ? [prng.pick(sectors)] : []),
+    ]);
+    readFaults.add(fault);
+    this.#payloadChecker.hasHadReadErrors = true;
+    return () => void readFaults.delete(fault);
+  }
+
   /** Ends all faults of a disk. A flipped bit stays. */
   heal(id: string): void {
-    const { slowdowns, fillers, disk } = this.#getHost(id);
+    const { slowdowns, fillers, readFaults, disk } = this.#getHost(id);
     slowdowns.clear();
     fillers.clear();
+    readFaults.clear();
     disk.freeBytes = Number.POSITIVE_INFINITY;
     disk.hasFreeDescriptors = true;
     disk.clearFaults();

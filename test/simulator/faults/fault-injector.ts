@@ -12,6 +12,8 @@ const RESTART_MS = 2;
 const MAX_DOUBLE_CRASH_MS = 600;
 const MAX_SNAPSHOT_OPERATIONS = 12;
 const MAX_CLOCK_JUMP_MS = 3_600_000;
+/** Far shorter than the time for which a node repeats a read of its log. */
+const MAX_READ_ERRORS_MS = 2_000;
 const MAX_FREE_BYTES = 2_048;
 /** The share of full disks that stay full until recovery. */
 const FULL_UNTIL_RECOVERY = 0.2;
@@ -80,6 +82,13 @@ export class FaultInjector {
     return this.#injectAt(id, kind, prng, this.randomDurationMs(prng));
   }
 
+  /** Returns this node or the leader, followed by none, some or all of the other nodes. */
+  #pickSeveral(id: string, prng: Prng): string[] {
+    const first = prng.chance(0.5) ? (this.#options.cluster.leader ?? id) : id;
+    const share = prng.pick([0, 0.5, 1]);
+    return [first, ...this.#nodesExcept(first).filter(() => prng.chance(share))];
+  }
+
   #injectAt(id: string, kind: FaultKind, prng: Prng, durationMs: number): string | null {
     const { cluster, network, workers } = this.#options;
     const { leader } = cluster;
@@ -103,13 +112,13 @@ export class FaultInjector {
         return cluster.disks.corrupt(id, prng) ? id : `${id}, only a crash: its log is too short`;
       case "bit-rot":
         return cluster.canLoseData(id) ? cluster.disks.corruptWhileRunning(id, prng) : null;
-      case "payload-damage": {
-        const first = prng.chance(0.5) ? (leader ?? id) : id;
-        const share = prng.pick([0, 0.5, 1]);
-        return cluster.disks.damagePayloads(
-          [first, ...this.#nodesExcept(first).filter(() => prng.chance(share))],
-          prng,
-        );
+      case "payload-damage":
+        return cluster.disks.damagePayloads(this.#pickSeveral(id, prng), prng);
+      case "read-errors": {
+        const ids = this.#pickSeveral(id, prng);
+        for (const one of ids)
+          this.#schedule(Math.min(durationMs, MAX_READ_ERRORS_MS), cluster.disks.failReads(one, prng));
+        return ids.join(", ");
       }
       case "pause": {
         const process = cluster.getProcess(id);

@@ -19,7 +19,7 @@ const ALL_KINDS_CHANCE = 0.3;
 /** Long runs always have `IDLE_KINDS` if their profile has them, with the weight `IDLE_WEIGHT`. */
 const IDLE_KINDS: readonly FaultKind[] = ["long-outage", "idle-period"];
 const IDLE_WEIGHT = 4;
-/** Makes about a third of the faults damage payloads, however many other kinds the run has. */
+/** Makes about a third of the faults damage payloads or fail reads, however many other kinds the run has. */
 const DAMAGE_WEIGHT_PER_KIND = 1;
 const PICKED_KINDS = { min: 2, max: 7 };
 
@@ -132,7 +132,7 @@ export class FaultSchedule {
   #pickKind(prng: Prng, kinds: readonly FaultKind[]): FaultKind {
     const weightOf = (kind: FaultKind): number => {
       if (this.#options.isLong && IDLE_KINDS.includes(kind)) return IDLE_WEIGHT;
-      if (kind === "payload-damage") return DAMAGE_WEIGHT_PER_KIND * kinds.length;
+      if (kind === "payload-damage" || kind === "read-errors") return DAMAGE_WEIGHT_PER_KIND * kinds.length;
       return this.#profile.weights[kind] ?? 1; // A kind that the profile does not have can be requested.
     };
     let remaining = prng.next() * kinds.reduce((sum, kind) => sum + weightOf(kind), 0);

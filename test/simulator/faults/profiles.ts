@@ -40,6 +40,8 @@ export const FAULTS = {
   "bit-rot": "A bit flips on the disk of a running node.",
   "payload-damage":
     "A payload file is cut off, or a bit of a payload flips on one node, on several or on all. Only `queue-backlogs` expects this.",
+  "read-errors":
+    "Reads fail for a while, on one node, on several or on all: of one payload, of all payload files, or of all files.",
   pause: "A node's event loop is blocked.",
   "clock-jump": "The wall clock of a host is set forwards or backwards.",
   isolation: "A node cannot reach any other node.",
@@ -88,6 +90,16 @@ export const FAULTS = {
 
 /** The name of a fault. */
 export type FaultKind = keyof typeof FAULTS;
+
+/** The faults of a run with a single node. Each of them leaves the node's log intact. */
+export const LONE_NODE_FAULTS: readonly FaultKind[] = [
+  "kill",
+  "crash",
+  "shutdown",
+  "slow-disk",
+  "client-crash",
+  "read-errors",
+];
 
 /** Formats a duration in the description of a fault. */
 export const formatMs = (ms: number): string => `${ms.toFixed(0)} ms`;

@@ -4,6 +4,7 @@ import type { Mutant } from "./mutant.ts";
 
 const BACKLOGS = { profile: "faulty", features: ["queue-backlogs"] } as const;
 const DAMAGE = { ...BACKLOGS, faultKinds: ["payload-damage"] } as const;
+const READ_ERRORS = { ...BACKLOGS, faultKinds: ["read-errors"] } as const;
 
 export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   {
@@ -105,6 +106,69 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     ...DAMAGE,
     caughtBy: ["payloads-exact"],
     edits: [{ file: "server/payloads/answers.ts", find: "this.#repair.isLost(payload)", replace: "true" }],
+  },
+  {
+    name: "read-error-is-damage",
+    rule: "Only wrong or missing bytes prove that a payload is damaged.",
+    ...READ_ERRORS,
+    caughtBy: ["payloads-exact", "payloads-durable"],
+    edits: [{ file: "storage/payload-reader.ts", find: 'one.content = "unreadable";', replace: "one.content = null;" }],
+  },
+  {
+    name: "unreadable-payload-lost",
+    rule: "A single node does not report a payload as lost because it can't read it.",
+    ...BACKLOGS,
+    caughtBy: ["payloads-exact"],
+    edits: [{ file: "server/payloads/answers.ts", find: "content === null && ", replace: "" }],
+  },
+  {
+    name: "unreadable-payload-dropped",
+    rule: "A payload that a snapshot can't read stays in its file.",
+    ...READ_ERRORS,
+    caughtBy: ["payloads-durable"],
+    edits: [
+      {
+        file: "storage/payload-writer.ts",
+        find: "this.#unmoved.set(payload, String(homes[i]))",
+        replace: "this.#missing.add(payload)",
+      },
+    ],
+  },
+  {
+    name: "unreadable-copy-denied",
+    rule: "A member that can't read its copy of a payload has not said that it has none.",
+    ...READ_ERRORS,
+    faultKinds: ["read-errors", "payload-damage"],
+    caughtBy: ["payloads-exact"],
+    edits: [{ file: "server/payloads/repair.ts", find: "unreadable.has(payload.id) || ", replace: "" }],
+  },
+  {
+    name: "unreadable-data-fails-job",
+    rule: "A worker gives a job back whose data can't be read now.",
+    ...READ_ERRORS,
+    caughtBy: ["payloads-exact"],
+    edits: [{ file: "features/queue/worker/take.ts", find: "job.damage?.isLost === false", replace: "false" }],
+  },
+  {
+    name: "unreadable-result-costs-attempt",
+    rule: "A parent loses no attempt because the result of its child can't be read now.",
+    ...READ_ERRORS,
+    caughtBy: ["payloads-exact"],
+    edits: [
+      {
+        file: "features/queue/worker/child-results.ts",
+        find: "onUnavailable(delayMs);",
+        replace: "throw new Error(String(error));",
+      },
+    ],
+  },
+  {
+    name: "read-error-stops-node",
+    rule: "A node repeats a failed read of its log or of a snapshot.",
+    ...READ_ERRORS,
+    faultKinds: ["read-errors", "kill"],
+    caughtBy: ["no-unexpected-error"],
+    edits: [{ file: "storage/read-retries.ts", find: "!isDeviceError(error)", replace: "true" }],
   },
   {
     name: "missing-payloads-spread",

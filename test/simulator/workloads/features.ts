@@ -207,6 +207,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     quotaOf: (node) => workloads[0]?.quotaOf?.(node),
     diskBytesOf: (node) => workloads[0]?.diskBytesOf?.(node),
     faultKinds: workloads[0]?.faultKinds,
+    prefersLoneNode: workloads[0]?.prefersLoneNode,
     probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],
     clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),

@@ -30,6 +30,8 @@ export interface FeatureWorkload {
   diskBytesOf?(node: string): number | undefined;
   /** As `Workload.faultKinds`. */
   readonly faultKinds?: Workload["faultKinds"];
+  /** As `Workload.prefersLoneNode`. */
+  readonly prefersLoneNode?: boolean;
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */
   start?(worker: Worker): Promise<void> | void;
   /** As `Workload.work`. Errors for which `isExpected` returns true need not be caught. */

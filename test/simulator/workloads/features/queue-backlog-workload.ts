@@ -1,6 +1,7 @@
 /**
  * Clients that fill a queue with large jobs, and drain it again. The backlog outlives many snapshots, so the data,
- * results and stacks of its jobs come back from payload files. Faults damage these files, and some disks are small.
+ * results and stacks of its jobs come back from payload files. Faults damage these files or let their reads fail, and
+ * some disks are small.
  */
 
 import { saveBackup } from "../../../../src/backup.ts";
@@ -21,12 +22,15 @@ const BACKLOGS = [10, 25, 50];
 const MAX_BULK = 4;
 const WAIT_MS = 500;
 const DAMAGE_CHANCE = 0.6;
+const READ_ERRORS_CHANCE = 0.5;
+const LONE_NODE_CHANCE = 0.25;
 const SMALL_DISK_CHANCE = 0.4;
 /** The disk quota is at most a third of these sizes, which is too little for the larger backlogs. */
 const DISKS_BYTES = [100, 120, 160].map((kib) => kib * 1024);
 const BACKUP_FOLDER = "/backups";
 const STACK_START = "Error: failed\n    at";
 const DAMAGED = "was damaged on the disk";
+const UNREADABLE = "can't read";
 
 type Part = "data" | "result" | "stack";
 
@@ -43,6 +47,7 @@ const getQueue = ({ client }: Worker): Queue<string> => client.queue<string>(QUE
 
 class BacklogWorkload implements FeatureWorkload {
   readonly faultKinds: FeatureWorkload["faultKinds"];
+  readonly prefersLoneNode: boolean;
   readonly #context: FeatureContext;
   readonly #jobs = new Map<string, ObservedJob>();
   /** The sizes of the disks, by node; null if the nodes do not know them. */
@@ -62,6 +67,8 @@ class BacklogWorkload implements FeatureWorkload {
     this.#disks = prng.chance(SMALL_DISK_CHANCE) ? new Map() : null;
     this.#shrunkShare = prng.pick([1, 0.5]);
     this.#maxBacklog = prng.pick(BACKLOGS);
+    if (prng.chance(READ_ERRORS_CHANCE)) this.faultKinds = [...this.faultKinds, "read-errors"];
+    this.prefersLoneNode = prng.chance(LONE_NODE_CHANCE);
     log.on("queues", (event, machine) => {
       const { waiting, delayed, active } = machine.query("counts", { queue: QUEUE }) as Record<string, number>;
       this.#backlog = (waiting ?? 0) + (delayed ?? 0) + (active ?? 0);
@@ -69,6 +76,7 @@ class BacklogWorkload implements FeatureWorkload {
       if (this.#backlog <= 1) this.#isFilling = true;
       if (event.type !== "command" || event.name !== "nack") return;
       const { id, reason } = event.args as { readonly id: string; readonly reason?: string };
+      if (reason?.includes(UNREADABLE)) context.report("payloads-exact", `a read error costs job ${id} an attempt`);
       if (reason?.includes(DAMAGED) && event.result.type === "done" && event.result.value === "failed") {
         context.count("jobsDamaged");
         this.#check(id, "data", reason);
@@ -183,17 +191,22 @@ class BacklogWorkload implements FeatureWorkload {
     this.#end(id);
   }
 
+  async #checkChildren(job: Job<string>): Promise<void> {
+    for (const { id, result, resultError } of await job.getChildren()) {
+      if (result !== undefined || resultError?.includes(DAMAGED)) this.#check(id, "result", result ?? resultError);
+    }
+  }
+
   async #take(worker: Worker): Promise<void> {
     const { prng } = worker;
     try {
       const job = await getQueue(worker).take({ signal: abortAfter(worker, WAIT_MS) });
       this.#start(job);
-      for (const { id, result } of prng.chance(0.3) ? await job.getChildren() : []) {
-        if (result !== undefined) this.#check(id, "result", result);
-      }
+      if (prng.chance(0.3)) await this.#checkChildren(job);
       if (prng.chance(0.5) && (await this.#tryToAdd(job.ack({ result: this.#create(job.id, "result") })))) return;
       await (prng.chance(0.8) ? job.ack() : job.nack());
     } catch (error) {
+      if (hasCode(error, "RELEASED")) return; // The result of a child can't be read now.
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#context.report("payloads-bounded", `a worker can't drain the queue: ${error.message}`);
     }
@@ -201,8 +214,9 @@ class BacklogWorkload implements FeatureWorkload {
 
   async #runWorker(worker: Worker): Promise<void> {
     const { prng } = worker;
-    const run = (job: Job<string>): string => {
+    const run = async (job: Job<string>): Promise<string> => {
       this.#start(job);
+      await this.#checkChildren(job);
       if (prng.chance(0.6)) return this.#create(job.id, "result");
       throw Object.assign(new Error("failed"), { stack: this.#create(job.id, "stack") });
     };
