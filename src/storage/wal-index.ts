@@ -97,6 +97,17 @@ export class WalIndex implements RecordHandler {
     return totalBytes(this.#segments.filter(({ number }) => number >= from.segment)) - from.offset;
   }
 
+  /** Returns the oldest indexed entry after which the log has at most `maxBytes`; infinite if there is none. */
+  indexWithin(maxBytes: number): number {
+    let bytes = totalBytes(this.#segments);
+    for (const { number, end } of this.#segments) {
+      const found = this.#positions.find(({ segment, offset }) => segment === number && bytes - offset <= maxBytes);
+      if (found !== undefined) return found.index - 1;
+      bytes -= end;
+    }
+    return Number.POSITIVE_INFINITY;
+  }
+
   beginSegment({ segment, firstFrame, base, state }: SegmentHeader, headerBytes: number): void {
     this.#segments.push({ number: segment, headerBytes, base: base.index, end: headerBytes });
     this.#nextFrame = firstFrame;

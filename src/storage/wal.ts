@@ -152,6 +152,11 @@ export class Wal {
     return this.#index.bytesAfter(index);
   }
 
+  /** See `WalIndex.indexWithin`. */
+  indexWithin(maxBytes: number): number {
+    return this.#index.indexWithin(maxBytes);
+  }
+
   /**
    * Appends a batch. The promise resolves when the batch is durable, in the order of the calls. On a full disk it waits
    * for space.

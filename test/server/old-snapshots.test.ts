@@ -32,7 +32,7 @@ test("an old snapshot is removed after a restart, even if the log does not grow"
 test("old snapshots are removed even if a slow follower still needs the log before them", async () => {
   const kept: ReadonlySet<number>[] = [];
   const context = createContext({
-    wal: { bytes: 0, bytesAfter: () => 0, compact: () => Promise.resolve() },
+    wal: { bytes: 0, bytesAfter: () => 0, indexWithin: () => 0, compact: () => Promise.resolve() },
     store: { latest: null, keepOnly: async (indexes) => void kept.push(indexes) },
   });
   const { snapshots } = createParts(context);

@@ -257,22 +257,6 @@ test.virtual.slow(
 );
 
 test.virtual.slow(
-  "a follower that restarts catches up from the log, and does not copy the backlog",
-  withHosts(async (hosts) => {
-    const events = await start(hosts, THREE);
-    const [leader, follower] = await hosts.byRole();
-    const queue = await fill(hosts.node(leader).client);
-    await hosts.stop(follower);
-    for (const i of range(40)) await queue.push(dataOf(i));
-    await sleep(16_000);
-    await hosts.start(follower);
-    const { commitIndex } = hosts.node(leader).status();
-    await eventually("the follower", () => hosts.node(follower).status().appliedIndex >= commitIndex);
-    assert.not(events.some(({ type }) => type === "snapshot-installed"));
-  }),
-);
-
-test.virtual.slow(
   "a node whose snapshots fail is not ready, and hands leadership to another node",
   withHosts(async (hosts) => {
     await start(hosts, THREE);

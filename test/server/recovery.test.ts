@@ -31,7 +31,7 @@ const entryOf = (index: number, entryTerm: number): WalEntry => ({
   payload: new Uint8Array(0),
 });
 
-/** The terms of the recovered entries after the snapshot. */
+/** The terms of the recovered entries. */
 function termsOf({ recovered }: Recovery): number[] {
   const { log } = recovered;
   const { index } = log.base;
@@ -45,10 +45,10 @@ function recoverWith(snapshot: Snapshot): Recovery {
   return recovery;
 }
 
-test("the entries after the snapshot are recovered", () => {
+test("all entries are recovered, including those that the snapshot covers", () => {
   const recovery = recoverWith(snapshotAt(3, 2));
   for (const [i, entryTerm] of [1, 1, 2, 2, 2].entries()) recovery.entry(entryOf(i + 1, entryTerm));
-  assert.equal(termsOf(recovery), [2, 2]);
+  assert.equal(termsOf(recovery), [1, 1, 2, 2, 2]);
   assert.is(recovery.recovered.needsReset, false);
 });
 
@@ -80,9 +80,16 @@ test("a compacted log is recovered, unless entries between the snapshot and its 
   recovery.base(4, 2);
   recovery.entry(entryOf(5, 2));
   recovery.entry(entryOf(6, 2));
-  assert.equal(termsOf(recovery), [2]);
+  assert.equal(termsOf(recovery), [2, 2]);
   const withGap = new Recovery(snapshotAt(3, 2), MAX_CACHE_BYTES);
   assert.throws(() => withGap.base(4, 2), /starts after entry 4, but the newest snapshot ends at entry 3/);
+});
+
+test("an entry that replaces the base of the oldest segment becomes the base of the log", () => {
+  const recovery = new Recovery(snapshotAt(5, 2), MAX_CACHE_BYTES);
+  recovery.base(4, 1);
+  for (const index of [3, 4, 5]) recovery.entry(entryOf(index, 2));
+  assert.equal([recovery.recovered.log.base, termsOf(recovery)], [{ index: 3, term: 2 }, [2, 2]]);
 });
 
 test("configurations are recovered from their entries, except from overwritten ones", () => {

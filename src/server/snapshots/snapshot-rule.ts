@@ -6,9 +6,10 @@
  * Two bounds come before that rule: the size of the log, and the size of the payloads that are still in memory.
  */
 
-import type { NodeContext } from "../context.ts";
+import { totalBytesOf } from "../../storage/index.ts";
+import { isAlone, type NodeContext } from "../context.ts";
 
-/** A snapshot is due when the applied log after the newest snapshot has reached this share of `maxLogBytes`. */
+/** A snapshot is due when the applied log after the newest snapshot has reached this share of `logRoomBytes`. */
 const LOG_SHARE = 0.75;
 /** The bytes of a snapshot that a node stores per millisecond, on its own disk and in a database. */
 const DISK_BYTES_PER_MS = 300_000;
@@ -46,7 +47,7 @@ export interface Mark {
   readonly payloadBytes: number;
 }
 
-type RuleContext = Pick<NodeContext, "clock" | "limits" | "raft" | "replicated" | "shared" | "state" | "store" | "wal">;
+type RuleContext = Pick<NodeContext, "clock" | "getDiskSpace" | "limits" | "raft" | "replicated" | "shared" | "state" | "store" | "wal">;
 
 export class SnapshotRule {
   readonly #context: RuleContext;
@@ -61,10 +62,35 @@ export class SnapshotRule {
   #encodingMs = 0;
   /** The pause until the next attempt; null unless the most recent attempt has failed. */
   #retryMs: number | null = null;
+  #logRoomBytes: number;
 
   constructor(context: RuleContext) {
     this.#context = context;
     this.#last = this.mark();
+    this.#logRoomBytes = context.limits.maxLogBytes;
+  }
+
+  /** Returns the free space of the disk, which is infinite if the disk does not report it. Updates `logRoomBytes`. */
+  async measureFreeBytes(): Promise<number> {
+    const { getDiskSpace, limits, wal } = this.#context;
+    const freeBytes = (await getDiskSpace())?.freeBytes ?? Number.POSITIVE_INFINITY;
+    this.#logRoomBytes = Math.min(limits.maxLogBytes, (freeBytes + wal.bytes) / 2);
+    return freeBytes;
+  }
+
+  /** The size that the log may have: `maxLogBytes`, but no more than it leaves free on the disk. */
+  get logRoomBytes(): number {
+    return this.#logRoomBytes;
+  }
+
+  /**
+   * The size of the newest log that stays although a snapshot covers it, for members that are away. A follower keeps it
+   * too, because it might lead when they return. A longer log would be more to copy than the snapshot with its files.
+   */
+  get keptLogBytes(): number {
+    const { raft, store } = this.#context;
+    if (isAlone(raft) || store.latest === null || this.#retryMs !== null) return 0;
+    return Math.min(LOG_SHARE * this.#logRoomBytes, totalBytesOf(store.latest));
   }
 
   /** Records the time during which an entry was applied. */
@@ -163,8 +189,10 @@ export class SnapshotRule {
 
   /** Counts only applied entries, because a snapshot can't replace the others. */
   get #isLogFull(): boolean {
-    const { limits, raft, replicated, wal } = this.#context;
-    const maxBytes = LOG_SHARE * limits.maxLogBytes;
+    const { limits, raft, replicated, store, wal } = this.#context;
+    // However small the disk is, a snapshot has to free a segment, and more than it writes.
+    const minBytes = Math.max(limits.maxSegmentBytes, store.latest?.bytes ?? 0);
+    const maxBytes = Math.min(LOG_SHARE * limits.maxLogBytes, Math.max(LOG_SHARE * this.#logRoomBytes, minBytes));
     if (wal.bytes < maxBytes || replicated.appliedIndex <= raft.snapshot.index) return false;
     const unappliedBytes = replicated.appliedIndex < raft.log.lastIndex ? wal.bytesAfter(replicated.appliedIndex) : 0;
     return wal.bytesAfter(raft.snapshot.index) - unappliedBytes >= maxBytes;

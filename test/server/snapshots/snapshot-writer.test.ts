@@ -52,6 +52,7 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
         return bytesAfter(0);
       },
       bytesAfter,
+      indexWithin: () => lastIndex,
       compact: async (through) => {
         await turns(3); // More entries are appended before the files are removed.
         firstIndex = through + 1;

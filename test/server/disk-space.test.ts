@@ -1,0 +1,104 @@
+/** Nodes copy and write no more than they have to, and no more than fits on their disks. */
+
+import * as assert from "uvu/assert";
+import type { Queue } from "../../src/index.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
+import type { NodeEvent } from "../../src/server/index.ts";
+import { eventually } from "../support/network.ts";
+import { suite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { type Hosts, urlOf, withHosts } from "./hosts.ts";
+
+const test = suite("disk space");
+
+/** With this log, a segment has 128 KiB, and a payload file about 64 KiB. */
+const MAX_LOG_BYTES = 1024 * 1024;
+const DISK_BYTES = 100_000_000;
+const DATA = "x".repeat(10_000);
+const THREE = ["n1", "n2", "n3"];
+
+/** Starts nodes on disks that report their free space, unless `isMeasured` is false. */
+async function start(hosts: Hosts, ids: readonly string[], isMeasured = true) {
+  for (const id of ids) {
+    const disk = Object.assign(new MemoryDisk(), { freeBytes: DISK_BYTES });
+    const space = async () => ({ totalBytes: DISK_BYTES, freeBytes: disk.freeBytes });
+    hosts.disks.set(id, Object.assign(disk, isMeasured ? { space } : {}));
+  }
+  const events: NodeEvent[] = [];
+  const nodes = ids.map((id) => ({ id, url: urlOf(id) }));
+  const config = { cluster: "conclave", nodes, limits: { maxLogBytes: MAX_LOG_BYTES } };
+  await hosts.found(ids, { config, onEvent: (event) => events.push(event) });
+  const client = await hosts.client(...ids);
+  const diskOf = (id: string): MemoryDisk => hosts.disks.get(id) ?? new MemoryDisk();
+  return {
+    client,
+    diskOf,
+    /** Returns the events of a type since the previous call. */
+    takeEvents: (type: NodeEvent["type"]) => events.splice(0).filter((event) => event.type === type),
+    bytesOf(id: string, prefix: string): number {
+      const disk = diskOf(id);
+      return disk.paths().reduce((sum, path) => sum + (path.includes(prefix) ? disk.bytesOf(path).length : 0), 0);
+    },
+    async writeSnapshots(on = ids): Promise<void> {
+      for (const node of on) for await (const _ of client.cluster.backup({ node })) break;
+    },
+    async untilCurrent(id: string): Promise<void> {
+      const { commitIndex } = hosts.node((await hosts.byRole())[0]).status();
+      await eventually(`the log of ${id}`, () => hosts.node(id).status().appliedIndex >= commitIndex);
+    },
+  };
+}
+
+async function fill(queue: Queue<unknown>, count: number): Promise<void> {
+  for (let left = count; left > 0; left -= 10) await queue.pushBulk(Array(Math.min(left, 10)).fill({ data: DATA }));
+}
+
+test.virtual.slow(
+  "a former leader catches up from the log, although the others have written snapshots and restarted",
+  withHosts(async (hosts) => {
+    const { client, takeEvents, writeSnapshots, untilCurrent } = await start(hosts, THREE);
+    await fill(client.queue("backlog"), 80);
+    const [leader, ...others] = await hosts.byRole();
+    await hosts.stop(leader);
+    await fill(client.queue("mails"), 30);
+    await writeSnapshots(others);
+    await hosts.stopAll();
+    for (const id of THREE) await hosts.start(id);
+    await client.put("key", "value");
+    await untilCurrent(leader);
+    assert.equal(takeEvents("fetching-snapshot"), []);
+  }),
+);
+
+test.virtual.slow(
+  "the kept log stays within maxLogBytes, and shrinks when the disk is full",
+  withHosts(async (hosts) => {
+    const { client, diskOf, bytesOf, writeSnapshots, untilCurrent } = await start(hosts, THREE);
+    const [, follower] = await hosts.byRole();
+    for (let i = 0; i < 100; i++) {
+      await fill(client.queue("backlog"), 2);
+      assert.ok(bytesOf(follower, "wal-") <= 1.1 * MAX_LOG_BYTES, `${bytesOf(follower, "wal-")}`);
+    }
+    await writeSnapshots();
+    diskOf(follower).freeBytes = 0;
+    for (let i = 0; i < 20; i++) await client.put("key", DATA);
+    await untilCurrent(follower);
+    assert.not(hosts.node(follower).status().isDiskFull);
+  }),
+);
+
+test.virtual.slow(
+  "a lone node keeps no log that a snapshot covers, and writes a snapshot before its log fills a small disk",
+  withHosts(async (hosts) => {
+    const { client, diskOf, bytesOf, takeEvents, writeSnapshots } = await start(hosts, ["n1"]);
+    await fill(client.queue("backlog"), 80);
+    await writeSnapshots();
+    await sleep(100);
+    assert.ok(bytesOf("n1", "wal-") < MAX_LOG_BYTES / 4);
+    diskOf("n1").freeBytes = 400_000;
+    for (let i = 0; i < 100; i++) await client.put("key", DATA);
+    assert.equal(takeEvents("disk-full"), []);
+  }),
+);
+
+test.run();
