@@ -1,5 +1,6 @@
 /** Errors of the disk and of damaged files, and files that are replaced atomically. */
 
+import { byteSize } from "../platform/byte-size.ts";
 import { ConclaveError, isError, messageOf } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
 
@@ -31,6 +32,15 @@ function remedyOf(error: unknown): string {
 
 export const diskFull = (what: string, cause: unknown): ConclaveError =>
   new ConclaveError("DISK_FULL", `${what}: ${messageOf(cause)}`, { cause });
+
+/** Returns the error for a snapshot that is not begun, because it would fill the disk. */
+export const noRoomError = (neededBytes: number, freeBytes: number): ConclaveError =>
+  new ConclaveError(
+    "DISK_FULL",
+    `The snapshot needs ${Math.ceil(neededBytes / 2 ** 20)} MiB of free disk space, but only ${byteSize(freeBytes)} ` +
+      "are free. Free some space, or enlarge the disk. The node then continues by itself.",
+    { details: { neededBytes } },
+  );
 
 /** Returns a ConclaveError as it is, and any other error as `DISK_FULL` or `DISK_FAILED`. */
 export function toDiskError(error: unknown, what: string): ConclaveError {

@@ -33,7 +33,7 @@ export {
 } from "./backup-file.ts";
 export { waitForDescriptors } from "./descriptors.ts";
 export { checkLock, fenceDisk, lostLockError } from "./fenced-disk.ts";
-export { DAMAGE_ADVICE, isNotFoundError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
+export { DAMAGE_ADVICE, isNotFoundError, noRoomError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
 export {
   findIdentity,
@@ -48,6 +48,7 @@ export type { PayloadFileReport } from "./inspect-payloads.ts";
 export { watchForMissingFiles } from "./missing-files.ts";
 export type { ObservedMember } from "./observed-members.ts";
 export type { PayloadFileInfo } from "./payload-format.ts";
+export { type CopyBudget, countSizes, type SnapshotSizes } from "./payload-plan.ts";
 export type { PayloadStore } from "./payload-store.ts";
 export { retryReads } from "./read-retries.ts";
 export {

@@ -11,6 +11,7 @@
  * The first file of the list has the number 1. A payload with the number 0 is missing, because it was damaged.
  */
 
+import { crc32 } from "node:zlib";
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { PayloadHandle } from "../platform/codec/payload.ts";
 import { checksumOf, checksumOfBytes } from "../platform/codec/payload-checksum.ts";
@@ -52,7 +53,7 @@ const NAME = /^payloads-(\d{16})-([0-9a-f]{8})$/;
  * Returns the name of a file. Files with the same name have the same content, on every node.
  *
  * @param index the index of the snapshot that has written the file
- * @param tag the CRC of the headers of its records
+ * @param tag see `addToTag`
  */
 export const payloadFileName = (index: number, tag: number): string =>
   `payloads-${String(index).padStart(16, "0")}-${tag.toString(16).padStart(8, "0")}`;
@@ -61,6 +62,12 @@ export const isPayloadFile = (name: string): boolean => NAME.test(name);
 
 export const encodeRecordHeader = (payload: PayloadHandle): Uint8Array =>
   new ByteWriter(RECORD_HEADER_BYTES).u32(checksumOf(payload)).u32(payload.byteLength).finish();
+
+/** Returns the tag of a file after one more record. It covers the id, because several jobs can have the same data. */
+export const addToTag = (tag: number, payload: PayloadHandle): number =>
+  crc32(new ByteWriter(16).u53(payload.id).u32(checksumOf(payload)).u32(payload.byteLength).finish(), tag);
+
+export const recordBytesOf = ({ byteLength }: PayloadHandle): number => RECORD_HEADER_BYTES + byteLength;
 
 /** The intact records at the start of some bytes. */
 interface IntactRecords {

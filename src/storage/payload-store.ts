@@ -1,5 +1,5 @@
 /**
- * The payload files of a node. Each snapshot writes at most one file, and lists all files that it needs. A file never
+ * The payload files of a node. Each snapshot writes new files, and lists all files that it needs. A file never
  * changes, and is complete and durable as soon as it has its final name.
  *
  * A file is deleted when no snapshot lists it, and neither the replicated state, a read nor a transfer needs it. To get
@@ -19,16 +19,11 @@ import {
   readRecords,
   scanRecords,
 } from "./payload-format.ts";
+import { ANY_BUDGET, type CopyBudget, isSparse, type PayloadPlan, planFiles } from "./payload-plan.ts";
 import { type PayloadContent, PayloadReader } from "./payload-reader.ts";
 import { PARTIAL_PAYLOADS, PayloadReceiver, RECEIVED_DRAFT } from "./payload-receiver.ts";
 import { PAYLOAD_DRAFT, PayloadWriter } from "./payload-writer.ts";
 import { UnreadableFiles } from "./unreadable-files.ts";
-
-/** In a large backlog, a file counts as small if it has less than this share of all bytes. That bounds their number. */
-const SMALL_FILE_SHARE = 1 / 4_096;
-/** One snapshot copies this share of all live bytes, or the size of `MIN_COPIED_FILES` small files if that is more. */
-const COPIED_SHARE = 1 / 8;
-const MIN_COPIED_FILES = 32;
 
 export class PayloadStore {
   /** Called when a file is first found to be damaged. The next snapshot replaces the file. */
@@ -51,8 +46,8 @@ export class PayloadStore {
   #sparse: readonly PayloadFileInfo[] = [];
   /** The files that are kept for a snapshot that is being received. */
   #incoming: ReadonlySet<string> = new Set();
-  /** The file of a snapshot that is being written. */
-  #unlisted: string | null = null;
+  /** The files of a snapshot that is being written. */
+  #unlisted: string[] = [];
   /** The files from which whole records are being read. A name occurs once for each such read. */
   readonly #scanned: string[] = [];
   #removing: Promise<unknown> = Promise.resolve();
@@ -96,12 +91,14 @@ export class PayloadStore {
     return this.#bytes;
   }
 
-  /** The dead bytes in files that the next snapshots replace, as counted by the current snapshot. */
-  get reclaimableBytes(): number {
-    return this.#sparse.reduce(
-      (sum, file) => sum + (this.unreadable.has(file.name) ? 0 : file.bytes - file.liveBytes),
-      0,
-    );
+  /** The mostly dead files that a snapshot can replace, as of the current snapshot or a later `setLiveBytes`. */
+  get sparse(): readonly PayloadFileInfo[] {
+    return this.#sparse.filter(({ name, liveBytes }) => liveBytes === 0 || !this.unreadable.has(name));
+  }
+
+  /** By how much the dead bytes of the `sparse` files exceed their live bytes. */
+  get gainBytes(): number {
+    return this.sparse.reduce((sum, { bytes, liveBytes }) => sum + bytes - 2 * liveBytes, 0);
   }
 
   /** True if the current snapshot lists a damaged file, or lacks a payload that has been repaired. */
@@ -134,6 +131,19 @@ export class PayloadStore {
     this.#damaged = new Set([...missing].filter(({ home }) => home === null));
   }
 
+  /** Records how much of the current files is still live, so that the next snapshot replaces the right ones. */
+  setLiveBytes(liveBytes: ReadonlyMap<string, number>): void {
+    const files = this.#current.files.map((file) => ({ ...file, liveBytes: liveBytes.get(file.name) ?? 0 }));
+    this.#current = { ...this.#current, files };
+    this.#sparse = files.filter(isSparse);
+  }
+
+  /** Chooses the current files that the next snapshot replaces. A damaged file is replaced whatever the budget is. */
+  plan(budget: CopyBudget): PayloadPlan {
+    const files = this.#current.files.filter(({ name }) => !this.#mustReplace(name));
+    return planFiles(files, this.#smallFileBytes, budget, (name) => !this.unreadable.has(name));
+  }
+
   /** See `PayloadReader.read`. */
   read(payloads: readonly PayloadHandle[]): Promise<PayloadContent[]> {
     return this.#reader.read(payloads, (file) => this.#names.has(file));
@@ -144,18 +154,22 @@ export class PayloadStore {
    *
    * @param save passes all handles to the writer, calls its `finish`, and stores the snapshot
    */
-  async write<T extends PayloadList>(index: number, save: (writer: PayloadWriter) => Promise<T>): Promise<T> {
+  async write<T extends PayloadList>(
+    index: number,
+    save: (writer: PayloadWriter) => Promise<T>,
+    budget = ANY_BUDGET,
+  ): Promise<T> {
     await this.#removing; // An earlier file with the same content, and so the same name, might be on its way out.
     const repairedCount = this.#repairedCount;
     const writer = new PayloadWriter({
       disk: this.#disk,
       folder: this.#folder,
       index,
-      kept: this.#chooseKeptFiles(),
+      ...this.plan(budget),
       files: this.#current.files,
       read: (payloads) => this.read(payloads),
       onNamed: (name) => {
-        this.#unlisted = name;
+        this.#unlisted.push(name);
         this.#names.add(name);
         this.#damagedFiles.delete(name);
       },
@@ -169,7 +183,7 @@ export class PayloadStore {
       await writer.abandon();
       throw error;
     } finally {
-      this.#unlisted = null;
+      this.#unlisted = [];
     }
   }
 
@@ -254,29 +268,9 @@ export class PayloadStore {
     return [...this.#names].some((name) => !needed.has(finalNameOf(name)));
   }
 
-  #getNeeded(snapshots: readonly PayloadList[]): ReadonlySet<string | null> {
+  #getNeeded(snapshots: readonly PayloadList[]): ReadonlySet<string> {
     const listed = [this.#current, ...snapshots].flatMap(({ files }) => files.map(({ name }) => name));
-    return new Set([...listed, ...this.#incoming, ...this.#scanned, this.#unlisted]);
-  }
-
-  /** Returns the sizes of the current files that the next snapshot does not replace. */
-  #chooseKeptFiles(): Map<string, number> {
-    const files = this.#current.files.filter(({ name }) => !this.#mustReplace(name));
-    const kept = new Map(files.map(({ name, bytes }) => [name, bytes]));
-    const liveBytes = files.reduce((sum, file) => sum + file.liveBytes, 0);
-    const smallBytes = Math.max(this.#smallFileBytes, liveBytes * SMALL_FILE_SHARE);
-    const wasteful = files.filter(
-      (file) => !this.unreadable.has(file.name) && (isSparse(file) || file.liveBytes < smallBytes),
-    );
-    // Copying a single small file would only lead to another small file.
-    if (wasteful.length === 1 && !wasteful.some(isSparse)) return kept;
-    let bytesLeft = Math.max(MIN_COPIED_FILES * smallBytes, liveBytes * COPIED_SHARE);
-    for (const file of wasteful.sort((a, b) => a.liveBytes / a.bytes - b.liveBytes / b.bytes)) {
-      if (bytesLeft <= 0) break;
-      kept.delete(file.name);
-      bytesLeft -= file.liveBytes;
-    }
-    return kept;
+    return new Set([...listed, ...this.#incoming, ...this.#scanned, ...this.#unlisted]);
   }
 
   /** A damaged file is replaced only while it can be read, because each snapshot would otherwise call for another. */
@@ -296,5 +290,4 @@ export class PayloadStore {
   }
 }
 
-const isSparse = ({ bytes, liveBytes }: PayloadFileInfo): boolean => 2 * liveBytes < bytes;
 const finalNameOf = (name: string): string => PARTIAL_PAYLOADS.exec(name)?.[1] ?? name;

@@ -61,7 +61,7 @@ export interface VerifiedSnapshot extends SnapshotInfo {
 }
 
 /**
- * Writes a snapshot to an empty file, durably. Its payload file is durable before that. Throws what the disk and the
+ * Writes a snapshot to an empty file, durably. Its payload files are durable before that. Throws what the disk and the
  * pieces throw.
  *
  * @param payloads required if the pieces have handles

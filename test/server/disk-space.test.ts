@@ -96,8 +96,63 @@ test.virtual.slow(
     await sleep(100);
     assert.ok(bytesOf("n1", "wal-") < MAX_LOG_BYTES / 4);
     diskOf("n1").freeBytes = 400_000;
-    for (let i = 0; i < 100; i++) await client.put("key", DATA);
+    for (let i = 0; i < 50; i++) await fill(client.queue("mails"), 2).then(() => client.queue("mails").drain());
     assert.equal(takeEvents("disk-full"), []);
+  }),
+);
+
+test.virtual.slow(
+  "jobs that never reach a file, or free less than the state takes, cause no snapshot",
+  withHosts(async (hosts) => {
+    const { client, takeEvents, writeSnapshots } = await start(hosts, ["n1"]);
+    await client.put("large", DATA.repeat(10));
+    await fill(client.queue("few"), 7);
+    await fill(client.queue("backlog"), 40);
+    await writeSnapshots();
+    takeEvents("snapshot-taken");
+    for (let i = 0; i < 4; i++) {
+      await client.queue("few").drain();
+      await sleep(1_000);
+      await fill(client.queue("few"), 10);
+    }
+    assert.equal(takeEvents("snapshot-taken"), []);
+    await client.queue("backlog").drain();
+    await sleep(3_000);
+    assert.is(takeEvents("snapshot-taken").length, 1);
+  }),
+);
+
+/** Starts a lone node with 1 MB of jobs, leaves `freeBytes`, and deletes four of every five jobs. */
+async function drainMost(hosts: Hosts, freeBytes: number, isMeasured = true) {
+  const cluster = await start(hosts, ["n1"], isMeasured);
+  const { client, diskOf, writeSnapshots } = cluster;
+  for (let i = 0; i < 20; i++) await Promise.all([fill(client.queue("scans"), 4), fill(client.queue("mails"), 1)]);
+  await writeSnapshots();
+  await client.queue("scans").drain();
+  diskOf("n1").freeBytes = freeBytes;
+  return cluster;
+}
+
+for (const isMeasured of [true, false]) {
+  test.virtual.slow(
+    `the space of drained jobs comes back on a nearly full disk that ${isMeasured ? "reports" : "hides"} its space`,
+    withHosts(async (hosts) => {
+      const { bytesOf, takeEvents } = await drainMost(hosts, 30_000, isMeasured);
+      await sleep(isMeasured ? 5_000 : 40_000);
+      assert.ok(bytesOf("n1", "payloads") < 300_000, `${bytesOf("n1", "payloads")}`);
+      assert.ok(takeEvents("snapshot-failed").length <= (isMeasured ? 0 : 4));
+    }),
+  );
+}
+
+test.virtual.slow(
+  "a node without room for any snapshot says so once, and frees the space of drained jobs once it has room",
+  withHosts(async (hosts) => {
+    const { diskOf, bytesOf, takeEvents } = await drainMost(hosts, 1_000);
+    await sleep(10_000);
+    assert.match(JSON.stringify(takeEvents("snapshot-failed")), /^[^}]*needs 1 MiB of free disk space[^}]*}]$/);
+    diskOf("n1").freeBytes = 30_000;
+    await eventually("the space", () => bytesOf("n1", "payloads") < 300_000);
   }),
 );
 

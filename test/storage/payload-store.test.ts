@@ -79,8 +79,8 @@ test("a snapshot writes only the payloads that are in memory, and their handles 
   assert.equal(
     files.map(({ bytes, liveBytes }) => [bytes / RECORD_BYTES, liveBytes / RECORD_BYTES]),
     [
-      [3, 3],
       [2, 2],
+      [3, 3],
     ],
   );
   assert.ok(payloads.every(({ home }) => typeof home === "string"));
@@ -94,13 +94,24 @@ test("a dead file is deleted, and the survivors of a file that is mostly dead ar
   await save(1, first);
   await save(2, [...first, ...second]);
   await save(3, second.slice(3));
-  assert.equal([filesOn(disk).length, store.payloads.reclaimableBytes], [1, 3 * RECORD_BYTES]);
+  assert.equal([filesOn(disk).length, store.payloads.gainBytes], [1, 2 * RECORD_BYTES]);
   await save(3, second.slice(3));
   assert.equal(
     filesOn(disk).map((path) => disk.bytesOf(path).byteLength),
     [RECORD_BYTES],
   );
   assert.equal(await intactOn(disk.crash()), [8]);
+});
+
+test("a snapshot splits its payloads into files with different names, even if all payloads are equal", async () => {
+  const { disk, store, save } = await setUp();
+  const payloads = Array.from({ length: 42 }, (_, id) => new PayloadHandle(id, BYTES, contentOf(1)));
+  disk.freeBytes = 30 * RECORD_BYTES;
+  assert.equal([await codeOf(save(1, payloads)), filesOn(disk)], ["DISK_FULL", []]);
+  disk.freeBytes = Number.POSITIVE_INFINITY;
+  await save(1, payloads);
+  assert.is(filesOn(disk).length, 3);
+  assert.equal(await store.payloads.read(payloads), Array(42).fill(contentOf(1)));
 });
 
 test("small files are merged, so that a slow producer does not leave a file for each snapshot", async () => {

@@ -1,12 +1,13 @@
 /**
  * Decides when a node writes a snapshot. One rule weighs what a snapshot saves against what it costs: it is due once
- * replaying the log would take longer than writing the snapshot. It is also due if it frees disk space. Unless the
- * node is idle, such snapshots take at most a thirtieth of its time. A short replay is worth one snapshot a minute.
+ * replaying the log would take longer than writing the snapshot. It is also due if it frees more disk space than it
+ * writes. Unless the node is idle, such snapshots take at most a thirtieth of its time. A short replay is worth one
+ * snapshot a minute.
  *
  * Two bounds come before that rule: the size of the log, and the size of the payloads that are still in memory.
  */
 
-import { totalBytesOf } from "../../storage/index.ts";
+import { type SnapshotSizes, totalBytesOf } from "../../storage/index.ts";
 import { isAlone, type NodeContext } from "../context.ts";
 
 /** A snapshot is due when the applied log after the newest snapshot has reached this share of `logRoomBytes`. */
@@ -45,9 +46,13 @@ export interface Mark {
   readonly workMs: number;
   readonly addedPayloadBytes: number;
   readonly payloadBytes: number;
+  readonly stateBytes: number;
 }
 
-type RuleContext = Pick<NodeContext, "clock" | "getDiskSpace" | "limits" | "raft" | "replicated" | "shared" | "state" | "store" | "wal">;
+type RuleContext = Pick<
+  NodeContext,
+  "clock" | "getDiskSpace" | "limits" | "raft" | "replicated" | "shared" | "state" | "store" | "wal"
+>;
 
 export class SnapshotRule {
   readonly #context: RuleContext;
@@ -56,8 +61,9 @@ export class SnapshotRule {
   #workedMs = 0;
   /** The counters of the snapshot that the replicated state has most recently written or loaded. */
   #last: Mark;
-  /** The value that `addedPayloadBytes` would have if no payload were in memory. */
-  #writtenBytes = 0;
+  /** The counters and the sizes at that snapshot, or at a later count. */
+  #counted: Mark & Omit<SnapshotSizes, "liveBytes">;
+  #countedMs = Number.NEGATIVE_INFINITY;
   #endedMs = Number.NEGATIVE_INFINITY;
   #encodingMs = 0;
   /** The pause until the next attempt; null unless the most recent attempt has failed. */
@@ -67,6 +73,7 @@ export class SnapshotRule {
   constructor(context: RuleContext) {
     this.#context = context;
     this.#last = this.mark();
+    this.#counted = this.#withStoredSizes(this.#last);
     this.#logRoomBytes = context.limits.maxLogBytes;
   }
 
@@ -100,14 +107,14 @@ export class SnapshotRule {
   }
 
   mark(): Mark {
-    const { addedPayloadBytes, payloadBytes } = this.#context.replicated;
-    return { workMs: this.#workMs, addedPayloadBytes, payloadBytes };
+    const { addedPayloadBytes, payloadBytes, stateBytes } = this.#context.replicated;
+    return { workMs: this.#workMs, addedPayloadBytes, payloadBytes, stateBytes };
   }
 
   /** Records that the state of `mark` is in a snapshot. @param encodingMs how long the snapshot has taken to encode */
   handleStored(mark: Mark, encodingMs = 0): void {
     this.#last = mark;
-    this.#writtenBytes = mark.addedPayloadBytes;
+    this.#counted = this.#withStoredSizes(mark);
     this.#endedMs = this.#context.clock.nowMs();
     this.#encodingMs = encodingMs;
     this.#retryMs = null;
@@ -118,9 +125,10 @@ export class SnapshotRule {
     this.#retryMs = this.#retryMs === null ? MIN_RETRY_MS : Math.min(2 * this.#retryMs, MAX_RETRY_MS);
   }
 
-  /** Corrects the estimate of the unwritten payloads, which still includes those that were deleted. */
-  handleCounted(mark: Mark, unwrittenBytes: number): void {
-    this.#writtenBytes = mark.addedPayloadBytes - unwrittenBytes;
+  /** Corrects the estimates, which do not know whether deleted payloads were in memory or in files. */
+  handleCounted(mark: Mark, { snapshotBytes, unwrittenBytes }: Omit<SnapshotSizes, "liveBytes">): void {
+    this.#counted = { ...mark, snapshotBytes, unwrittenBytes };
+    this.#countedMs = this.#context.clock.nowMs();
   }
 
   /** True if the payloads in memory can't be written, so that no further ones may be added. */
@@ -130,16 +138,47 @@ export class SnapshotRule {
 
   /** When the next snapshot is due, by `clock.nowMs`; infinite if the present state needs none. */
   get dueMs(): number {
-    const { raft, replicated, state, store } = this.#context;
+    const { store } = this.#context;
     if (this.#retryMs !== null) return this.#endedMs + this.#retryMs;
     if (store.payloads.needsRewrite || this.hasManyUnwritten || this.#isLogFull) return 0;
-    // A snapshot of a node that is catching up would be outdated at once.
-    if (state.service === "replaying" || replicated.appliedIndex < raft.snapshot.index) return Number.POSITIVE_INFINITY;
-    const pausedMs = this.#endedMs + PAUSE_PER_COST * this.#costMs;
-    const forSpaceMs = this.#freesSpace ? pausedMs : Number.POSITIVE_INFINITY;
-    if (!this.isReplaySlow) return forSpaceMs;
-    if (this.#replayMs < LONG_REPLAY_MS) return Math.min(forSpaceMs, this.#endedMs + SHORT_REPLAY_PAUSE_MS);
-    return Math.min(pausedMs, this.#workedMs + IDLE_MS);
+    if (this.#isCatchingUp || !this.isReplaySlow) return Number.POSITIVE_INFINITY;
+    if (this.#replayMs < LONG_REPLAY_MS) return this.#endedMs + SHORT_REPLAY_PAUSE_MS;
+    return Math.min(this.#endedMs + PAUSE_PER_COST * this.#costMs, this.#workedMs + IDLE_MS);
+  }
+
+  /** When the node should count its live payloads, because so much was deleted that a snapshot might free space. */
+  get countDueMs(): number {
+    const { limits, replicated, store } = this.#context;
+    if (this.#retryMs !== null || this.#isCatchingUp) return Number.POSITIVE_INFINITY;
+    const { addedPayloadBytes, payloadBytes, unwrittenBytes } = this.#counted;
+    const deletedBytes = payloadBytes + replicated.addedPayloadBytes - addedPayloadBytes - replicated.payloadBytes;
+    // At best, each deleted byte is one more to free, and one less to copy.
+    const mostBytes = Math.min(store.payloads.bytes, store.payloads.gainBytes - unwrittenBytes + 2 * deletedBytes);
+    if (mostBytes + this.#gainOfSnapshotFile < limits.smallPayloadFileBytes) return Number.POSITIVE_INFINITY;
+    return Math.max(this.#endedMs, this.#countedMs) + PAUSE_PER_COST * this.#costMs;
+  }
+
+  /**
+   * True if a snapshot frees more than it writes, by the most recent count. The margin is less than that of
+   * `countDueMs`, so that a node just below the margin does not count after each deletion.
+   */
+  get freesSpace(): boolean {
+    const { limits, store } = this.#context;
+    const gainBytes = store.payloads.gainBytes - this.#counted.unwrittenBytes + this.#gainOfSnapshotFile;
+    return gainBytes >= limits.smallPayloadFileBytes / 2;
+  }
+
+  /** An estimate of the next snapshot's own file. */
+  get snapshotBytes(): number {
+    const { stateBytes } = this.#context.replicated;
+    const counted = this.#counted;
+    if (stateBytes >= counted.stateBytes) return counted.snapshotBytes + stateBytes - counted.stateBytes;
+    return (counted.snapshotBytes * stateBytes) / counted.stateBytes;
+  }
+
+  /** An estimate of the space that the next snapshot needs even if it copies nothing. */
+  get neededBytes(): number {
+    return this.snapshotBytes + this.#unwrittenBytes;
   }
 
   /** True if a restart would spend more time on the entries after the newest snapshot than a new snapshot takes. */
@@ -179,7 +218,7 @@ export class SnapshotRule {
 
   /** An upper bound of the size of the payloads that are only in memory and in the log. */
   get #unwrittenBytes(): number {
-    return this.#context.replicated.addedPayloadBytes - this.#writtenBytes;
+    return this.#context.replicated.addedPayloadBytes - this.#counted.addedPayloadBytes + this.#counted.unwrittenBytes;
   }
 
   get #payloadStepBytes(): number {
@@ -212,12 +251,18 @@ export class SnapshotRule {
     return Math.max(MIN_COST_MS, encodingMs + storingMs);
   }
 
-  get #freesSpace(): boolean {
-    const { limits, replicated, store } = this.#context;
-    const { payloads } = store;
-    if (payloads.current.files.length === 0) return false;
-    const addedBytes = replicated.addedPayloadBytes - this.#last.addedPayloadBytes;
-    const deletedBytes = Math.min(payloads.bytes, this.#last.payloadBytes + addedBytes - replicated.payloadBytes);
-    return deletedBytes + payloads.reclaimableBytes >= limits.smallPayloadFileBytes;
+  /** A snapshot of a node that is catching up would be outdated at once. */
+  get #isCatchingUp(): boolean {
+    const { raft, replicated, state } = this.#context;
+    return state.service === "replaying" || replicated.appliedIndex < raft.snapshot.index;
+  }
+
+  /** The space that replacing the snapshot's own file frees, minus what it writes. Negative unless the state shrinks. */
+  get #gainOfSnapshotFile(): number {
+    return (this.#context.store.latest?.bytes ?? 0) - 2 * this.snapshotBytes;
+  }
+
+  #withStoredSizes(mark: Mark): Mark & Omit<SnapshotSizes, "liveBytes"> {
+    return { ...mark, snapshotBytes: this.#context.store.latest?.bytes ?? 0, unwrittenBytes: 0 };
   }
 }

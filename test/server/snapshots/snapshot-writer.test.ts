@@ -219,7 +219,7 @@ test("payloads in memory are written even if a fetched snapshot is ahead, becaus
   const one = setUp();
   await one.append(1);
   one.raft.snapshot = { index: logIndex(150), term: term(1), configuration: FOUNDERS };
-  one.rule.handleCounted(one.rule.mark(), 2 * MAX_LOG_BYTES);
+  one.rule.handleCounted(one.rule.mark(), { snapshotBytes: 0, unwrittenBytes: 2 * MAX_LOG_BYTES });
   assert.not(one.rule.canApply);
   one.writer.run();
   await turns();

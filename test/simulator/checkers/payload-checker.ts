@@ -10,7 +10,7 @@ import type { Limits } from "../../../src/platform/limits.ts";
 import type { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { RECORD_HEADER_BYTES } from "../../../src/storage/payload-format.ts";
-import type { Host } from "../cluster/host.ts";
+import { type Host, measureFiles } from "../cluster/host.ts";
 import { CLUSTER } from "../cluster/settings.ts";
 import type { ReportViolation } from "../invariants.ts";
 import { type DurableSnapshot, isSnapshotPath, parseSnapshot } from "./durable-snapshots.ts";
@@ -187,8 +187,9 @@ export class PayloadChecker {
     if (unused !== undefined) return `${id} keeps ${unused}, which no snapshot lists`;
     const bytes = sumOf(paths.map((path) => disk.bytesOf(path).byteLength));
     const liveBytes = sumOf(payloadsOf(machine).map(({ byteLength }) => RECORD_HEADER_BYTES + byteLength));
-    // Files can be half dead, and less than `smallPayloadFileBytes` is not worth a snapshot.
-    const maxBytes = 2 * (liveBytes + this.#limits.smallPayloadFileBytes) + MAX_SESSION_BYTES;
+    // Files can be half dead, and a snapshot has to free `smallPayloadFileBytes` more than it writes.
+    const snapshotBytes = Math.max(0, ...measureFiles(disk).snapshotBytes);
+    const maxBytes = 2 * (liveBytes + this.#limits.smallPayloadFileBytes) + snapshotBytes + MAX_SESSION_BYTES;
     return bytes > maxBytes ? `${id} keeps ${bytes} bytes of payload files for ${liveBytes} bytes of payloads` : null;
   }
 

@@ -19,7 +19,13 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     rule: "The name of a payload file is durable before its snapshot gets its final name.",
     ...BACKLOGS,
     caughtBy: ["payloads-durable"],
-    edits: [{ file: "storage/payload-writer.ts", find: "await disk.syncFolder(folder);", replace: "" }],
+    edits: [
+      {
+        file: "storage/payload-writer.ts",
+        find: "if (this.#moved.size > 0) await disk.syncFolder(folder);",
+        replace: "",
+      },
+    ],
   },
   {
     name: "received-payloads-not-flushed",
@@ -205,7 +211,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     rule: "A node writes a snapshot when that frees disk space, so that space comes back after a drain.",
     ...BACKLOGS,
     caughtBy: ["payloads-bounded"],
-    edits: [{ file: "server/snapshots/snapshot-rule.ts", find: "this.#freesSpace ?", replace: "false ?" }],
+    edits: [{ file: "server/snapshots/snapshot-rule.ts", find: "return gainBytes >=", replace: "return 0 >=" }],
   },
   {
     name: "unwritten-payloads-unbounded",
