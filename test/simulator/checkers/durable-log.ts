@@ -142,6 +142,11 @@ export class DurableLog {
     return this.#log.votedFor;
   }
 
+  /** The oldest entry of the log, even if a snapshot covers it. */
+  get firstIndex(): number {
+    return this.#log.base.index + 1;
+  }
+
   get lastIndex(): number {
     const { index } = this.#snapshot;
     return this.#isContinuous ? Math.max(this.#log.lastIndex, index) : index;

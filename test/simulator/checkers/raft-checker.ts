@@ -206,15 +206,30 @@ export class RaftChecker {
 
   #checkRecovery(id: string, raft: Raft, disk: DurableLog): void {
     const { log, term, votedFor, snapshot, pendingReset } = raft;
-    const length = log.lastIndex - log.base.index;
-    const terms = Array.from({ length }, (_, i) => log.termAt(logIndex(log.base.index + i + 1)) ?? 0);
+    const length = log.lastIndex - snapshot.index;
+    const terms = Array.from({ length }, (_, i) => log.termAt(logIndex(snapshot.index + i + 1)) ?? 0);
     const isLogContinuous = pendingReset === null;
     const state: DurableState = { snapshotIndex: snapshot.index, isLogContinuous, terms, term, votedFor };
     if (snapshot.index === 0) this.#memberships.found(snapshot.configuration, false);
     const founding = snapshot.index === 0 ? null : this.#memberships.getCommittedAt(0);
-    if (disk.recovered(state, founding ?? snapshot.configuration)) return;
+    if (disk.recovered(state, founding ?? snapshot.configuration)) {
+      this.#checkCoveredEntries(id, raft, disk);
+      return;
+    }
     const possible = disk.possibleStates.map((one) => JSON.stringify(one)).join(" or ");
     this.#options.report("recovery-exact", `${id} recovered ${JSON.stringify(state)}, its disk contained ${possible}`);
+  }
+
+  /** Checks the recovered entries up to the snapshot, which the server might send to a member that has missed them. */
+  #checkCoveredEntries(id: string, { log, snapshot, pendingReset }: Raft, disk: DurableLog): void {
+    const { report } = this.#options;
+    if (pendingReset === null && log.base.index > disk.firstIndex) {
+      report("recovery-exact", `${id} recovered the log after entry ${log.base.index}, but has entry ${disk.firstIndex}`);
+    }
+    for (let index = log.base.index + 1; index <= snapshot.index; index++) {
+      if (log.termAt(logIndex(index)) === this.#committedTerms[index - 1]) continue;
+      report("recovery-exact", `${id} recovered another entry ${index} than the committed one`);
+    }
   }
 
   #checkTermAndVote(id: string, { raft, term, votedFor }: Server): void {
