@@ -33,14 +33,15 @@ function remedyOf(error: unknown): string {
 export const diskFull = (what: string, cause: unknown): ConclaveError =>
   new ConclaveError("DISK_FULL", `${what}: ${messageOf(cause)}`, { cause });
 
-/** Returns the error for a snapshot that is not begun, because it would fill the disk. */
-export const noRoomError = (neededBytes: number, freeBytes: number): ConclaveError =>
-  new ConclaveError(
+/** Returns the error for a snapshot that does not fit. @param found the free bytes, or the error of a write */
+export function noRoomError(neededBytes: number, found: number | Error): ConclaveError {
+  const but = typeof found === "number" ? `only ${byteSize(found)} are free` : found.message;
+  return new ConclaveError(
     "DISK_FULL",
-    `The snapshot needs ${Math.ceil(neededBytes / 2 ** 20)} MiB of free disk space, but only ${byteSize(freeBytes)} ` +
-      "are free. Free some space, or enlarge the disk. The node then continues by itself.",
-    { details: { neededBytes } },
+    `The snapshot needs up to ${Math.ceil(neededBytes / 2 ** 20)} MiB of free disk space, but ${but}. ` +
+      "Free some space, or enlarge the disk. The node then continues by itself.",
   );
+}
 
 /** Returns a ConclaveError as it is, and any other error as `DISK_FULL` or `DISK_FAILED`. */
 export function toDiskError(error: unknown, what: string): ConclaveError {

@@ -58,6 +58,9 @@ const NAME = /^payloads-(\d{16})-([0-9a-f]{8})$/;
 export const payloadFileName = (index: number, tag: number): string =>
   `payloads-${String(index).padStart(16, "0")}-${tag.toString(16).padStart(8, "0")}`;
 
+/** Returns the name of a file with the same index, but other records. */
+export const withTag = (name: string, tag: number): string => payloadFileName(Number(NAME.exec(name)?.[1]), tag);
+
 export const isPayloadFile = (name: string): boolean => NAME.test(name);
 
 export const encodeRecordHeader = (payload: PayloadHandle): Uint8Array =>

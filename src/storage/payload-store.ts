@@ -75,6 +75,11 @@ export class PayloadStore {
     }
   }
 
+  /** Returns true if the folder has a file, and no damage was found in it. */
+  hasIntact(name: string): boolean {
+    return this.#names.has(name) && !this.#damagedFiles.has(name);
+  }
+
   has(name: string): boolean {
     return this.#names.has(name);
   }
@@ -228,7 +233,7 @@ export class PayloadStore {
   /** Starts or resumes receiving a file. Returns null if this node already has it. @throws what the disk throws */
   async receive(info: PayloadFileInfo): Promise<PayloadReceiver | null> {
     await this.#removing;
-    if (this.#names.has(info.name) && !this.#damagedFiles.has(info.name)) return null;
+    if (this.hasIntact(info.name)) return null;
     this.#names.add(`${info.name}.part`);
     return PayloadReceiver.open(this.#disk, this.#folder, info);
   }

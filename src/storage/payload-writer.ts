@@ -25,7 +25,7 @@ import type { PayloadContent } from "./payload-reader.ts";
 export const PAYLOAD_DRAFT = "payloads.new";
 
 /** The parts that a writer gets from its `PayloadStore`. */
-export interface PayloadWriterParts extends PayloadPlan {
+export interface PayloadWriterParts extends Pick<PayloadPlan, "kept" | "maxFileBytes"> {
   readonly disk: Disk;
   readonly folder: string;
   /** The index of the snapshot. */
@@ -43,6 +43,21 @@ interface ListedFile {
   name: string;
   bytes: number;
   liveBytes: number;
+}
+
+/** Returns a writer for payloads that are all in these files or missing. It only lists their places. */
+export function createLister(disk: Disk, folder: string, files: readonly PayloadFileInfo[]): PayloadWriter {
+  const kept = new Set(files.map(({ name }) => name));
+  return new PayloadWriter({
+    disk,
+    folder,
+    index: 0,
+    files,
+    kept,
+    maxFileBytes: 0,
+    read: async () => [],
+    onNamed() {},
+  });
 }
 
 export class PayloadWriter {

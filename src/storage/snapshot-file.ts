@@ -185,7 +185,7 @@ export async function* readSnapshot(
       if (chunk.kind === ChunkKind.places) yield decodePlaces(chunk.content, files);
       if (chunk.kind === ChunkKind.part) parts.push(chunk.content);
       if (chunk.kind !== ChunkKind.piece) continue;
-      yield parts.length === 0 ? chunk.content : concat([...parts, chunk.content]);
+      yield concat([...parts, chunk.content]);
       parts = [];
     }
   } catch (error) {
@@ -270,7 +270,8 @@ function addChecked(path: string, offset: number, progress: SnapshotProgress, ch
   }
 }
 
-function concat(parts: readonly Uint8Array[]): Uint8Array {
+export function concat(parts: readonly Uint8Array[]): Uint8Array {
+  if (parts.length === 1 && parts[0] !== undefined) return parts[0];
   const whole = new ByteWriter(parts.reduce((sum, { byteLength }) => sum + byteLength, 0));
   for (const part of parts) whole.raw(part);
   return whole.finish();

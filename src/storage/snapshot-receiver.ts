@@ -1,5 +1,5 @@
 /**
- * Receives a snapshot from another node, and then those of its payload files that this node lacks. Every chunk is
+ * Receives a snapshot from another node, and then those of its payloads that this node lacks. Every chunk is
  * written to the disk as it arrives, so that an interrupted transfer is resumed after the last complete chunk, even
  * after a restart.
  */
@@ -7,16 +7,19 @@
 import { crc32 } from "node:zlib";
 import { ConclaveError, hasCode } from "../platform/errors.ts";
 import type { Disk, DiskFile } from "../platform/runtime/environment.ts";
-import { dataError, toDiskError } from "./files.ts";
+import { dataError, removeIfExists, toDiskError } from "./files.ts";
 import { bytesOfFiles } from "./payload-format.ts";
 import type { PayloadReceiver } from "./payload-receiver.ts";
 import type { PayloadStore } from "./payload-store.ts";
-import { scanChunks } from "./snapshot-file.ts";
+import { type ReadableSnapshot, relocated, selectRecords, type Transfer, toSourceOffset } from "./payload-transfer.ts";
+import { createLister } from "./payload-writer.ts";
+import { concat, readSnapshot, scanChunks, writeSnapshot } from "./snapshot-file.ts";
 import {
   addChunk,
   INITIAL_PROGRESS,
   isConsistent,
   readChunk,
+  type SnapshotHeader,
   type SnapshotInfo,
   type SnapshotProgress,
 } from "./snapshot-format.ts";
@@ -37,6 +40,8 @@ interface ReceiverPaths {
   readonly folder: string;
   /** The name while the snapshot is being received. */
   readonly partial: string;
+  /** The copy of `partial` that replaces it if payloads have other places on this node. */
+  readonly relocated: string;
   /**
    * The name during the flush. The next start of the node deletes a file with this name, because its content is
    * uncertain after a failed flush.
@@ -56,9 +61,10 @@ interface Parts {
   readonly salt: number;
   readonly expected: IncomingSnapshot;
   readonly paths: ReceiverPaths;
-  readonly payloads: Pick<PayloadStore, "receive" | "addReceived">;
-  /** Called with the names of the snapshot's payload files, before any of them is received. */
-  readonly onListed: (files: readonly string[]) => Promise<void>;
+  readonly maxChunkBytes: number | undefined;
+  readonly payloads: Pick<PayloadStore, "hasIntact" | "receive" | "addReceived">;
+  /** Called when the snapshot's own file is complete, before any payload is received. */
+  readonly plan: (incoming: ReadableSnapshot) => Promise<Transfer>;
   /** Called when the snapshot has its final name, and when that name is durable. */
   readonly onRenamed: (info: SnapshotInfo) => void;
   readonly onFinished: (info: SnapshotInfo) => void;
@@ -66,11 +72,13 @@ interface Parts {
 
 export class SnapshotReceiver {
   readonly #parts: Parts;
-  readonly #file: DiskFile;
+  #file: DiskFile;
   #progress: SnapshotProgress;
   /** The size of the snapshot's own file so far. */
   #offset: number;
-  /** The number of the snapshot's payload files that this node has, counted from the start of the list. */
+  /** Null until the snapshot's own file is complete. */
+  #transfer: Transfer | null = null;
+  /** The number of the transfer's copies that this node has, counted from the start of the list. */
   #completeFiles = 0;
   #payloadFile: PayloadReceiver | null = null;
   #isClosed = false;
@@ -102,8 +110,18 @@ export class SnapshotReceiver {
 
   /** The offset of the next chunk to request. */
   get offset(): number {
-    const complete = this.#progress.payloads.files.slice(0, this.#completeFiles);
-    return this.#offset + bytesOfFiles(complete) + (this.#payloadFile?.offset ?? 0);
+    if (this.#transfer === null) return this.#offset;
+    const copy = this.#transfer.copies[this.#completeFiles];
+    return copy === undefined ? this.#parts.expected.bytes : toSourceOffset(copy, this.#payloadFile?.offset ?? 0);
+  }
+
+  /** The disk space that the rest of the transfer takes; null until the snapshot's own file is complete. */
+  get neededBytes(): number | null {
+    if (this.#transfer === null) return null;
+    const { copies, relocate } = this.#transfer;
+    const lacking = copies.map(({ info }) => info).filter(({ name }) => !this.#parts.payloads.hasIntact(name));
+    const partialBytes = this.#isClosed ? 0 : (this.#payloadFile?.offset ?? 0);
+    return bytesOfFiles(lacking) - partialBytes + (relocate === null ? 0 : this.#offset);
   }
 
   get isOpen(): boolean {
@@ -119,8 +137,9 @@ export class SnapshotReceiver {
    */
   write(bytes: Uint8Array): Promise<void> {
     return this.#run(async () => {
-      if (this.#payloadFile !== null) {
-        await this.#payloadFile.write(bytes);
+      const copy = this.#transfer?.copies[this.#completeFiles];
+      if (copy !== undefined && this.#payloadFile !== null) {
+        await this.#payloadFile.write(concat(selectRecords(copy, this.offset, bytes)));
         return this.#skipCompleteFiles();
       }
       const progress = this.#check(bytes);
@@ -142,23 +161,20 @@ export class SnapshotReceiver {
    */
   finish(): Promise<SnapshotInfo> {
     return this.#run(async () => {
-      const { disk, paths, expected, onRenamed, onFinished } = this.#parts;
-      const { header, payloads, end, checksum } = this.#progress;
-      if (
-        header === null ||
-        end === null ||
-        this.#completeFiles < payloads.files.length ||
-        this.offset !== expected.bytes
-      ) {
+      const { disk, paths, onRenamed, onFinished } = this.#parts;
+      const { header, payloads, checksum } = this.#progress;
+      const transfer = this.#transfer;
+      if (header === null || transfer === null || this.#completeFiles < transfer.copies.length) {
         throw this.#invalid(this.offset, "the snapshot is incomplete");
       }
-      const info = { ...header, ...payloads, bytes: this.#offset, checksum };
+      const rewritten = await this.#relocate(header, transfer);
+      const info = rewritten ?? { ...header, ...payloads, bytes: this.#offset, checksum };
       this.#isClosed = true;
-      let path = paths.partial;
+      let path = rewritten === null ? paths.partial : paths.relocated;
       try {
         // A crash must not leave the snapshot without the names of its payload files.
         if (payloads.files.length > 0) await disk.syncFolder(paths.folder);
-        await disk.rename(paths.partial, paths.draft);
+        await disk.rename(path, paths.draft);
         path = paths.draft;
         await this.#file.sync();
         await this.#file.close();
@@ -198,15 +214,41 @@ export class SnapshotReceiver {
     });
   }
 
+  /** The snapshot as the other node has written it. */
+  get #incoming(): ReadableSnapshot {
+    const { disk, paths, salt } = this.#parts;
+    const { files } = this.#progress.payloads;
+    return { bytes: this.#offset, files, read: () => readSnapshot(disk, paths.partial, salt, files) };
+  }
+
+  /** Replaces the received file by one with this node's places of the payloads. Returns null if they are the same. */
+  async #relocate(header: SnapshotHeader, { copies, ownFiles, relocate }: Transfer): Promise<SnapshotInfo | null> {
+    if (relocate === null) return null;
+    const { disk, paths, salt, maxChunkBytes } = this.#parts;
+    const lister = createLister(disk, paths.folder, [...ownFiles, ...copies.map(({ info }) => info)]);
+    const received = this.#file;
+    this.#file = await disk.open(paths.relocated, "create");
+    try {
+      await received.close();
+      const pieces = relocated(this.#incoming.read(), relocate);
+      const info = await writeSnapshot(this.#file, salt, header, pieces, maxChunkBytes, lister);
+      await disk.remove(paths.partial);
+      return info;
+    } catch (error) {
+      await removeIfExists(disk, paths.relocated).catch(() => {});
+      throw error;
+    }
+  }
+
   async #beginPayloads(): Promise<void> {
-    await this.#parts.onListed(this.#progress.payloads.files.map(({ name }) => name));
+    this.#transfer = await this.#parts.plan(this.#incoming);
     await this.#skipCompleteFiles();
   }
 
   /** Stores the payload file that is being received if it is complete, and opens the next one that this node lacks. */
   async #skipCompleteFiles(): Promise<void> {
     const { payloads } = this.#parts;
-    for (const info of this.#progress.payloads.files.slice(this.#completeFiles)) {
+    for (const { info } of this.#transfer?.copies.slice(this.#completeFiles) ?? []) {
       this.#payloadFile ??= await payloads.receive(info);
       if (this.#payloadFile?.isComplete === false) return;
       if (this.#payloadFile !== null) await payloads.addReceived(this.#payloadFile);

@@ -25,7 +25,7 @@ function serveSnapshot(node: FakeNode, source = "s", requests: string[] = [], ma
       const bytes = STATE.slice(message.offset, message.offset + maxBytes);
       const end = message.offset + bytes.byteLength;
       const next = end === STATE.byteLength ? null : end;
-      answer.ok({ type: "chunks", bytes, next, total: STATE.byteLength, source });
+      answer.ok({ type: "chunks", bytes, next, total: STATE.byteLength, fileBytes: 0, source });
     } else return false;
     return true;
   };
@@ -176,7 +176,14 @@ test("a backup starts again if a part is empty, too long or of another snapshot"
   withFakes(async ({ client, n1 }) => {
     const reader = await client({ nodes: [n1.url] });
     await reader.put("a", "1");
-    const chunks = { type: "chunks", bytes: STATE.slice(4), next: null, total: STATE.byteLength, source: "s" } as const;
+    const chunks = {
+      type: "chunks",
+      bytes: STATE.slice(4),
+      next: null,
+      total: STATE.byteLength,
+      fileBytes: 0,
+      source: "s",
+    } as const;
     for (const wrong of [
       { ...chunks, source: "another" },
       { ...chunks, bytes: new Uint8Array(7), total: 11 },

@@ -1,7 +1,9 @@
 /** Nodes copy and write no more than they have to, and no more than fits on their disks. */
 
+// @full-tier
+
 import * as assert from "uvu/assert";
-import type { Queue } from "../../src/index.ts";
+import { type Queue, saveBackup } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import { eventually } from "../support/network.ts";
@@ -53,7 +55,7 @@ async function fill(queue: Queue<unknown>, count: number): Promise<void> {
   for (let left = count; left > 0; left -= 10) await queue.pushBulk(Array(Math.min(left, 10)).fill({ data: DATA }));
 }
 
-test.virtual.slow(
+test.virtual(
   "a former leader catches up from the log, although the others have written snapshots and restarted",
   withHosts(async (hosts) => {
     const { client, takeEvents, writeSnapshots, untilCurrent } = await start(hosts, THREE);
@@ -96,12 +98,13 @@ test.virtual.slow(
     await sleep(100);
     assert.ok(bytesOf("n1", "wal-") < MAX_LOG_BYTES / 4);
     diskOf("n1").freeBytes = 400_000;
-    for (let i = 0; i < 50; i++) await fill(client.queue("mails"), 2).then(() => client.queue("mails").drain());
+    // Even a job that is not added takes space in the log.
+    for (let i = 0; i < 50; i++) await Promise.allSettled([client.queue("mails").push(DATA + DATA, { id: "same" })]);
     assert.equal(takeEvents("disk-full"), []);
   }),
 );
 
-test.virtual.slow(
+test.virtual(
   "jobs that never reach a file, or free less than the state takes, cause no snapshot",
   withHosts(async (hosts) => {
     const { client, takeEvents, writeSnapshots } = await start(hosts, ["n1"]);
@@ -145,15 +148,69 @@ for (const isMeasured of [true, false]) {
   );
 }
 
-test.virtual.slow(
+test.virtual(
   "a node without room for any snapshot says so once, and frees the space of drained jobs once it has room",
   withHosts(async (hosts) => {
     const { diskOf, bytesOf, takeEvents } = await drainMost(hosts, 1_000);
     await sleep(10_000);
-    assert.match(JSON.stringify(takeEvents("snapshot-failed")), /^[^}]*needs 1 MiB of free disk space[^}]*}]$/);
+    assert.match(JSON.stringify(takeEvents("snapshot-failed")), /^[^}]*needs up to 1 MiB of free disk space[^}]*}]$/);
     diskOf("n1").freeBytes = 30_000;
     await eventually("the space", () => bytesOf("n1", "payloads") < 300_000);
   }),
 );
+
+/** Lets a follower with 600 kB of jobs miss so much that it needs a snapshot, which has `newJobs` more. */
+async function returnLate(hosts: Hosts, newJobs: number) {
+  const cluster = await start(hosts, THREE);
+  const { client, diskOf, writeSnapshots } = cluster;
+  const [leader, follower] = await hosts.byRole();
+  await fill(client.queue("backlog"), 1);
+  await writeSnapshots([follower]); // From here on, the files of the nodes differ.
+  await fill(client.queue("backlog"), 59);
+  await cluster.untilCurrent(follower);
+  await writeSnapshots([follower]);
+  await hosts.stop(follower);
+  await fill(client.queue("new"), newJobs);
+  for (let i = 0; i < 10; i++) await fill(client.queue("scans"), 10).then(() => client.queue("scans").drain());
+  await writeSnapshots([leader]);
+  await sleep(2_000);
+  diskOf(follower).freeBytes = 20_000; // Deleting the log that it has kept adds about 400 kB.
+  await hosts.start(follower);
+  return { ...cluster, follower };
+}
+
+test.virtual.slow(
+  "a node that needs a snapshot needs room only for the payloads that it lacks",
+  withHosts(async (hosts) => {
+    const { client, follower, takeEvents, untilCurrent } = await returnLate(hosts, 20);
+    await untilCurrent(follower);
+    assert.is(takeEvents("snapshot-installed").length, 1);
+    const saved = await saveBackup(client, "/backups/one", { node: follower, disk: new MemoryDisk(["/backups"]) });
+    assert.is(saved.missingPayloads, 0);
+  }),
+);
+
+for (const remedy of ["its disk has room", "the jobs are drained"]) {
+  test.virtual.slow(
+    `a node without room for a snapshot says so once, does not fill its disk, and catches up when ${remedy}`,
+    withHosts(async (hosts) => {
+      const { client, diskOf, follower, takeEvents, untilCurrent } = await returnLate(hosts, 110);
+      let writes = 0;
+      diskOf(follower).onOperation = (operation, path) => {
+        if (operation === "write" && path.includes("payloads")) writes++;
+      };
+      await sleep(5_000);
+      assert.match(JSON.stringify(takeEvents("snapshot-interrupted")), /^[^}]*needs up to 2 MiB[^}]*}]$/);
+      assert.is(writes, 0);
+      if (remedy === "its disk has room") diskOf(follower).freeBytes = 1_200_000;
+      else
+        await client
+          .queue("new")
+          .drain()
+          .then(() => sleep(15_000));
+      await untilCurrent(follower);
+    }),
+  );
+}
 
 test.run();

@@ -273,6 +273,41 @@ test("a transfer resumes after a restart, and a newer snapshot needs only the fi
   assert.is((await intactOn(disk.crash())).length, 11);
 });
 
+/** Returns a sender with the payloads 1 to 20, and a node that has the even ones up to 12, and one that is deleted. */
+async function setUpOverlap() {
+  const [sender, own] = [await setUp(), await setUp()];
+  const info = await sender.save(9, payloadsOf(1, 20));
+  await own.save(1, [...payloadsOf(1, 12).filter(({ id }) => id % 2 === 0), ...payloadsOf(99, 1)]);
+  return { sender: sender.store, own, info };
+}
+
+test("a node copies only the payloads that it lacks, although the sender has them in other files", async () => {
+  for (const partBytes of [1, 3 * RECORD_BYTES, 1e6]) {
+    const { sender, own, info } = await setUpOverlap();
+    own.disk.freeBytes = 14 * RECORD_BYTES + 2 * info.bytes + 20;
+    const receiver = await receive(own.store, sender);
+    while (receiver.offset < totalBytesOf(info)) {
+      await receiver.write((await sender.readChunks(9, receiver.offset, partBytes)).bytes);
+    }
+    await own.save(2, []); // The files that the transfer relies on have to stay.
+    await receiver.finish();
+    await own.store.keepOnly(new Set([9]));
+    assert.is((await intactOn(own.disk.crash())).length, 20);
+  }
+});
+
+test("a node copies the payloads of an own file that is damaged, and all if its own snapshot is damaged", async () => {
+  for (const part of ["payloads", "snapshot"]) {
+    const { sender, own } = await setUpOverlap();
+    own.disk.flipBit(own.disk.paths().find((path) => path.includes(part)) ?? "", 8 * 100);
+    await own.store.readChunks(1, own.store.latest?.bytes ?? 0, 1e6).catch(() => {}); // Finds a damaged payload.
+    const receiver = await receive(own.store, sender);
+    await send(sender, receiver);
+    await receiver.finish();
+    assert.is((await intactOn(own.disk.crash())).length, 20);
+  }
+});
+
 test("a receiver rejects a damaged record, and does not finish without all files", async () => {
   const [sender, own] = [await setUp(), await setUp()];
   const info = await sender.save(1, payloadsOf(1, 2));

@@ -8,7 +8,7 @@
  */
 
 import { type SnapshotSizes, totalBytesOf } from "../../storage/index.ts";
-import { isAlone, type NodeContext } from "../context.ts";
+import { getFreeBytes, isAlone, type NodeContext } from "../context.ts";
 
 /** A snapshot is due when the applied log after the newest snapshot has reached this share of `logRoomBytes`. */
 const LOG_SHARE = 0.75;
@@ -77,10 +77,10 @@ export class SnapshotRule {
     this.#logRoomBytes = context.limits.maxLogBytes;
   }
 
-  /** Returns the free space of the disk, which is infinite if the disk does not report it. Updates `logRoomBytes`. */
+  /** Like `getFreeBytes`, but also updates `logRoomBytes`. */
   async measureFreeBytes(): Promise<number> {
-    const { getDiskSpace, limits, wal } = this.#context;
-    const freeBytes = (await getDiskSpace())?.freeBytes ?? Number.POSITIVE_INFINITY;
+    const { limits, wal } = this.#context;
+    const freeBytes = await getFreeBytes(this.#context);
     this.#logRoomBytes = Math.min(limits.maxLogBytes, (freeBytes + wal.bytes) / 2);
     return freeBytes;
   }

@@ -75,7 +75,7 @@ function setUp() {
       state.got.push(`${name}: ${error.code}`);
     }
   };
-  const chunks = { type: "chunks", bytes: new Uint8Array(1), next: null, total: 1, source: "" } as const;
+  const chunks = { type: "chunks", bytes: new Uint8Array(1), next: null, total: 1, fileBytes: 1, source: "" } as const;
   return Object.assign(state, { clock, served, answerTo, read, chunks });
 }
 

@@ -37,12 +37,12 @@ async function createFetcher(onRequest: (offset: number) => void = () => {}) {
       requests.push(message.offset);
       onRequest(message.offset);
       const { bytes, next, done } = await remote.readChunks(5, message.offset, PART_BYTES);
-      return { type: "chunks", bytes, next: done ? null : next, total, source: "n2/1" };
+      return { type: "chunks", bytes, next: done ? null : next, total, fileBytes: total, source: "n2/1" };
     },
   });
   context.peers.add(peer);
   context.peers.update();
-  const fetcher = new SnapshotFetcher(context);
+  const fetcher = new SnapshotFetcher(context, { requestCompaction() {}, whenIdle: async () => {} });
   /** Returns whether the snapshot is complete. The disk and n2 answer without timers, so one turn is enough. */
   const fetch = async (): Promise<boolean> => {
     fetcher.fetch(source);

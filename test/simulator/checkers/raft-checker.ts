@@ -224,7 +224,10 @@ export class RaftChecker {
   #checkCoveredEntries(id: string, { log, snapshot, pendingReset }: Raft, disk: DurableLog): void {
     const { report } = this.#options;
     if (pendingReset === null && log.base.index > disk.firstIndex) {
-      report("recovery-exact", `${id} recovered the log after entry ${log.base.index}, but has entry ${disk.firstIndex}`);
+      report(
+        "recovery-exact",
+        `${id} recovered the log after entry ${log.base.index}, but has entry ${disk.firstIndex}`,
+      );
     }
     for (let index = log.base.index + 1; index <= snapshot.index; index++) {
       if (log.termAt(logIndex(index)) === this.#committedTerms[index - 1]) continue;

@@ -161,6 +161,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     next: fc.option(count, { nil: null }),
     total: count,
     source: name,
+    fileBytes: count,
   }),
   status: fc.record({
     type: literal("status"),
