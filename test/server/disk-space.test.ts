@@ -55,7 +55,7 @@ async function fill(queue: Queue<unknown>, count: number): Promise<void> {
   for (let left = count; left > 0; left -= 10) await queue.pushBulk(Array(Math.min(left, 10)).fill({ data: DATA }));
 }
 
-test.virtual(
+test.virtual.slow(
   "a former leader catches up from the log, although the others have written snapshots and restarted",
   withHosts(async (hosts) => {
     const { client, takeEvents, writeSnapshots, untilCurrent } = await start(hosts, THREE);

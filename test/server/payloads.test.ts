@@ -79,7 +79,8 @@ test.virtual(
       range(300).map((i) => dataOf(i)),
     );
     await drain(queue, range(300));
-    await eventually("the space", () => bytesOf(diskOf(hosts, "n1")) < 10_000);
+    // The rest is not worth a snapshot, which has 90 kB.
+    await eventually("the space", () => bytesOf(diskOf(hosts, "n1")) < 100_000);
   }),
 );
 
