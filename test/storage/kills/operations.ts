@@ -163,6 +163,23 @@ export const OPERATIONS = {
     },
     run: (trial) => catchUp(trial).then(() => trial.addJobs(2)),
   },
+  "receiving only the payloads that the node lacks": {
+    needsDisk: true,
+    steps: [...RECEIVING, /rename .*relocated\.part/, /remove .*\.snap$/m],
+    async prepare(trial) {
+      await startCluster(trial);
+      await trial.addJobs(1);
+      await trial.snapshot(); // From here on, the files of the nodes differ.
+      await trial.addJobs(10);
+      await trial.snapshot();
+      await trial.node().close();
+      await trial.addJobs(2, trial.node("n2"));
+      const { client } = trial.node("n2");
+      for (let i = 0; i < 4; i++) await client.queue("other").push("x".repeat(12_000), { id: "same" });
+      await client.queue("other").drain();
+    },
+    run: (trial) => catchUp(trial).then(() => trial.addJobs(1)),
+  },
   "replacing entries that were not committed": {
     needsDisk: true,
     steps: [/write .*wal-/],
