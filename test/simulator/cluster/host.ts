@@ -173,6 +173,17 @@ export function flipRandomBit(disk: MemoryDisk, files: readonly string[], prng: 
   return { path, offset, value: disk.bytesOf(path)[offset] };
 }
 
+/** A larger segment has a frame after its header. */
+const MAX_SEGMENT_HEADER_BYTES = 128;
+
+/** Returns null, and deletes nothing, unless the newest segment has a frame. */
+export function deleteNewestSegment(disk: MemoryDisk): CorruptByte | null {
+  const path = disk.paths().findLast((one) => /\/wal-\d+\.log$/.test(one));
+  if (path === undefined || disk.bytesOf(path).byteLength <= MAX_SEGMENT_HEADER_BYTES) return null;
+  disk.deleteFile(path);
+  return { path, offset: 0, value: undefined };
+}
+
 /** Marks the data as corrupt if a bit flipped in a snapshot during its transfer, and the transfer is now complete. */
 export function checkReceivedSnapshot(host: Host): void {
   const { corruptPartByte, disk } = host;

@@ -3,10 +3,18 @@
 import type { CrashOptions, DiskOperation } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { ReadFault } from "../../support/read-errors.ts";
 import type { PayloadChecker } from "../checkers/payload-checker.ts";
-import { flipRandomBit, getClosedSegments, getNewestSnapshot, getPayloadFiles, type Host } from "../cluster/host.ts";
+import {
+  deleteNewestSegment,
+  flipRandomBit,
+  getClosedSegments,
+  getNewestSnapshot,
+  getPayloadFiles,
+  type Host,
+} from "../cluster/host.ts";
 import type { Undo } from "../engine/network.ts";
 import type { Prng } from "../engine/prng.ts";
 
+const LOST_SEGMENT_CHANCE = 0.25;
 const TRUNCATION_CHANCE = 0.2;
 /** The number of bytes that identify a payload in the files of other nodes. */
 const SAMPLE_BYTES = 24;
@@ -94,7 +102,8 @@ export class DiskFaults {
   }
 
   /**
-   * Flips a bit on the disk of a host that is down. Returns false if there is no file in which the node must notice it.
+   * Flips a bit on the disk of a host that is down, or deletes its newest segment. Returns false if there is no file in
+   * which the node must notice that.
    */
   corrupt(id: string, prng: Prng): boolean {
     const host = this.#getHost(id);
@@ -102,7 +111,7 @@ export class DiskFaults {
     const identity = disk.paths().filter((path) => path.endsWith("/identity.json"));
     const snapshots = prng.chance(0.5) ? getNewestSnapshot(disk) : [];
     const files = snapshots.length > 0 ? snapshots : [...getClosedSegments(disk), ...identity];
-    host.corruptByte = flipRandomBit(disk, files, prng);
+    host.corruptByte = prng.chance(LOST_SEGMENT_CHANCE) ? deleteNewestSegment(disk) : flipRandomBit(disk, files, prng);
     if (host.corruptByte !== null) host.dataState = "corrupt";
     return host.corruptByte !== null;
   }

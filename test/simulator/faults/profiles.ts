@@ -36,7 +36,7 @@ export const FAULTS = {
   "snapshot-crash": "A host crashes while a snapshot is written or received, or while old log segments are removed.",
   shutdown: "A node shuts down in an orderly way.",
   "disk-loss": "A host crashes and loses its disk. The node restarts with an empty one.",
-  "disk-corruption": "A host crashes, and a bit of its log or of its snapshot flips while it is down.",
+  "disk-corruption": "A host crashes, and a bit of its log or snapshot flips, or its newest segment is lost.",
   "bit-rot": "A bit flips on the disk of a running node.",
   "payload-damage":
     "A payload file is cut off, or a bit of a payload flips on one node, on several or on all. Only `queue-backlogs` expects this.",

@@ -49,13 +49,25 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     name: "segment-folder-not-flushed",
     rule: "A new segment is used only after its folder was flushed.",
     profile: "adversarial",
+    faultKinds: ["crash", "power-loss"],
     edits: [
       {
         file: "storage/wal.ts",
         find: "await disk.syncFolder(folder);\n    const previous = this.#file;",
         replace: "const previous = this.#file;",
       },
+      // Storing the number of a segment flushes the folder too.
+      { file: "storage/wal.ts", find: "< index.newestSegment) await", replace: "=== 0) await" },
     ],
+  },
+  {
+    name: "lost-segment-ignored",
+    rule: "A node that lacks its newest segment does not start.",
+    caughtBy: ["corruption-detected"],
+    profile: "adversarial",
+    features: ["key-value"],
+    faultKinds: ["disk-corruption"],
+    edits: [{ file: "storage/wal-recovery.ts", find: "(numbers.at(-1) ?? 0) < recorded", replace: "false" }],
   },
   {
     name: "small-file-folder-not-flushed",

@@ -275,6 +275,12 @@ export class MemoryDisk implements Disk {
     this.#durableNames.set(path, inode);
   }
 
+  /** Deletes a file durably. */
+  deleteFile(path: string): void {
+    this.#names.delete(path);
+    this.#durableNames.delete(path);
+  }
+
   /** Returns the content of a file after `crash()`; null if the file would be lost. */
   durableBytesOf(path: string): Uint8Array | null {
     const durable = this.#durableNames.get(path)?.durable;
