@@ -8,6 +8,8 @@ import { Epoch } from "../../../src/backends/postgres/epoch.ts";
 import { MAX_READ_BYTES, MAX_READ_RANGES } from "../../../src/backends/postgres/reader.ts";
 import { Tables } from "../../../src/backends/postgres/tables.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { testFiles } from "../../platform/runtime/disk-contract.ts";
+import { inMemoryTables, inPostgres } from "../../storage/kills/storages.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
@@ -64,6 +66,11 @@ async function openDisk(schema = `s${++schemas}`) {
     [Symbol.asyncDispose]: () => epoch.release().then(() => tables.connection.close()),
   };
 }
+
+testFiles((name, body) => {
+  test.virtual(`in simulated tables, ${name}`, () => inMemoryTables().withFiles(body));
+  test.full(name, async () => inPostgres(await getServer()).withFiles(body));
+});
 
 test.slow("concurrent small reads of many files share statements, and fetch only their own bytes", async () => {
   await using store = await openDisk();
