@@ -25,6 +25,8 @@ export interface KillPlan {
   createStorage(): TestStorage;
   /** Also kills the first restart after one step, the second after two steps, and so on, until one is complete. */
   readonly killsRestarts?: boolean;
+  /** Kills only before the steps that match. */
+  readonly only?: RegExp;
   /** The number of attempts that run at a time. */
   readonly concurrency?: number;
 }
@@ -32,18 +34,19 @@ export interface KillPlan {
 /** The files that may remain. The next change of the identity replaces its draft. */
 const FINAL_FILE = /^(identity\.json|observed-|lock|wal-\d+\.log$|snapshot-\d+\.snap$|payloads-\d(?!.*\.part$))/;
 
-/** Returns the number of steps. */
+/** Returns the number of steps before which the node was killed. */
 export async function killAtEveryStep(operation: KillableOperation, plan: KillPlan): Promise<number> {
-  const stepCount = await attempt(operation, plan, Number.POSITIVE_INFINITY);
-  let next = 0;
+  const steps = await attempt(operation, plan, Number.POSITIVE_INFINITY);
+  const chosen = steps.flatMap((step, i) => (plan.only?.test(step) === false ? [] : [i]));
+  const remaining = chosen.values();
   const work = async (): Promise<void> => {
-    while (next < stepCount) await attempt(operation, plan, next++);
+    for (const maxSteps of remaining) await attempt(operation, plan, maxSteps);
   };
   await Promise.all(Array.from({ length: plan.concurrency ?? 1 }, work));
-  return stepCount;
+  return chosen.length;
 }
 
-async function attempt(operation: KillableOperation, plan: KillPlan, maxSteps: number): Promise<number> {
+async function attempt(operation: KillableOperation, plan: KillPlan, maxSteps: number): Promise<string[]> {
   await using trial = new Trial(plan.createStorage());
   const { prepare, run, restart = () => trial.start(), check } = operation;
   await prepare?.(trial);
@@ -62,7 +65,7 @@ async function attempt(operation: KillableOperation, plan: KillPlan, maxSteps: n
   } catch (cause) {
     throw new Error(`After a kill before step ${maxSteps}, ${steps[maxSteps]}: ${messageOf(cause)}`, { cause });
   }
-  return steps.length;
+  return steps;
 }
 
 /** Kills n1 after `maxSteps` steps, or at the end. Returns its steps, including the step that the kill has prevented. */
