@@ -64,6 +64,8 @@ export interface Host {
   hasDiskError: boolean;
   /** True if a snapshot has failed since the process has started. */
   hasFailedSnapshot: boolean;
+  /** The space that the operator has added to a small disk, because its node has asked for that. */
+  addedBytes: number;
   /** The longest time that the state machine needs for a command. */
   maxApplyMs: number;
   /** The indexes of the snapshots that the node has reported as received, and has not restored yet. */
@@ -101,6 +103,7 @@ export const createHost = (id: string, port: number, durableLog: DurableLog, isF
   readFaults: new Set(),
   hasDiskError: false,
   hasFailedSnapshot: false,
+  addedBytes: 0,
   maxApplyMs: 0,
   pendingRestores: [],
   initialStates: [],
@@ -209,9 +212,9 @@ export const getPayloadFiles = (disk: MemoryDisk): string[] =>
   disk.paths().filter((path) => /\/payloads-\d/.test(path));
 
 /** Returns the space of a disk of this size. A fault that fills the disk leaves less. */
-export function measureSpace(disk: MemoryDisk, totalBytes: number): DiskSpace {
+export function measureSpace({ disk, addedBytes }: Host, totalBytes: number): DiskSpace {
   const usedBytes = disk.paths().reduce((sum, path) => sum + disk.bytesOf(path).byteLength, 0);
-  return { totalBytes, freeBytes: Math.max(0, Math.min(totalBytes - usedBytes, disk.freeBytes)) };
+  return { totalBytes, freeBytes: Math.max(0, Math.min(totalBytes + addedBytes - usedBytes, disk.freeBytes)) };
 }
 
 export function measureFiles(disk: MemoryDisk): { readonly logBytes: number; readonly snapshotBytes: number[] } {

@@ -111,7 +111,7 @@ export class NodeStarter {
     };
     const observed = durableLog.observe(disk);
     observed.open = openWithFaults(observed, host.readFaults);
-    const space = async () => measureSpace(disk, getDiskBytes(id) ?? 0);
+    const space = async () => measureSpace(host, getDiskBytes(id) ?? 0);
     return getDiskBytes(id) === undefined ? observed : { ...observed, space };
   }
 
@@ -240,6 +240,9 @@ export class NodeStarter {
     onEvent(id, event);
     if (event.type === "snapshot-installed") host.pendingRestores.push(event.index);
     if (event.type === "snapshot-failed") this.#options.payloadChecker.handleFailedSnapshot(host);
+    if (event.type === "snapshot-failed" || event.type === "snapshot-interrupted") {
+      host.addedBytes += 2 ** 20 * Number(/needs up to (\d+) MiB/.exec(event.reason)?.[1] ?? 0);
+    }
     this.#options.eventChecker.check(id, event);
     if (event.type === "diverged") host.dataState = "diverged";
     if (event.type === "leader-elected") {

@@ -85,6 +85,14 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     edits: [{ file: "storage/payload-transfer.ts", find: "usedFiles.add(found.home);", replace: "" }],
   },
   {
+    name: "lack-of-space-not-reported",
+    rule: "A node that has no room for the leader's snapshot says how much space it needs.",
+    ...BACKLOGS,
+    faultKinds: ["full-disk", "long-outage", "isolation", "crash", "payload-damage"],
+    caughtBy: ["convergence"],
+    edits: [{ file: "server/snapshots/snapshot-fetcher.ts", find: "if (isReported)", replace: "if (true)" }],
+  },
+  {
     name: "covered-log-not-recovered",
     rule: "A restart keeps the entries that a snapshot covers, because another member might have missed them.",
     ...BACKLOGS,
