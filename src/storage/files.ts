@@ -13,9 +13,6 @@ export const isNoSpaceError = (error: unknown): boolean => hasSystemCode(error, 
 /** The process or the system has too many open files. */
 export const isNoDescriptorError = (error: unknown): boolean => hasSystemCode(error, ["EMFILE", "ENFILE"]);
 
-/** The device or the server of a volume has failed, which can pass. */
-export const isDeviceError = (error: unknown): boolean => hasSystemCode(error, ["EIO", "ESTALE", "ETIMEDOUT"]);
-
 export const isNotFoundError = (error: unknown): boolean => hasSystemCode(error, ["ENOENT"]);
 
 export const diskFailed = (what: string, cause: unknown): ConclaveError =>

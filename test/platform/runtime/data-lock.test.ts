@@ -432,4 +432,21 @@ test("a lock is no longer held after its file was deleted, also when the next ow
   assert.equal([await first.isHeld(), await second.isHeld(), second.hasSeenOwnerEnd], [false, true, false]);
 });
 
+test.skipIf("Deno" in globalThis || "Bun" in globalThis ? "only Node can replace an export of node:fs" : null)(
+  "a lock is still held after a check of its file has failed with EIO",
+  async () => {
+    const lock = await lockFolder(await fresh());
+    const { stat } = promises;
+    const use = (replacement: unknown): void => {
+      Object.assign(promises, { stat: replacement });
+      syncBuiltinESMExports();
+    };
+    use(async () => {
+      use(stat);
+      throw Object.assign(new Error("i/o error"), { code: "EIO" });
+    });
+    assert.ok(await lock.isHeld());
+  },
+);
+
 test.run();

@@ -17,9 +17,11 @@ import * as path from "node:path";
 import { promisify } from "node:util";
 import { nanoid } from "nanoid";
 import { ConclaveError, isError } from "../../errors.ts";
+import { standardClock } from "../clock.ts";
 import type { FolderLock } from "../environment.ts";
 import { claimOwnership, getHostName, type Owner, ownerState, readInode } from "./data-lock-owner.ts";
 import { retryWhileInUse } from "./folders.ts";
+import { retryRead } from "./retry-read.ts";
 
 /** The lock file of the first generation. The names of all other files of a lock start with it and a dot. */
 export const LOCK_FILE = "lock";
@@ -43,6 +45,13 @@ export interface DataLock extends FolderLock {
 export const isLockFile = (found: fs.BigIntStats, { dev, ino }: LockFile): boolean =>
   found.ino === ino && found.dev === dev;
 
+/** Returns true if the lock file is still in its place. Waits during a short fault of the volume. */
+export const hasLockFile = (lockFile: LockFile): Promise<boolean> =>
+  retryRead(standardClock, () => fsp.stat(lockFile.file, { bigint: true })).then(
+    (found) => isLockFile(found, lockFile),
+    () => false,
+  );
+
 /** Returns `isHeld`. All calls share the next check until it begins, so that they use at most one thread of the pool. */
 function createCheck(lockFile: LockFile): () => Promise<boolean> {
   let last = Promise.resolve(true);
@@ -50,10 +59,7 @@ function createCheck(lockFile: LockFile): () => Promise<boolean> {
   return () => {
     next ??= last.then(() => {
       next = null;
-      return fsp.stat(lockFile.file, { bigint: true }).then(
-        (found) => isLockFile(found, lockFile),
-        () => false,
-      );
+      return hasLockFile(lockFile);
     });
     last = next;
     return next;

@@ -6,8 +6,9 @@
 import * as fs from "node:fs";
 import { standardClock } from "../clock.ts";
 import type { Disk, DiskFile, FolderLock, OpenMode } from "../environment.ts";
-import { isLockFile, type LockFile, lockFolder } from "./data-lock.ts";
+import { hasLockFile, isLockFile, type LockFile, lockFolder } from "./data-lock.ts";
 import { checkSameFile, disk, EXACT, fileOf, openHandle, writeAll } from "./disk.ts";
+import { isDeviceError } from "./retry-read.ts";
 
 /** Smaller writes and flushes use the main thread: they take less time than waking a thread of the pool. */
 const MAX_DIRECT_BYTES = 64 * 1024;
@@ -89,11 +90,11 @@ async function open(file: string, mode: OpenMode): Promise<DiskFile> {
 
 /** Returns a lock that checks its file without the thread pool. */
 export function toDirectLock(lockFile: LockFile, release: () => Promise<void>): FolderLock {
-  const isHeld = (): boolean => {
+  const isHeld = (): boolean | Promise<boolean> => {
     try {
       return isLockFile(fs.statSync(lockFile.file, EXACT), lockFile);
-    } catch {
-      return false;
+    } catch (error) {
+      return isDeviceError(error) && hasLockFile(lockFile);
     }
   };
   return { hasSeenOwnerEnd: lockFile.hasSeenOwnerEnd, isHeld, release };

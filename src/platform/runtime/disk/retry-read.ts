@@ -1,0 +1,24 @@
+/** Repeats a read during a short fault of a volume. A read has no effect, so it is safe to repeat. */
+
+import { isError } from "../../errors.ts";
+import { sleep } from "../async/abort.ts";
+import type { Clock } from "../environment.ts";
+
+const RETRY_MS = 250;
+const MAX_RETRYING_MS = 10_000;
+
+/** Returns true if the device or the server of a volume has failed, which can pass. */
+export const isDeviceError = (error: unknown): boolean =>
+  isError(error) && "code" in error && ["EIO", "ESTALE", "ETIMEDOUT"].includes(String(error.code));
+
+/** Repeats a read after errors of the device. @throws the error of the read if it is of another kind, or if it lasts */
+export async function retryRead<T>(clock: Pick<Clock, "nowMs" | "setTimer">, read: () => Promise<T>): Promise<T> {
+  for (let deadlineMs: number | undefined; ; await sleep(clock, RETRY_MS)) {
+    try {
+      return await read();
+    } catch (error) {
+      deadlineMs ??= clock.nowMs() + MAX_RETRYING_MS;
+      if (!isDeviceError(error) || clock.nowMs() >= deadlineMs) throw error;
+    }
+  }
+}
