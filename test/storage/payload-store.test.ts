@@ -201,7 +201,7 @@ test("whichever bit of a file flips, no wrong payload is read or sent, and the n
   }
 });
 
-test("a read that fails once loses nothing, and a read that keeps failing is no damage", async () => {
+test("a read that fails once loses nothing, and a read that keeps failing does not count as damage", async () => {
   const { disk, store, save } = await setUp();
   const payloads = payloadsOf(1, 2);
   const { bytes } = await save(1, payloads);

@@ -82,6 +82,11 @@ export class FaultInjector {
     return this.#injectAt(id, kind, prng, this.randomDurationMs(prng));
   }
 
+  #failReads(ids: readonly string[], prng: Prng, durationMs: number): string {
+    for (const id of ids) this.#schedule(durationMs, this.#options.cluster.disks.failReads(id, prng));
+    return `reads fail on ${ids.join(", ")} for ${formatMs(durationMs)}`;
+  }
+
   /** Returns this node or the leader, followed by none, some or all of the other nodes. */
   #pickSeveral(id: string, prng: Prng): string[] {
     const first = prng.chance(0.5) ? (this.#options.cluster.leader ?? id) : id;
@@ -112,14 +117,14 @@ export class FaultInjector {
         return cluster.disks.corrupt(id, prng) ? id : `${id}, only a crash: its log is too short`;
       case "bit-rot":
         return cluster.canLoseData(id) ? cluster.disks.corruptWhileRunning(id, prng) : null;
-      case "payload-damage":
-        return cluster.disks.damagePayloads(this.#pickSeveral(id, prng), prng);
-      case "read-errors": {
+      case "payload-damage": {
         const ids = this.#pickSeveral(id, prng);
-        for (const one of ids)
-          this.#schedule(Math.min(durationMs, MAX_READ_ERRORS_MS), cluster.disks.failReads(one, prng));
-        return ids.join(", ");
+        const damage = cluster.disks.damagePayloads(ids, prng);
+        if (damage === null || prng.chance(0.7)) return damage;
+        return `${damage}; ${this.#failReads(this.#nodesExcept(ids[0] ?? id), prng, MAX_READ_ERRORS_MS)}`;
       }
+      case "read-errors":
+        return this.#failReads(this.#pickSeveral(id, prng), prng, Math.min(durationMs, MAX_READ_ERRORS_MS));
       case "pause": {
         const process = cluster.getProcess(id);
         process?.pause(durationMs);

@@ -175,8 +175,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   {
     name: "unreadable-copy-denied",
     rule: "A member that can't read its copy of a payload has not said that it has none.",
-    ...READ_ERRORS,
-    faultKinds: ["read-errors", "payload-damage"],
+    ...DAMAGE,
     caughtBy: ["payloads-exact"],
     edits: [{ file: "server/payloads/repair.ts", find: "unreadable.has(payload.id) || ", replace: "" }],
   },
@@ -191,7 +190,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     name: "unreadable-result-costs-attempt",
     rule: "A parent loses no attempt because the result of its child can't be read now.",
     ...READ_ERRORS,
-    caughtBy: ["payloads-exact"],
+    caughtBy: ["payloads-exact", "no-unexpected-error"],
     edits: [
       {
         file: "features/queue/worker/child-results.ts",

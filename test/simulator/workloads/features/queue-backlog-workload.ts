@@ -20,6 +20,7 @@ const QUEUE = "backlog";
 const OPTIONS = { visibilityTimeoutMs: 1_000, maxAttempts: 1_000 };
 const BACKLOGS = [10, 25, 50];
 const MAX_BULK = 4;
+const RESULT_READS = 4;
 const WAIT_MS = 500;
 const DAMAGE_CHANCE = 0.6;
 const READ_ERRORS_CHANCE = 0.5;
@@ -129,10 +130,11 @@ class BacklogWorkload implements FeatureWorkload {
   }
 
   /** Returns a new value for a part of a job. */
-  #create(id: string, part: Part): string {
+  #create(id: string, part: Part, isLarge = true): string {
     const job = this.#jobs.get(id) ?? { sent: { data: [], result: [], stack: [] }, isOwed: false, hasEnded: false };
     this.#jobs.set(id, job);
-    const text = createLargeText(`${part === "stack" ? STACK_START : part} ${job.sent[part].length} of job ${id}`);
+    const label = `${part === "stack" ? STACK_START : part} ${job.sent[part].length} of job ${id}`;
+    const text = isLarge ? createLargeText(label) : label;
     job.sent[part].push(text);
     return text;
   }
@@ -170,17 +172,18 @@ class BacklogWorkload implements FeatureWorkload {
   async #push(worker: Worker): Promise<void> {
     const { prng } = worker;
     const ids: string[] = [];
-    const createJob = () => {
+    const createJob = (isLarge = true) => {
       const id = `${this.#jobs.size}`;
       ids.push(id);
       // With priorities, jobs leave in another order than they came, so that files are partly dead.
       const options = { priority: prng.below(3), removeOnComplete: prng.pick([true, 3]), removeOnFail: 3 };
-      return { id, data: this.#create(id, "data"), ...options };
+      return { id, data: this.#create(id, "data", isLarge), ...options };
     };
-    // A child and its parent share the payload of the child's result.
-    const jobs = prng.chance(0.1)
-      ? [{ ...createJob(), children: [{ ...createJob(), optional: true }] }]
-      : Array.from({ length: 1 + prng.below(MAX_BULK) }, createJob);
+    // A child and its parent share the payload of the child's result. The parent runs last, when that result is in a
+    // file. Its own data stays in memory, so that it also starts during a read error.
+    const jobs = prng.chance(0.25)
+      ? [{ ...createJob(false), priority: 3, children: [{ ...createJob(), optional: true }] }]
+      : Array.from({ length: 1 + prng.below(MAX_BULK) }, () => createJob());
     if (await this.#tryToAdd(getQueue(worker).pushBulk(jobs))) {
       for (const job of ids.flatMap((id) => this.#jobs.get(id) ?? [])) job.isOwed = !job.hasEnded;
     } else if (this.#context.prng.chance(0.3)) this.#isFilling = false;
@@ -191,9 +194,15 @@ class BacklogWorkload implements FeatureWorkload {
     this.#end(id);
   }
 
-  async #checkChildren(job: Job<string>): Promise<void> {
-    for (const { id, result, resultError } of await job.getChildren()) {
-      if (result !== undefined || resultError?.includes(DAMAGED)) this.#check(id, "result", result ?? resultError);
+  /** Reads the results of children several times, so that snapshots and faults fall between the reads. */
+  async #checkChildren(worker: Worker, job: Job<string>): Promise<void> {
+    for (let left = RESULT_READS; left > 0; left--) {
+      const children = (await job.getChildren()).filter(
+        (one) => one.result !== undefined || one.resultError?.includes(DAMAGED),
+      );
+      if (children.length === 0) return;
+      for (const { id, result, resultError } of children) this.#check(id, "result", result ?? resultError);
+      await worker.sleep(WAIT_MS / RESULT_READS);
     }
   }
 
@@ -202,7 +211,7 @@ class BacklogWorkload implements FeatureWorkload {
     try {
       const job = await getQueue(worker).take({ signal: abortAfter(worker, WAIT_MS) });
       this.#start(job);
-      if (prng.chance(0.3)) await this.#checkChildren(job);
+      await this.#checkChildren(worker, job);
       if (prng.chance(0.5) && (await this.#tryToAdd(job.ack({ result: this.#create(job.id, "result") })))) return;
       await (prng.chance(0.8) ? job.ack() : job.nack());
     } catch (error) {
@@ -216,7 +225,7 @@ class BacklogWorkload implements FeatureWorkload {
     const { prng } = worker;
     const run = async (job: Job<string>): Promise<string> => {
       this.#start(job);
-      await this.#checkChildren(job);
+      await this.#checkChildren(worker, job);
       if (prng.chance(0.6)) return this.#create(job.id, "result");
       throw Object.assign(new Error("failed"), { stack: this.#create(job.id, "stack") });
     };
