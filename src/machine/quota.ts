@@ -1,75 +1,58 @@
 /**
- * The quota bounds the memory of the replicated state. It is set by an entry of the log, and all sizes are estimates
- * that depend on the state alone (`size.ts`), so every node rejects the same commands.
+ * The quota bounds the memory of the replicated state, and the disk quota bounds that state together with its payloads.
+ * Entries of the log set both, and all sizes depend on the state alone (`size.ts`), so every node rejects the same
+ * commands.
  *
- * One rule divides the quota, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): each consumer gets
- * at most 90 % of the memory that all other data leaves free. The rule applies to each machine, and again to each name
- * within a machine. Of 100 MiB, all queues get 90 MiB, and a single queue 81 MiB. No room has to be set aside for names
- * that do not exist yet.
+ * One rule divides both quotas, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): a name, such as a
+ * queue, can fill only a share of the room that all other data leaves. The share depends on the `WorkKind` of the
+ * command. New work is rejected first, so that accepted work has room to finish, and other names have room after that.
  *
- * Commands that have to work when memory is full, such as taking a job, can exceed that limit by a reserve.
- * Optional data, such as a history, gets 10 % of the free room. All fractions of the quota are in this file, and
- * `guides/reference/limits.md` explains them.
- *
- * The disk quota bounds the same state together with its payloads. It only rejects commands of machines that have
- * payloads. Each of their names gets 90 % of the room that all other data leaves, with the same reserve and history.
+ * All fractions of the quotas are in this file, and `guides/reference/limits.md` explains them.
  */
 
-import type { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
 import type { QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
 
-/** The memory that each node is allowed to use for its state. */
+/**
+ * The reason why a command adds data:
+ *
+ * - `new`: a client brings new work, such as a job or a key.
+ * - `follow-up`: accepted work brings more work, such as the children of a running job.
+ * - `accepted`: accepted work continues or ends, for example with a result.
+ */
+export type WorkKind = "new" | "follow-up" | "accepted";
+
+/** The room that each node is allowed to use for its state. */
 export interface Quota {
-  /** The size of the quota. Infinity until a leader has set it. */
+  /** The size of the memory quota. Infinity until a leader has set it. */
   readonly bytes: number;
-  /** @internal */
   readonly room: Room;
-  /**
-   * Call this before a command changes anything, and do not catch its error: if there is no room, the command ends, and
-   * its caller gets `QUOTA_EXCEEDED`. A command that does not grow always passes.
-   *
-   * @example
-   * ```ts
-   * import type { ApplyContext } from "conclave";
-   *
-   * const notes = { list: [] as Uint8Array[], bytes: 0 };
-   * function apply(note: Uint8Array, context: ApplyContext): void {
-   *   const growth = 200 + note.byteLength;
-   *   context.quota.admit(growth, notes.bytes);
-   *   notes.list.push(note.slice());
-   *   notes.bytes += growth;
-   * }
-   * ```
-   *
-   * @param growth by how many bytes the state of the machine is about to grow
-   * @param ownBytes its size before that
-   */
-  admit(growth: number, ownBytes: number): void;
-  /** @internal */
-  admit(growth: number, ownBytes: number, claim: Claim): void;
+  /** Returns the data that has no room for a claim, or null. A claim that adds nothing always has room. */
+  findShortage(kind: WorkKind, claim: Claim): QuotaOwner | null;
 }
 
-/** The owner of the data that is about to grow. */
-export interface Claim {
+/** The bytes that a command adds in memory, and as payloads. Both can be negative. */
+export interface Growth {
+  readonly bytes: number;
+  readonly payloadBytes: number;
+}
+
+/** The room that a command needs. */
+export interface Claim extends Growth {
   /** "" for the machine without a name. */
   readonly machine: string;
+  /** The memory of the machine before the command. */
+  readonly machineBytes: number;
+  /** The disk quota applies only to machines that can have payloads. */
+  readonly canHavePayloads?: boolean;
   /**
-   * Returns the name that grows, such as that of a queue, with its size before the command. Default: the whole machine.
+   * Returns the name that grows, with its size before the command. Null stands for the whole machine.
    *
    * @param hasPayloads true if the size has to include payloads
    */
-  readonly share?: (hasPayloads?: boolean) => Share | null;
-  /** Lets the command pass without room, within the reserve of the machine. See `CommandContext.useReserve`. */
-  readonly usesReserve?: boolean;
-  /** Raises that reserve to `OVERDRAFT_SHARE`. */
-  readonly mayOverdraw?: boolean;
-  /** The room that has to be left after the command. */
-  readonly spareBytes?: number;
-  /** Set by a machine that has payloads: their growth, and the room on the disk that has to be left after it. */
-  readonly disk?: { readonly payloadGrowth: number; readonly spareBytes: number } | undefined;
-  /** The timers and attachments that the command changes, if its growth does not include them. */
+  share(hasPayloads: boolean): Share | null;
+  /** The timers and attachments that the command changes, if `bytes` does not include them. */
   readonly timers?: DeferredChanges;
   readonly attachments?: DeferredChanges;
 }
@@ -100,17 +83,17 @@ export class OverQuota extends Error {
   }
 }
 
-/**
- * The maximum share that a machine, a name within a machine, or all caches get of the memory that other data leaves.
- */
-const LARGE_SHARE = 0.9;
+/** The share that one name can fill of the room that all other data leaves. */
+const SHARES: Readonly<Record<WorkKind, number>> = { new: 0.75, "follow-up": 0.9, accepted: 0.95 };
+/** A name counts as at least this share of its machine, so that a flood of small names leaves room too. */
+const MIN_NAME_SHARE = 0.1;
+/** Each machine has this share of the memory quota as its room, even if other machines leave less. */
+const MIN_MACHINE_SHARE = 0.05;
+/** The share of the free memory that all caches can fill. */
+const CACHE_SHARE = 0.9;
 /** The maximum share for auxiliary data: a history, a rate limiter, or the sessions and leases of clients. */
 const SMALL_SHARE = 0.1;
-/** The share of the quota by which each machine can exceed its limit, for vital commands such as taking a job. */
-const RESERVE_SHARE = 0.04;
-/** Replaces the reserve for a command without which the machine could never shrink again. */
-const OVERDRAFT_SHARE = 0.5;
-/** Nodes warn when this share of the quota is used, which is before the first name reaches its limit at 81 %. */
+/** Nodes warn when this share of a quota is used, which is before it rejects new work. */
 export const WARNING_SHARE = 0.7;
 
 /**
@@ -122,9 +105,6 @@ export const clientBytesOf = (quotaBytes: number): number => quotaBytes * SMALL_
 /** Returns the maximum number of sessions or leases, if each takes `bytes`. */
 export const maxCountOf = (quotaBytes: number, bytes: number): number => Math.floor(clientBytesOf(quotaBytes) / bytes);
 
-/** Returns how much of the reserve the keys of one rate limiter can use, so that several limiters fit into it. */
-export const limiterReserveOf = (quotaBytes: number): number => quotaBytes * RESERVE_SHARE * SMALL_SHARE;
-
 /** A quota that rejects nothing. */
 export const UNLIMITED: Quota = {
   bytes: Number.POSITIVE_INFINITY,
@@ -133,43 +113,23 @@ export const UNLIMITED: Quota = {
     historyPayloadBytes: Number.POSITIVE_INFINITY,
     cacheBytes: Number.POSITIVE_INFINITY,
   },
-  admit: () => {},
+  findShortage: () => null,
 };
-
-/** How much of its reserve a machine has used. Whatever it deletes afterwards refills the reserve. */
-interface UsedReserve {
-  readonly bytes: number;
-  /** The size of the machine after its most recent growth. */
-  readonly machineBytes: number;
-}
-
-/** The replicated part of a quota. */
-export interface QuotaState {
-  readonly bytes: number;
-  /** By machine. */
-  readonly usedReserves: ReadonlyMap<string, UsedReserve>;
-}
 
 /** The replicated part of the disk quota. */
 export interface DiskQuota {
   readonly bytes: number;
-  /** Commands that use the reserve can add payloads up to this size of the state. */
-  readonly reserveEnd: number;
+  /** The size of the quota while no other program fills the disks, and snapshots succeed. */
+  readonly maxBytes: number;
+  /** The quota for all but new work. It is larger than `bytes` if that has fallen to about the size of the state. */
+  readonly acceptedBytes: number;
 }
 
-/**
- * Returns a new disk quota. If it is below the size of the state, the reserve begins there, so that flows can finish.
- */
-export const newDiskQuota = (bytes: number, usedBytes: number): DiskQuota => ({
-  bytes,
-  reserveEnd: Math.ceil((1 + RESERVE_SHARE) * Math.max(bytes, usedBytes)),
-});
-
-export const DEFAULT_DISK_QUOTA = newDiskQuota(DEFAULT_DISK_QUOTA_BYTES, 0);
-
-const ROOT: Claim = { machine: "" };
-
-export const NO_QUOTA: QuotaState = { bytes: Number.POSITIVE_INFINITY, usedReserves: new Map() };
+export const DEFAULT_DISK_QUOTA: DiskQuota = {
+  bytes: DEFAULT_DISK_QUOTA_BYTES,
+  maxBytes: DEFAULT_DISK_QUOTA_BYTES,
+  acceptedBytes: DEFAULT_DISK_QUOTA_BYTES,
+};
 
 /** The sizes that a quota needs from its replicated state. */
 export interface Usage {
@@ -180,142 +140,94 @@ export interface Usage {
   attachments(): DeferredSizes;
 }
 
-/** Returns the same quota with another rule for growth. */
-const withAdmit = (quota: Quota, admit: Quota["admit"]): Quota => ({
-  admit,
-  get bytes() {
-    return quota.bytes;
-  },
-  get room() {
-    return quota.room;
-  },
-});
-
-/** In a full cluster, a history keeps 1 % of a quota, which fits into the reserve of its machine. */
+/** In a full cluster, a history keeps 1 % of a quota. */
 const historyShareOf = (quotaBytes: number, freeBytes: number): number =>
   Math.max(freeBytes, quotaBytes * SMALL_SHARE) * SMALL_SHARE;
 
-/** A low disk quota leaves a history this much memory, because clients wait for the most recent results and events. */
-const MIN_HISTORY_BYTES = 1024 * 1024;
+/** Up to this size, it keeps that 1 % while the disk quota has fallen, because clients wait for results and events. */
+const KEPT_HISTORY_BYTES = 4 * 1024 * 1024;
 
 /**
- * Returns the largest size of a history of a machine with payloads, without these payloads. Snapshots contain the
- * history, so it could otherwise fill a small disk quota, and keep an empty queue from getting jobs.
+ * Returns the largest size of a history without its payloads. Snapshots contain the history, so it could otherwise fill
+ * a small disk quota, and keep an empty queue from getting jobs.
  */
 export const historyBytesOnDisk = (room: Omit<Room, "cacheBytes">): number =>
-  Math.min(room.historyBytes, Math.max(room.historyPayloadBytes, MIN_HISTORY_BYTES));
+  Math.min(room.historyBytes, room.historyPayloadBytes);
 
 export class StateQuota implements Quota {
-  /** The quota for the command of a timer, which uses the reserve. */
-  readonly forTimer: Quota = withAdmit(this, (growth: number, ownBytes: number, claim: Claim = ROOT) =>
-    this.admit(growth, ownBytes, { ...claim, usesReserve: true }),
-  );
-  /** The quota for the command of a lease that has ended, which is never rejected. */
-  readonly forAttachment: Quota = withAdmit(this, UNLIMITED.admit);
+  bytes = Number.POSITIVE_INFINITY;
   disk = DEFAULT_DISK_QUOTA;
   readonly #usage: Usage;
-  #bytes = NO_QUOTA.bytes;
-  #usedReserves = new Map<string, UsedReserve>();
 
   constructor(usage: Usage) {
     this.#usage = usage;
   }
 
-  get bytes(): number {
-    return this.#bytes;
-  }
-
   /** Returns whether the quota has changed. */
   set({ bytes, canRaise }: { readonly bytes: number; readonly canRaise: boolean }): boolean {
-    const before = this.#bytes;
-    this.#bytes = canRaise ? bytes : Math.min(bytes, before);
-    return this.#bytes !== before;
+    const before = this.bytes;
+    this.bytes = canRaise ? bytes : Math.min(bytes, before);
+    return this.bytes !== before;
   }
 
-  /** A copy of the state. */
-  get state(): QuotaState {
-    return { bytes: this.#bytes, usedReserves: new Map(this.#usedReserves) };
-  }
-
-  set state({ bytes, usedReserves }: QuotaState) {
-    this.#bytes = bytes;
-    this.#usedReserves = new Map(usedReserves);
+  /** A disk quota that falls leaves room for accepted work, because only finishing that work frees the disk. */
+  setDisk({ bytes, maxBytes }: Omit<DiskQuota, "acceptedBytes">): void {
+    const neededBytes = Math.ceil((this.#usage.usedBytes() + this.#usage.payloadBytes()) / SHARES.new);
+    this.disk = { bytes, maxBytes, acceptedBytes: Math.max(bytes, Math.min(neededBytes, this.disk.acceptedBytes)) };
   }
 
   get room(): Room {
     const usedBytes = this.#usage.usedBytes();
-    const freeBytes = Math.max(0, this.#bytes - usedBytes);
+    const freeBytes = Math.max(0, this.bytes - usedBytes);
     const freeDiskBytes = this.disk.bytes - usedBytes - this.#usage.payloadBytes();
+    const minPayloadBytes = Math.min(historyShareOf(this.disk.maxBytes, 0), KEPT_HISTORY_BYTES);
     return {
-      historyBytes: historyShareOf(this.#bytes, freeBytes),
-      historyPayloadBytes: historyShareOf(this.disk.reserveEnd, freeDiskBytes),
-      cacheBytes: freeBytes * LARGE_SHARE,
+      historyBytes: historyShareOf(this.bytes, freeBytes),
+      historyPayloadBytes: Math.max(historyShareOf(this.disk.bytes, freeDiskBytes), minPayloadBytes),
+      cacheBytes: freeBytes * CACHE_SHARE,
     };
   }
 
-  /** @throws OverQuota */
-  admit(growth: number, ownBytes: number, claim: Claim = ROOT): void {
-    const { machine, share, usesReserve = false, spareBytes = 0 } = claim;
+  findShortage(kind: WorkKind, claim: Claim): QuotaOwner | null {
+    const { machine } = claim;
     const timers = this.#usage.timers();
     const attachments = this.#usage.attachments();
-    const bytes = growth + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
-    this.#admitToDisk(bytes, claim);
-    if (bytes <= 0) return;
-    const machineBytes = ownBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);
-    const rejectedName = this.#findNameWithoutRoom(bytes + spareBytes, machineBytes, share);
-    const reserve = this.#usedReserves.get(machine);
-    if (rejectedName === null && reserve === undefined) return;
-    const deletedBytes = Math.max(0, (reserve?.machineBytes ?? 0) - machineBytes);
-    const usedBytes = Math.max(0, (reserve?.bytes ?? 0) - deletedBytes) + (rejectedName === null ? 0 : bytes);
-    const reserveBytes = this.#bytes * (claim.mayOverdraw === true ? OVERDRAFT_SHARE : RESERVE_SHARE);
-    if (rejectedName !== null && (!usesReserve || usedBytes > reserveBytes)) {
-      throw new OverQuota({ machine, name: rejectedName });
-    }
-    if (usedBytes === 0) this.#usedReserves.delete(machine);
-    else this.#usedReserves.set(machine, { bytes: usedBytes, machineBytes: machineBytes + bytes });
-  }
-
-  /**
-   * A command that uses the reserve always passes unless it adds payloads. So workers drain a queue even if the quota
-   * has fallen below its size. @throws OverQuota
-   */
-  #admitToDisk(memoryGrowth: number, { machine, share, usesReserve, disk }: Claim): void {
-    if (disk === undefined) return;
-    const growth = usesReserve ? disk.payloadGrowth : disk.payloadGrowth + memoryGrowth;
-    if (growth <= 0) return;
-    const neededBytes = this.#usage.usedBytes() + this.#usage.payloadBytes() + growth + disk.spareBytes;
-    if (neededBytes <= (usesReserve ? this.disk.reserveEnd : LARGE_SHARE * this.disk.bytes)) return;
-    const { name = "", bytes = 0 } = share?.(true) ?? {};
-    const nameBytes = bytes + growth + disk.spareBytes;
-    if (!usesReserve && nameBytes <= LARGE_SHARE * (this.disk.bytes - (neededBytes - nameBytes))) return;
-    throw new OverQuota({ machine, name: 2 * nameBytes >= neededBytes ? name : "", isDisk: true });
-  }
-
-  /**
-   * Returns null if the name has room to grow by `bytes`. Otherwise it returns the data to name in the error: the name
-   * itself, or "" for the whole machine if its other names are larger.
-   */
-  #findNameWithoutRoom(bytes: number, machineBytes: number, share: Claim["share"]): string | null {
-    const machineLimit = LARGE_SHARE * (this.#bytes - (this.#usage.usedBytes() - machineBytes));
-    // Even a name that had all data of the machine would fit, so the size of the name is not needed.
-    if (machineBytes + bytes <= LARGE_SHARE * machineLimit) return null;
-    const { name, bytes: nameBytes } = share?.() ?? { name: "", bytes: machineBytes };
-    const otherBytes = machineBytes - nameBytes;
-    if (nameBytes + bytes <= LARGE_SHARE * (machineLimit - otherBytes)) return null;
-    return nameBytes + bytes >= otherBytes ? name : "";
+    const growth =
+      claim.bytes + timers.growthOf(machine, claim.timers) + attachments.growthOf(machine, claim.attachments);
+    if (growth <= 0 && claim.payloadBytes <= 0) return null;
+    const usedBytes = this.#usage.usedBytes();
+    const machineBytes = claim.machineBytes + timers.bytesOf(machine) + attachments.bytesOf(machine);
+    const freeBytes = Math.max(this.bytes - usedBytes, MIN_MACHINE_SHARE * this.bytes - machineBytes);
+    const inMemory = findFullName(kind, claim, { growth, freeBytes, machineBytes, isDisk: false });
+    if (inMemory !== null || claim.canHavePayloads !== true) return inMemory;
+    const payloadBytes = this.#usage.payloadBytes();
+    // A quota of 0 means that snapshots fail, so that any further payload would stay in memory.
+    const diskBytes = kind === "new" || this.disk.bytes === 0 ? this.disk.bytes : this.disk.acceptedBytes;
+    return findFullName(kind, claim, {
+      // Accepted work needs the disk only for payloads, so that workers continue even at a quota of 0.
+      growth: claim.payloadBytes + (kind === "accepted" ? 0 : growth),
+      freeBytes: diskBytes - usedBytes - payloadBytes,
+      machineBytes: machineBytes + payloadBytes,
+      isDisk: true,
+    });
   }
 }
 
-export function writeQuota(writer: ByteWriter, { bytes, usedReserves }: QuotaState): ByteWriter {
-  writer.u53(bytes);
-  for (const [machine, used] of usedReserves) writer.text(machine).u53(used.bytes).u53(used.machineBytes);
-  return writer;
+/** A claim as one of the two quotas measures it. The sizes are those before the command. */
+interface MeasuredClaim {
+  readonly growth: number;
+  readonly freeBytes: number;
+  readonly machineBytes: number;
+  readonly isDisk: boolean;
 }
 
-/** @throws RangeError if the bytes are not those of `writeQuota` */
-export function readQuota(reader: ByteReader): QuotaState {
-  const bytes = reader.u53();
-  const usedReserves = new Map<string, UsedReserve>();
-  while (reader.remaining > 0) usedReserves.set(reader.text(), { bytes: reader.u53(), machineBytes: reader.u53() });
-  return { bytes, usedReserves };
+/** Applies the rule to one quota. The result names the whole machine if its other names are larger than this name. */
+function findFullName(kind: WorkKind, { machine, share }: Claim, measured: MeasuredClaim): QuotaOwner | null {
+  const { growth, freeBytes, machineBytes, isDisk } = measured;
+  const fits = (bytes: number): boolean => bytes + growth <= SHARES[kind] * (bytes + freeBytes);
+  // Usually even the whole machine fits, so the size of the name is not needed.
+  if (growth <= 0 || fits(machineBytes)) return null;
+  const { name, bytes } = share(isDisk) ?? { name: "", bytes: machineBytes };
+  if (fits(Math.max(bytes, MIN_NAME_SHARE * machineBytes))) return null;
+  return { machine, name: 2 * bytes + growth >= machineBytes ? name : "", ...(isDisk && { isDisk }) };
 }

@@ -27,7 +27,7 @@ import { Deadlines } from "./deadlines.ts";
 import { FailureReports, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
 import type { ChangeListener, IdleWorkers, RawMachine, SupportedMachine, Topic } from "./machine.ts";
-import { newDiskQuota, StateQuota } from "./quota.ts";
+import { StateQuota } from "./quota.ts";
 import {
   checkProtocolVersion,
   deadlinePieces,
@@ -269,7 +269,7 @@ export class ReplicatedState {
       case "set-quota":
         return { type: "quota-set", hasChanged: this.#quota.set(decoded) };
       case "set-disk-quota":
-        this.#quota.disk = newDiskQuota(decoded.bytes, this.diskBytes);
+        this.#quota.setDisk(decoded);
         return { type: "disk-quota-set" };
       case "revoke-secret":
         this.#revokedSecrets = new Set([...this.#revokedSecrets, decoded.id]);
@@ -377,7 +377,7 @@ export class ReplicatedState {
       leases: leasePieces(this.#leases),
       sessions: this.#sessions.snapshot(),
       revokedSecrets: [...this.#revokedSecrets],
-      quota: this.#quota.state,
+      quotaBytes: this.#quota.bytes,
       diskQuota: this.#quota.disk,
       lastBackupMs: this.lastBackupMs,
       machine: this.#machine.snapshot(payloads),
@@ -401,12 +401,12 @@ export class ReplicatedState {
     const iterator = withoutHandles(pieces, payloads);
     try {
       const head = await readHead(iterator, payloads);
-      const { protocolVersion, deadlines, leases, sessions, revokedSecrets, quota } = head;
+      const { protocolVersion, deadlines, leases, sessions, revokedSecrets } = head;
       await this.#machine.restore(readMachine(iterator, index), payloads);
       this.#protocolVersion = protocolVersion;
       this.#sessions = new ClientSessions(sessions);
       this.#revokedSecrets = new Set(revokedSecrets);
-      this.#quota.state = quota;
+      this.#quota.bytes = head.quotaBytes;
       this.#quota.disk = head.diskQuota;
       this.lastBackupMs = head.lastBackupMs;
       this.#appliedIndex = index;

@@ -29,7 +29,7 @@ import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/o
 import { Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
 import { packPieces } from "./pieces.ts";
-import { DEFAULT_DISK_QUOTA, type DiskQuota, NO_QUOTA, type QuotaState, readQuota, writeQuota } from "./quota.ts";
+import { DEFAULT_DISK_QUOTA, type DiskQuota } from "./quota.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
 const Tag = {
@@ -57,7 +57,7 @@ export interface SnapshotContent {
   readonly leases: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
   readonly revokedSecrets: readonly string[];
-  readonly quota: QuotaState;
+  readonly quotaBytes: number;
   readonly diskQuota: DiskQuota;
   readonly lastBackupMs: number;
   readonly machine: Iterable<Uint8Array>;
@@ -105,7 +105,7 @@ function* taggedPieces(index: number, state: SnapshotContent, payloads: PayloadH
 }
 
 function* headPieces(state: SnapshotContent, payloads: PayloadHandle[]): Generator<Uint8Array> {
-  const { protocolVersion, deadlines, leases, sessions, revokedSecrets, quota, diskQuota } = state;
+  const { protocolVersion, deadlines, leases, sessions, revokedSecrets, quotaBytes, diskQuota } = state;
   if (protocolVersion > FIRST_PROTOCOL_VERSION) {
     yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
   }
@@ -115,9 +115,10 @@ function* headPieces(state: SnapshotContent, payloads: PayloadHandle[]): Generat
     for (const id of revokedSecrets) writer.text(id);
     yield writer.finish();
   }
-  if (Number.isFinite(quota.bytes)) yield writeQuota(new ByteWriter(64).u8(Tag.quota), quota).finish();
+  if (Number.isFinite(quotaBytes)) yield new ByteWriter(9).u8(Tag.quota).u53(quotaBytes).finish();
   if (diskQuota !== DEFAULT_DISK_QUOTA) {
-    yield new ByteWriter(17).u8(Tag.diskQuota).u53(diskQuota.bytes).u53(diskQuota.reserveEnd).finish();
+    const { bytes, maxBytes, acceptedBytes } = diskQuota;
+    yield new ByteWriter(25).u8(Tag.diskQuota).u53(bytes).u53(maxBytes).u53(acceptedBytes).finish();
   }
   if (state.lastBackupMs > 0) yield new ByteWriter(9).u8(Tag.lastBackup).u53(state.lastBackupMs).finish();
   yield* deadlines;
@@ -161,7 +162,7 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>, payloads: Payl
   const sessions = new SessionsReader();
   const revokedSecrets: string[] = [];
   const deadlines = new Deadlines();
-  let quota = NO_QUOTA;
+  let quotaBytes = Number.POSITIVE_INFINITY;
   let diskQuota = DEFAULT_DISK_QUOTA;
   let lastBackupMs = 0;
   const leases = new Leases(deadlines);
@@ -170,15 +171,16 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>, payloads: Payl
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      const head = { protocolVersion, deadlines, leases, revokedSecrets, quota, diskQuota, lastBackupMs };
+      const head = { protocolVersion, deadlines, leases, revokedSecrets, quotaBytes, diskQuota, lastBackupMs };
       return { ...head, sessions: sessions.finish() };
     }
     if (tag === Tag.sessions) sessions.read(reader, payloads);
     else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.leases) leases.read(reader);
     else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
-    else if (tag === Tag.quota) quota = readQuota(reader);
-    else if (tag === Tag.diskQuota) diskQuota = { bytes: reader.u53(), reserveEnd: reader.u53() };
+    else if (tag === Tag.quota) quotaBytes = reader.u53();
+    else if (tag === Tag.diskQuota)
+      diskQuota = { bytes: reader.u53(), maxBytes: reader.u53(), acceptedBytes: reader.u53() };
     else if (tag === Tag.lastBackup) lastBackupMs = reader.u53();
     else if (tag === Tag.revokedSecrets) while (reader.remaining > 0) revokedSecrets.push(reader.text());
     else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);

@@ -85,11 +85,12 @@ export class DiskQuotaKeeper {
       hasQuorum(configuration, (id) => (this.#offers.get(id)?.bytes ?? -1) >= bytes);
     const fitting = offers.filter(fitsQuorum).map(({ bytes }) => bytes);
     if (fitting.length === 0) return null;
+    const maxBytes = Math.min(...offers.map((offer) => offer.maxBytes));
     // A leader that is stuck has to apply every entry until another node leads, so it must not get further payloads.
-    const bytes = own.bytes === 0 ? 0 : Math.min(Math.max(...fitting), ...offers.map(({ maxBytes }) => maxBytes));
+    const bytes = own.bytes === 0 ? 0 : Math.min(Math.max(...fitting), maxBytes);
     if (bytes === (this.#proposed ?? replicated.diskQuotaBytes)) return null;
     this.#proposed = bytes;
-    return { type: "set-disk-quota", bytes };
+    return { type: "set-disk-quota", bytes, maxBytes };
   }
 
   async #getOffer(): Promise<DiskOffer> {

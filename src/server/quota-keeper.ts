@@ -17,7 +17,7 @@ const MiB = 1024 * 1024;
 const NODE_BYTES = 24 * MiB;
 /**
  * A node has two states while it installs a snapshot, and up to two while it writes one. The other half of the memory
- * is for the reserves, the garbage collector and the program in which the node runs.
+ * is for the bookkeeping of jobs, the garbage collector and the program in which the node runs.
  */
 const MEMORY_PER_QUOTA = 4;
 /**

@@ -4,8 +4,7 @@
 
 import * as assert from "uvu/assert";
 import { DeferredSizes } from "../../src/machine/deferred-sizes.ts";
-import { newDiskQuota, OverQuota, readQuota, StateQuota, writeQuota } from "../../src/machine/quota.ts";
-import { ByteReader, ByteWriter } from "../../src/platform/codec/bytes.ts";
+import { StateQuota, type WorkKind } from "../../src/machine/quota.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("quota");
@@ -29,23 +28,20 @@ class Fixture {
   }
 
   /** Returns the part that was rejected, or null. */
-  grow(path: string, bytes: number, usesReserve = false, mayOverdraw = false): string | null {
+  grow(path: string, bytes: number, kind: WorkKind = "new"): string | null {
     const [machine = "", name = ""] = path.split("/");
     const share = () => ({ name, bytes: this.sizes.get(path) ?? 0 });
-    try {
-      this.quota.admit(bytes, this.#sum(`${machine}/`), { machine, share, usesReserve, mayOverdraw });
-    } catch (error) {
-      if (error instanceof OverQuota) return `${error.owner.machine}/${error.owner.name}`;
-      throw error;
-    }
+    const machineBytes = this.#sum(`${machine}/`);
+    const owner = this.quota.findShortage(kind, { machine, machineBytes, share, bytes, payloadBytes: 0 });
+    if (owner !== null) return `${owner.machine}/${owner.name}`;
     this.sizes.set(path, (this.sizes.get(path) ?? 0) + bytes);
     return null;
   }
 
   /** Returns by how much the name has grown until it was rejected. */
-  flood(path: string, usesReserve = false): number {
+  flood(path: string, kind: WorkKind = "new"): number {
     let bytes = 0;
-    while (this.grow(path, STEP_BYTES, usesReserve) === null) bytes += STEP_BYTES;
+    while (this.grow(path, STEP_BYTES, kind) === null) bytes += STEP_BYTES;
     return bytes;
   }
 
@@ -54,29 +50,41 @@ class Fixture {
   }
 }
 
-test("a name that floods gets 81 % of the quota, and other names of its machine and others still grow", () => {
+test("new work fills 75 % of the room, follow-ups 90 % and accepted work 95 %, and other names still grow", () => {
   const state = new Fixture();
-  assert.is(state.flood("queues/mail"), 0.81 * QUOTA_BYTES);
+  const percents = (["new", "follow-up", "accepted"] as const).map(
+    (kind) => (100 * state.flood("queues/mail", kind)) / QUOTA_BYTES,
+  );
+  assert.equal(percents, [75, 15, 5]);
   assert.is(state.grow("queues/mail", STEP_BYTES), "queues/mail");
-  assert.is(state.grow("queues/orders", 0.08 * QUOTA_BYTES), null);
-  assert.is(state.grow("actors/room", 0.05 * QUOTA_BYTES), null);
+  assert.is(state.grow("queues/orders", 0.01 * QUOTA_BYTES), null);
+  assert.is(state.grow("actors/room", 0.03 * QUOTA_BYTES), null);
 });
 
-test("a flood of names is stopped at 90 % of the quota, and leaves room for other machines", () => {
+test("a second name that floods leaves room for the accepted work of the first", () => {
+  const state = new Fixture();
+  state.flood("queues/mail");
+  state.flood("queues/orders");
+  assert.is(state.grow("queues/mail", 0.02 * QUOTA_BYTES, "accepted"), null);
+});
+
+test("a flood of names leaves room for their accepted work", () => {
   const state = new Fixture();
   let count = 0;
   while (state.grow(`queues/${count}`, 100) === null) count++;
-  assert.equal([count, state.grow("queues/next", 100)], [287, "queues/"]);
-  assert.is(state.grow("actors/room", 1_000), null);
+  assert.equal([count, state.grow("queues/next", 100)], [309, "queues/"]);
+  assert.is(state.grow("queues/0", 0.02 * QUOTA_BYTES, "follow-up"), null);
 });
 
 test("a history gets 10 % of the free room, or 1 % of the quota if that is more, and caches get 90 % of it", () => {
   const state = new Fixture();
-  state.quota.disk = newDiskQuota(QUOTA_BYTES + 10_000_000, 0);
+  state.quota.setDisk({ bytes: QUOTA_BYTES + 10_000_000, maxBytes: 20_000_000 });
   state.sizes.set("queues/mail", QUOTA_BYTES - 10_000);
   assert.equal(state.quota.room, { historyBytes: 1_000, historyPayloadBytes: 1_001_000, cacheBytes: 9_000 });
   state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
   assert.equal(state.quota.room, { historyBytes: 320, historyPayloadBytes: 996_800, cacheBytes: 0 });
+  state.quota.setDisk({ bytes: 0, maxBytes: 20_000_000 });
+  assert.is(state.quota.room.historyPayloadBytes, 200_000, "a disk quota that has fallen leaves that 1 %");
 });
 
 test("a command that does not grow passes, also if the quota was lowered below the size of the state", () => {
@@ -84,29 +92,27 @@ test("a command that does not grow passes, also if the quota was lowered below t
   state.flood("queues/mail");
   state.quota.set({ bytes: 1_000, canRaise: false });
   assert.equal([state.grow("queues/mail", 0), state.grow("queues/mail", -1)], [null, null]);
-  assert.is(state.grow("actors/room", 1), "actors/room");
-  assert.is(state.grow("actors/room", 1, true), null);
+  assert.is(state.grow("queues/mail", 1, "accepted"), "queues/mail");
 });
 
-test("each machine has a reserve, which deletions refill, and which a snapshot keeps", () => {
+test("each machine has 5 % of the quota as its room, even if the state exceeds the quota", () => {
   const state = new Fixture();
-  state.flood("queues/mail");
-  assert.is(state.flood("queues/mail", true), 0.04 * QUOTA_BYTES);
-  state.quota.state = readQuota(new ByteReader(writeQuota(new ByteWriter(), state.quota.state).finish()));
-  assert.is(state.flood("queues/mail", true), 0);
-  state.grow("queues/mail", -100);
-  assert.equal([state.flood("queues/mail"), state.flood("queues/mail", true)], [0, 100]);
-  state.flood("locks/a");
-  assert.is(state.flood("locks/a", true), 0.04 * QUOTA_BYTES);
+  state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
+  for (const path of ["locks/a", "actors/room"])
+    assert.equal([state.flood(path), state.flood(path, "accepted")], [1_200, 320]);
 });
 
-test("a command that may overdraw the reserve gets up to half of the quota, until deletions have paid that back", () => {
-  const state = new Fixture();
-  state.flood("queues/mail");
-  assert.is(state.grow("queues/mail", QUOTA_BYTES / 2, true, true), null);
-  assert.is(state.grow("queues/mail", 1, true, true), "queues/mail");
-  state.grow("queues/mail", -100);
-  assert.equal([state.grow("queues/mail", 1, true), state.grow("queues/mail", 100, true, true)], ["queues/mail", null]);
+test("a disk quota that falls leaves accepted work its room, and gives it no more when it falls again", () => {
+  const { quota, sizes } = new Fixture();
+  const acceptedBytesAt = (bytes: number, usedBytes: number): number => {
+    sizes.set("queues/mail", usedBytes);
+    quota.setDisk({ bytes, maxBytes: 10_000 });
+    return quota.disk.acceptedBytes;
+  };
+  assert.equal(
+    [acceptedBytesAt(10_000, 0), acceptedBytesAt(2_000, 3_000), acceptedBytesAt(1_900, 3_800)],
+    [10_000, 4_000, 4_000],
+  );
 });
 
 test("an entry of a leader that has not heard from all members only lowers the quota", () => {

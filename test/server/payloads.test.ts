@@ -178,7 +178,7 @@ test.virtual.slow(
     const { client } = hosts.node("n1");
     const queue = client.queue("q");
     const [count, error] = await flood(queue, dataOf(0, 100_000));
-    assert.equal([count, error.details], [37, { machine: "queues", name: "q", quota: "disk" }]);
+    assert.equal([count, error.details], [31, { machine: "queues", name: "q", quota: "disk" }]);
     assert.match(error.message, /disk quota .* "q".* raise `diskQuotaBytes`/);
     await client.queue("other").push(dataOf(0, 100_000));
     await client.put("key", dataOf(0, 500_000));

@@ -90,7 +90,7 @@ test.virtual(
     assert.match(error.message, /no room for more data of the store\. Nothing was changed\. Remove keys/);
     assert.equal(quotaEvents(events), ["quota-changed", "quota-nearly-used", "quota-exceeded"]);
     const { stateBytes, quotaBytes } = hosts.node("n1").status();
-    assert.ok(quotaBytes === QUOTA_BYTES && stateBytes > 0.75 * QUOTA_BYTES && stateBytes < 0.85 * QUOTA_BYTES);
+    assert.ok(quotaBytes === QUOTA_BYTES && stateBytes > 0.7 * QUOTA_BYTES && stateBytes < 0.8 * QUOTA_BYTES);
     assert.is(await client.get(`k/${count}`), null);
 
     const next = `k/${count}`;
@@ -157,19 +157,20 @@ test.virtual.slow(
     let client = await startOne(hosts, { quotaBytes: 2 * QUOTA_BYTES });
     await client.actor(page, "a").write("one");
     await client.put("expiring", "", { ttlMs: 20_000 });
-    const { count } = await flood(async (id) => {
-      await client.put("room", LARGE + id); // Fails before the job does, because a job can use the reserve.
-      await client.delete("room");
-      await client.queue("mail").push(0, { id });
+    const count = 100;
+    for (let i = 0; i < count; i++) {
+      await client.queue("mail").push(0);
       const job = await client.queue("mail").take();
       await job.progress(LARGE); // Unlike data, the progress of a job stays in memory.
       await job.moveToDelayed({ delayMs: 15_000 });
-    });
+    }
     await hosts.stop("n1");
     client = await startOne(hosts);
     await eventually("the lower quota", () => hosts.node("n1").status().quotaBytes === QUOTA_BYTES);
-    assert.is((await flood((id) => client.put(id, ""))).count, 0);
-    assert.is((await flood(() => client.actor(page, "a").write("longer"))).count, 0);
+    assert.is((await flood(() => client.queue("mail").push(0))).count, 0);
+    assert.ok((await flood((id) => client.put(id, LARGE))).count <= 3);
+    for (const text of [LARGE, "x".repeat(2_000), "x"])
+      await flood((id) => client.actor(page, `${text.length} ${id}`).write(text));
     assert.is(await client.actor(page, "a").read(), "one");
     await client.actor(page, "a").write("two");
     await using lock = await client.lock("held", { ttlMs: 500 });
@@ -213,7 +214,7 @@ test.virtual(
     };
     const { count } = await flood(fail);
     await flood(() => client.queue("other").push(new Uint8Array(QUOTA_BYTES / 50)));
-    assert.ok(count >= 15, `${count}`);
+    assert.ok(count >= 14, `${count}`);
     assert.is((await queue.getJobCounts()).failed, count);
     assert.is(await queue.drain({ states: ["failed"] }), count);
     await fail();
@@ -221,46 +222,54 @@ test.virtual(
 );
 
 test.virtual.slow(
-  "a worker waits while the reserve is used up, and then finishes all jobs",
+  "a worker gets only the jobs that have room to be active, and then finishes all jobs",
   withHosts(async (hosts) => {
     const queue = (await startOne(hosts)).queue("mail", { visibilityTimeoutMs: 600_000 });
-    await many(300, (i) => queue.push(i));
-    const { count } = await flood(() => pushSmall(queue, { priority: 1 }));
+    const { count } = await flood(() => pushSmall(queue));
     let [started, done] = [0, 0];
     const gate = Promise.withResolvers<void>();
-    await using _worker = queue.work(() => ++started && gate.promise.then(() => done++), { concurrency: 300 });
+    const run = () => ++started && gate.promise.then(() => done++);
+    await using _first = queue.work(run, { concurrency: 1_000 });
+    await using _second = queue.work(run, { concurrency: 1_000 });
     await new Promise((resolve) => setTimeout(resolve, 1_000));
-    assert.ok(started > 0 && started < 300, `${started}`);
     gate.resolve();
-    await eventually("all jobs", () => done === 300 + count * SMALL_JOBS);
+    assert.ok(started > 0 && started < 2_000, `${started}`);
+    await eventually("all jobs", () => done === count * SMALL_JOBS);
   }),
 );
 
 test.virtual(
-  "the results of children count for the queue of their parent, and a flow fails if they have no room",
+  "the results of children count for the queue of their parent, and leave room for other queues",
   withHosts(async (hosts) => {
     const client = await startOne(hosts, ON_DISK);
-    const children = Array.from({ length: 100 }, (_, data) => ({ data, queue: "parts", attempts: 1 }));
-    const id = await client.queue("whole").push(0, { children });
-    await using _worker = client.queue("parts").work(() => LARGE, { onError() {} });
-    assert.match(String(await client.queue("whole").result(id).catch(String)), /child job .* "whole"/);
-    await client.queue("whole").push(LARGE);
+    const children = Array.from({ length: 100 }, (_, data) => ({ data, queue: "parts" }));
+    await client.queue("whole").push(0, { children });
+    const { error } = await flood(async () => (await client.queue("parts").take()).ack({ result: LARGE }));
+    assert.is(error.details["name"], "whole");
+    await client.queue("other").push(LARGE.slice(0, 10_000));
   }),
 );
 
 test.virtual(
-  "a full queue goes on after the errors of its jobs have used up the reserve",
+  "a full queue goes on when the errors of its jobs have no room, and so do other queues",
   withHosts(async (hosts) => {
-    const queue = (await startOne(hosts)).queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
-    const ids = await queue.pushBulk(Array.from({ length: 100 }, (_, data) => ({ data })));
-    for (const length of [SMALL_JOBS, 4]) await flood(() => pushSmall(queue, { priority: 1 }, length));
-    for (const id of ids) {
-      const job = await queue.take({ signal: AbortSignal.timeout(10_000) });
-      await job.nack({ reason: `${id} ${"é€".repeat(500)}` });
-    }
-    const lengths = (await queue.getJobs({ state: "delayed" })).map(({ failedReason }) => failedReason?.length);
-    assert.equal([lengths.length, lengths[0], lengths.at(-1)], [100, 1_000, 80]);
+    const client = await startOne(hosts);
+    const queue = client.queue("mail", { defaultJobOptions: { backoff: 3_600_000 } });
+    await flood(() => pushSmall(queue));
+    const ids: string[] = [];
+    const fail = async (): Promise<void> => {
+      const job = await queue.take();
+      ids.push(job.id);
+      await job.nack({ reason: "é€".repeat(500) });
+    };
+    while (ids.length < 400) await (ids.length < 350 ? many(25, fail) : fail());
+    const jobs = await Promise.all([ids[0], ids.at(-1)].map((id = "") => queue.getJob(id)));
+    assert.equal(
+      jobs.map((job) => job?.failedReason?.length),
+      [1_000, undefined],
+    );
     await (await queue.take()).ack();
+    await pushSmall(client.queue("other"));
   }),
 );
 
@@ -274,7 +283,7 @@ test.virtual.slow(
     const { error } = await flood((id) => own.remind(id));
     assert.is(error.details["machine"], "notes");
     await new Promise((resolve) => setTimeout(resolve, 20_000));
-    assert.ok(hosts.node("n1").status().stateBytes < (0.81 + 0.04 + 0.01) * QUOTA_BYTES, "limit, reserve, history");
+    assert.ok(hosts.node("n1").status().stateBytes < 0.76 * QUOTA_BYTES);
     const ticks = await own.ticks();
     await own.remove("note");
     await new Promise((resolve) => setTimeout(resolve, 6_000));

@@ -20,16 +20,17 @@ import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
 import { payloadDelayOf } from "../../features/queue/unavailable.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
-import { sendFailure, toSmallerOutcome } from "../../features/queue/worker/endings.ts";
+import { toReason } from "../../features/queue/worker/failures.ts";
+import { MAX_DELAY_MS, RoomWaits } from "../../features/queue/worker/room-waits.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { nameCallers } from "../../platform/caller.ts";
-import { messageOf } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Options } from "./base.ts";
 import type { Machine } from "./connection.ts";
-import { bullError } from "./errors.ts";
+import { bullError, isLackOfRoom } from "./errors.ts";
 import { EventStream } from "./events.ts";
 import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
 import { Getters } from "./getters.ts";
@@ -62,6 +63,7 @@ const MAX_DATA_POINTS = 60;
 export class Backend extends Schedulers implements IQueueBackend {
   readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
   readonly #completions = new Completions(this.link.queues, this.queue, this.link.defer);
+  readonly #roomWaits = new RoomWaits(this.link.queues.environment, this.queue);
   readonly #held = new Map<string, Held>();
   /** The ids of the jobs that this worker has taken after they had stalled, until BullMQ asks for them. */
   readonly #stalled: string[] = [];
@@ -92,12 +94,16 @@ export class Backend extends Schedulers implements IQueueBackend {
     this.#events?.close();
   }
 
+  /** BullMQ calls this before it waits for the active jobs of a worker that closes or pauses. */
   async disconnectBlocking(): Promise<void> {
+    this.#roomWaits.stop();
     this.#fetcher.interrupt();
   }
 
-  /** The next wait begins by itself. */
-  async reconnectBlocking(): Promise<void> {}
+  /** The next wait for a job begins by itself. */
+  async reconnectBlocking(): Promise<void> {
+    this.#roomWaits.resume();
+  }
 
   /** BullMQ asks for a job after the score 0. After Infinity, it only waits again, so an idle worker does not poll. */
   async waitForJob(timeoutSeconds: number): Promise<{ member: string; score: number }> {
@@ -250,15 +256,30 @@ export class Backend extends Schedulers implements IQueueBackend {
       const request = { ...held.attempt, at, ...this.#keepOf(held, "removeOnComplete", retention) };
       return this.#ack(request, json, job.parentKey !== undefined);
     };
-    const ending = this.#end(id, token, "moveToFinished", ack, ({ children }) => {
-      if (children?.pending) throw bullError("pendingChildren", id, "moveToFinished");
-      if (children?.aborts) throw bullError("failedChildren", id, "moveToFinished");
-    });
-    return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: at };
+    const end = (): Promise<void> =>
+      this.#end(id, token, "moveToFinished", ack, ({ children }) => {
+        if (children?.pending) throw bullError("pendingChildren", id, "moveToFinished");
+        if (children?.aborts) throw bullError("failedChildren", id, "moveToFinished");
+      });
+    try {
+      return { result: await this.#endAndFetch(end(), id, token, fetchesNext), finishedOn: at };
+    } catch (error) {
+      await this.#waitForRoom(error, end, id, token);
+      return { result: undefined, finishedOn: at };
+    }
+  }
+
+  /** Repeats the end of an attempt that had no room. Renews the lock, because BullMQ has stopped doing so. */
+  #waitForRoom(error: unknown, end: () => Promise<void>, id: string, token: string): Promise<void> {
+    const { closed } = this.link;
+    const visibilityTimeoutMs = toLockMs(this.options.lockDuration);
+    const keep = async () =>
+      !closed.aborted && (await this.extendLock(id, token, visibilityTimeoutMs + MAX_DELAY_MS)) ? closed : null;
+    return this.#roomWaits.repeat(error, end, { visibilityTimeoutMs, canRepeat: true, keep });
   }
 
   /**
-   * Completes a job. If its result is too large or has no room, the job completes without it, because an error would
+   * Completes a job. If its result is too large, the job completes without it, because an error would
    * make BullMQ repeat work that is done. Only the attempt of a child fails then, because its parent needs the result.
    */
   async #ack(request: Report, json: string | undefined, hasParent: boolean): Promise<boolean> {
@@ -270,14 +291,39 @@ export class Backend extends Schedulers implements IQueueBackend {
         if (isDone && missing !== null) this.emit("error", resultNotStored(request.id, missing.resultError));
         return isDone;
       } catch (error) {
-        missing = toSmallerOutcome(missing ?? {}, error);
-        if (hasParent || missing === null) throw error;
+        if (hasParent || missing !== null || !hasCode(error, "TOO_LARGE")) throw error;
+        missing = { resultError: toReason(error.message) };
       }
     }
   }
 
+  /**
+   * @throws ConclaveError `QUOTA_EXCEEDED` if the job has only lacked room, and was given back. The worker then emits
+   * `error` instead of `failed`
+   */
   async #nack(failure: Report & Omit<Failure, "cause">): Promise<boolean> {
-    return (await sendFailure(this.link.queues, failure)) !== null;
+    const { queue, id, serial, taker, token, reason = "" } = failure;
+    if (!isLackOfRoom(reason)) return (await this.link.queues.machine().nack(failure)) !== null;
+    await this.#returnUntilRoom({ queue, id, serial, taker, token }, reason);
+    throw new ConclaveError("QUOTA_EXCEEDED", `Job "${id}" will run again, and loses no attempt. ${reason}`);
+  }
+
+  async #returnUntilRoom(attempt: OfTakenJob, message: string): Promise<void> {
+    await this.link.insist((machine) => machine.nack({ ...attempt, ...this.#roomWaits.toFailure(message) }));
+    if (this.#held.get(attempt.id)?.attempt.token === attempt.token) this.#held.delete(attempt.id);
+  }
+
+  /** After an error, BullMQ neither runs the job that it has taken, nor gives it back. */
+  override async updateJobSchedulerNextMillis(...args: Parameters<Schedulers["updateJobSchedulerNextMillis"]>) {
+    try {
+      return await super.updateJobSchedulerNextMillis(...args);
+    } catch (error) {
+      const [, , , , takenId = ""] = args;
+      const held = this.#held.get(takenId);
+      if (held !== undefined && hasCode(error, "QUOTA_EXCEEDED"))
+        await this.#returnUntilRoom(held.attempt, error.message);
+      throw error;
+    }
   }
 
   async moveToFailed<T, R, N extends string>(

@@ -10,7 +10,6 @@ import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
 import type { TakeAnswer } from "../../features/queue/machine/take.ts";
 import { type JobRateLimit, needsConfirmation, type OfTakenJob } from "../../features/queue/records.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
-import { sendFailure } from "../../features/queue/worker/endings.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
 import { TakeRequests } from "../../features/queue/worker/take-requests.ts";
@@ -283,7 +282,7 @@ export class Fetcher {
       releaseUnstarted: (delayMs) => queues.openJobs.leave(taker, delayMs),
       // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
       nack: ({ delayMs, reason }) =>
-        sendFailure(queues, { ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),
+        queues.machine().nack({ ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),
     };
   }
 

@@ -179,7 +179,7 @@ export abstract class Producer extends Getters {
       if (isFull) this.link.warn("log-full", `Job "${id}" ${LOG_IS_FULL}`);
       return count;
     } catch (error) {
-      // An error would let the job fail, although only finishing jobs makes room.
+      // An error would make the job wait, although only finishing jobs makes room.
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.link.warn("log-dropped", `A line of the log of job "${id}" was dropped. ${error.message}`);
       return (await this.getJobLogs(id, 0, 0, true)).count;

@@ -97,10 +97,10 @@ export const barriers = defineMachine({
     withdraw: args({ name: NAME, owner: NAME, departures: COUNT }),
     inspect: args({ name: NAME }),
   },
+  kinds: { withdraw: "accepted", leave: "bookkeeping" },
   commands: {
     /** Adds a client to the barrier. Returns a null `token` if the client has to wait for more parties. */
     enter(state, { name, owner, parties }: Party & Pick<WaitingRow, "parties">, context) {
-      context.useReserve();
       const [first] = state.waiting.valuesOf(name);
       if (first !== undefined && first.parties !== parties) {
         throw invalid(
@@ -118,7 +118,6 @@ export const barriers = defineMachine({
      * `LOST` if the client might have passed so long ago that `departed` no longer lists it.
      */
     withdraw(state, { name, owner, departures }: KnownParty, context): number | null {
-      context.useReserve();
       depart(state, { name, owner }, LEFT, context);
       const token = state.departed.get(NO_NAME, joinNames(name, owner))?.token;
       if (token === undefined && departures < state.forgotten) {

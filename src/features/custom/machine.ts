@@ -57,10 +57,11 @@ export const custom = defineMachine({
   state: (): CustomState => {
     throw new TypeError("there is no StateMachine");
   },
+  // The quota rejects a command after it has run, but a `StateMachine` has no rollback.
+  kinds: { apply: "bookkeeping" },
   commands: {
-    apply({ machine }, command: Uint8Array, context) {
+    apply({ machine }, command: Uint8Array) {
       if (!(command instanceof Uint8Array)) throw invalid("The command must be a Uint8Array.");
-      context.skipQuota(); // The quota rejects a command after it has run, but a `StateMachine` has no rollback.
       return toResult("apply", machine.apply(asPlainBytes(command)));
     },
   },

@@ -4,7 +4,7 @@ import type { FeedBounds, FeedOwner, FeedQuery } from "../../machine/change-feed
 import type { CommandDescription } from "../../machine/failure-reports.ts";
 import type { ApplyContext, ChangeListener, QueryTime, Topic } from "../../machine/machine.ts";
 import type { NamedMachine } from "../../machine/machines-snapshot.ts";
-import { OverQuota, type Quota, type Room } from "../../machine/quota.ts";
+import { historyBytesOnDisk, OverQuota, type Quota, type Room, type WorkKind } from "../../machine/quota.ts";
 import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -60,8 +60,6 @@ const MAX_PAGE_BYTES = 2 * 1024 * 1024;
  * necessary to offset the growth that this log entry has caused.
  */
 const MAX_EVICTED = 10_000;
-/** The size up to which a name counts as small for `#admit`. It fits a service with about a hundred keys. */
-const SMALL_NAME_BYTES = 64 * 1024;
 /** The limits of the change history that the program's own key-value store keeps for watches. */
 export const FEED_BOUNDS: FeedBounds = { maxCount: 65_536, maxBytes: 8 * 1024 * 1024 };
 
@@ -84,7 +82,7 @@ export interface UpdateContext {
   readonly group: Readonly<Group>;
   find(key: string): StoredEntry | undefined;
   /** Makes all changes, or none. @throws OverQuota */
-  write(writes: readonly Write[], usesReserve: boolean): void;
+  write(writes: readonly Write[], kind: WorkKind): void;
 }
 
 /** The space of a feature. */
@@ -118,8 +116,9 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.cacheBytes;
   }
 
-  trim({ historyBytes, cacheBytes }: Room, getContext: (machine: string) => ApplyContext): void {
-    this.#state.changes.trim(historyBytes, this.#feedOwner);
+  trim(room: Room, getContext: (machine: string) => ApplyContext): void {
+    const { cacheBytes } = room;
+    this.#state.changes.trim(historyBytesOnDisk(room), this.#feedOwner);
     if (this.cacheBytes > cacheBytes) this.#evict(cacheBytes, getContext(this.#space.name));
     this.#cacheBytesBefore = this.cacheBytes;
   }
@@ -279,15 +278,10 @@ export class KeyValueMachine implements NamedMachine {
   }
 
   /** Makes all changes of a transaction, or none. The quota counts their total growth for the key that grows most. */
-  #putAll(
-    writes: readonly Write[],
-    entries: PlanContext["entries"],
-    context: ApplyContext,
-    usesReserve?: boolean,
-  ): void {
+  #putAll(writes: readonly Write[], entries: PlanContext["entries"], context: ApplyContext, kind?: WorkKind): void {
     const replacements = writes.map((write, i) => this.#prepare(write, entries.get(write.key), context, i));
     const growth = replacements.reduce((sum, one) => sum + one.growth, 0);
-    this.#admit(growth, replacements.toSorted((a, b) => b.growth - a.growth)[0]?.key ?? "", context, usesReserve);
+    this.#admit(growth, replacements.toSorted((a, b) => b.growth - a.growth)[0]?.key ?? "", context, kind);
     for (const [i, one] of replacements.entries())
       this.#replace(one, writes[i]?.expiry, context, i + 1 < writes.length);
   }
@@ -321,18 +315,14 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.measure(key, present, entry);
   }
 
-  /**
-   * Checks that the quota has room. By default, only a small name, such as a service with few instances, may use the
-   * quota's reserve. Otherwise a name that floods the space would take the room that the expiring keys of other names
-   * free.
-   */
-  #admit(growth: number, key: string, { quota }: ApplyContext, mayUseReserve?: boolean): void {
+  /** Checks that the quota has room. @throws OverQuota */
+  #admit(bytes: number, key: string, { quota }: ApplyContext, kind: WorkKind = "new"): void {
     const { name: machine, isCache = false } = this.#space;
-    if (growth <= 0 || isCache) return; // A cache evicts entries instead.
+    if (bytes <= 0 || isCache) return; // A cache evicts entries instead.
     const { usage } = this.#state;
-    const share = usage.shareOf(key);
-    const usesReserve = mayUseReserve ?? (share !== null && share.bytes <= SMALL_NAME_BYTES);
-    quota.admit(growth, usage.bytes, { machine, share: () => share, usesReserve });
+    const claim = { machine, machineBytes: usage.bytes, bytes, payloadBytes: 0, share: () => usage.shareOf(key) };
+    const shortage = quota.findShortage(kind, claim);
+    if (shortage !== null) throw new OverQuota(shortage);
   }
 
   /** @param more true if the next change is part of the same transaction */
@@ -392,7 +382,7 @@ export class KeyValueMachine implements NamedMachine {
       quota: context.quota,
       group: this.#state.usage.getGroup(key),
       find: (one) => this.#find(one, context),
-      write: (writes, usesReserve) => this.#putAll(writes, this.#entries, context, usesReserve),
+      write: (writes, kind) => this.#putAll(writes, this.#entries, context, kind),
     };
     let result: unknown;
     try {

@@ -133,6 +133,7 @@ export const locks = defineMachine({
     inspect: args({ name: KEY }),
     owners: args({ name: PREFIX, ...PAGE, count: integer(1, MAX_OWNERS_SHOWN) }),
   },
+  kinds: { extend: "accepted", release: "bookkeeping", leave: "bookkeeping" },
   commands: {
     /**
      * Grants the lock, or adds the owner to the queue: then `token` is null. An owner that asks again keeps its
@@ -161,7 +162,6 @@ export const locks = defineMachine({
 
     /** Releases a lock from `acquireFor`. Returns false if the owner did not hold the lock. */
     release(state, { name, owner }: LockOwner, context): boolean {
-      context.useReserve();
       context.clearTimer(joinNames(name, owner));
       return leave(state, { name, owner }, context);
     },
@@ -244,7 +244,6 @@ function acquire(state: State, request: LockRequest, context: Context): number |
   // Without this check, one client could hold a lock with two permits. All normal requests for that lock would then
   // fail as invalid, instead of waiting.
   if (permits > 1 && /:(lock|election)$/.test(name)) throw invalid("Only a semaphore can have several permits.");
-  context.useReserve();
   const usedPermits = permitsOf(state, name) || permits;
   if (usedPermits !== permits) {
     throw invalid(

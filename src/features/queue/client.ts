@@ -122,13 +122,12 @@ export class WorkQueue<T> implements Queue<T> {
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment, reloads } = this.#client;
-    const { visibilityTimeoutMs } = this.#options;
     const take = (signal: AbortSignal, followsAck: boolean): Promise<TakenJob<T>> => {
       if (followsAck) this.#caller.isDrained = false;
       return this.#take(signal);
     };
     const completions = new Completions(this.#client, this.name);
-    const source = { environment, reloads, queue: this.name, visibilityTimeoutMs, completions, take };
+    const source = { environment, reloads, queue: this.name, completions, take };
     return new FunctionWorker(source, run, options);
   }
 

@@ -164,8 +164,6 @@ export interface Queue<T> {
    * Calls `retry` for all jobs that have failed so far, in the order in which they have failed. Returns the number of
    * jobs that were added again. Skips the jobs that were cancelled, and the jobs that `retry` would refuse. Of the jobs
    * of one schedule or deduplication id, retries only the newest, and none while another of them is unfinished.
-   *
-   * @throws ConclaveError `QUOTA_EXCEEDED`. The jobs that were retried before stay in the queue
    */
   retryAll(options?: RetryAllOptions): Promise<number>;
   /**

@@ -453,7 +453,7 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
-  /** True if the result had no room. The attempt does not count if the results of other flows are the cause. */
+  /** True if the job has only lacked room in the cluster. The attempt does not count. */
   readonly lacksRoom?: boolean | undefined;
   /** Default: "error". A stalled job might not even have started. */
   readonly cause?: "timeout" | "stalled" | undefined;
@@ -469,7 +469,6 @@ export interface AssignedJob extends StallRisk {
   readonly data: Stored<JobData>;
   readonly createdAt: number;
   readonly hasChildren?: true;
-  readonly hasParent?: true;
   /** The job's option `attempts`, if it has that option. */
   readonly attempts?: number;
   readonly maxRunMs?: number;

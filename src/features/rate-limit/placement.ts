@@ -10,7 +10,7 @@
  * have been counted there.
  */
 
-import { limiterReserveOf, OverQuota } from "../../machine/quota.ts";
+import { OverQuota } from "../../machine/quota.ts";
 import type { Space, UpdateContext } from "../key-value/machine.ts";
 import type { StoredEntry, Write } from "../key-value/plan.ts";
 import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
@@ -42,7 +42,7 @@ function update(key: string, args: unknown, context: UpdateContext): unknown {
     const isFirst = call === undefined && isEvictable(own);
     const unchanged: Next = { value: String(own.value), ttlMs: "keep" };
     if (next !== undefined || isFirst !== isEvictable(own)) {
-      context.write([toWrite(key, next ?? unchanged, isFirst)], true);
+      context.write([toWrite(key, next ?? unchanged, isFirst)], "accepted");
     }
     return result;
   }
@@ -62,7 +62,7 @@ function update(key: string, args: unknown, context: UpdateContext): unknown {
     const { value, ttlMs = endlessMs } = target === shared?.key ? next : inherit(next, shared, context.nowMs);
     return [toWrite(target, { value, ttlMs }, false)];
   };
-  if (!tryWrite(writeTo(sharedKey), false, context)) context.write(writeTo(lastKey), true);
+  if (!tryWrite(writeTo(sharedKey), context)) context.write(writeTo(lastKey), "accepted");
   return result;
 }
 
@@ -76,18 +76,17 @@ function tryAdd(
 ): boolean {
   const { quota, nowMs, group } = context;
   const write = toWrite(key, inherit(next, shared, nowMs), call === "counts");
-  const usesReserve = group.bytes < limiterReserveOf(quota.bytes);
-  if (group.bytes < quota.room.historyBytes && tryWrite([write], usesReserve, context)) return true;
+  if (group.bytes < quota.room.historyBytes && tryWrite([write], context)) return true;
   const { evictable, count } = group;
   if (evictable.size < Math.max(MIN_EVICTABLE, count / 2)) return false;
   const oldest = evictable.get(evictable.minKey() ?? 0) ?? "";
-  return tryWrite([{ key: oldest, value: null }, write], false, context);
+  return tryWrite([{ key: oldest, value: null }, write], context);
 }
 
 /** Returns false if the quota has no room. */
-function tryWrite(writes: readonly Write[], usesReserve: boolean, context: UpdateContext): boolean {
+function tryWrite(writes: readonly Write[], context: UpdateContext): boolean {
   try {
-    context.write(writes, usesReserve);
+    context.write(writes, "new");
     return true;
   } catch (error) {
     if (error instanceof OverQuota) return false;

@@ -89,10 +89,10 @@ export const schedules = defineMachine({
     finish: args({ name: NAME, timeMs: COUNT }),
     list: args({ name: PREFIX, ...PAGE }),
   },
+  kinds: { finish: "accepted" },
   commands: {
     /** Returns whether a run is due, and gives it to the owner. */
     claim({ runs }, request: ClaimRequest, context): TickClaim {
-      context.useReserve();
       const { result, next } = claimRun(runs.find(request.name), request, context.loggedAt, runs.forgottenMs);
       if (next !== undefined) runs.record(request.name, next, context);
       return result;
@@ -100,7 +100,6 @@ export const schedules = defineMachine({
 
     /** Records that a run has ended. Returns the time up to which runs are done. */
     finish({ runs }, { name, timeMs }: RunRequest, context): number {
-      context.useReserve();
       const next = finishRun(runs.find(name), timeMs);
       runs.record(name, next, context);
       return next.doneMs;

@@ -6,11 +6,14 @@
 import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../platform/codec/payload.ts";
 import { decodeValue, encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
+import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, TimerOptions } from "../machine.ts";
-import type { Quota, Room } from "../quota.ts";
+import { type Claim, type Growth, OverQuota, type Quota, type Room, type WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
+import type { Tables } from "./tables.ts";
+import type { TypedMachineState } from "./typed-machine-snapshot.ts";
 
 interface CommandTimer extends TimerOptions {
   readonly delayMs: number;
@@ -37,23 +40,20 @@ export class CommandEffects implements CommandContext {
   readonly timers = new Map<string, CommandTimer | null>();
   /** The calls that the command has attached to its lease, by id. Null detaches the id. */
   readonly attachments = new Map<string, { readonly data: Uint8Array } | null>();
-  usesReserve = false;
-  mayOverdraw = false;
-  skipsQuota = false;
-  spareBytes = 0;
-  sparePayloadBytes = 0;
   /** The size of the payloads that the command has created. */
   payloadBytes = 0;
   /** The highest number that was used for a fencing token. */
   serial: number;
   readonly #definition: AnyMachine;
+  readonly #tables: Tables;
   readonly #quota: Quota;
   #room: Room | undefined;
   readonly #hasLease: boolean;
   /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_ANSWER_BYTES;
 
-  constructor(definition: AnyMachine, context: ApplyContext, serial: number, revision: number) {
+  constructor({ definition, tables, serial, changes }: TypedMachineState, context: ApplyContext) {
+    this.#tables = tables;
     this.#definition = definition;
     this.#quota = context.quota;
     this.#hasLease = context.attachments.hasLease();
@@ -64,7 +64,7 @@ export class CommandEffects implements CommandContext {
     this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;
     this.serial = serial;
-    this.revision = revision;
+    this.revision = changes.lastRevision;
   }
 
   get historyBytes(): number {
@@ -108,21 +108,19 @@ export class CommandEffects implements CommandContext {
     this.timers.set(id, null);
   }
 
-  useReserve(): void {
-    this.usesReserve = true;
+  findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null {
+    return this.#quota.findShortage(kind, this.#toClaim(growth, name));
   }
 
-  overdraw(): void {
-    this.mayOverdraw = true;
-  }
-
-  leaveRoom(bytes: number, payloadBytes: number): void {
-    this.sparePayloadBytes = payloadBytes;
-    this.spareBytes = bytes;
-  }
-
-  skipQuota(): void {
-    this.skipsQuota = true;
+  /** Checks that the quotas have room for all that the command has added. @throws OverQuota */
+  admit(command: string, args: unknown, growth: Growth): void {
+    const declared = this.#definition.kinds?.[command] ?? "new";
+    if (declared === "bookkeeping") return;
+    const claim = Object.assign(this.#toClaim(growth), { timers: this.timers, attachments: this.attachments });
+    if (this.#quota.findShortage("new", claim) === null) return;
+    const kind = typeof declared === "string" ? declared : declared(this.#tables as never, args as never);
+    const shortage = kind === "bookkeeping" ? null : this.#quota.findShortage(kind, claim);
+    if (shortage !== null) throw new OverQuota(shortage);
   }
 
   attach(id: string, command: string, args?: unknown): void {
@@ -136,6 +134,12 @@ export class CommandEffects implements CommandContext {
 
   detach(id: string): void {
     this.attachments.set(id, null);
+  }
+
+  #toClaim({ bytes, payloadBytes }: Growth, name?: string): Claim {
+    const { bytes: machineBytes, canHavePayloads } = this.#tables;
+    const share = (hasPayloads: boolean) => this.#tables.chargedShare(hasPayloads, name);
+    return { machine: this.#definition.name, machineBytes, canHavePayloads, bytes, payloadBytes, share };
   }
 
   /** The room does not change during a command, and computing it visits all machines. */

@@ -1,7 +1,9 @@
 /** The contexts that commands and queries receive. */
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
+import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import type { ApplyContext, QueryTime, TimerOptions } from "../machine.ts";
+import type { Growth, WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 
 /** The third argument of every command: time, changes, timers and leases. It is the same on every node. */
@@ -43,19 +45,15 @@ export interface CommandContext<Change = unknown> {
   /** Clears a timer. Does nothing if it is not set. */
   clearTimer(id: string): void;
   /**
-   * Lets this command succeed although the quota has no room, if it makes the state grow only a little. Call it in
-   * commands that lead to deletions, such as taking a job. The reserve is 4 % of the quota for each machine, and what
-   * the machine deletes refills it. Commands of timers always use it, and are delayed while it is used up.
+   * Returns null if the quotas had room for this growth of a name when the command began. Otherwise returns the data
+   * that has no room. A `bookkeeping` command asks before it stores anything else.
    */
-  useReserve(): void;
+  findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null;
   /** The ids of the revoked secrets, oldest first. */
   readonly revokedSecrets?: ReadonlySet<string> | undefined;
   /** The W3C `traceparent` of the command, if it has one. */
   readonly traceparent?: string | undefined;
-  /**
-   * The maximum memory for a history of recent events in the state, such as finished jobs. It is less than
-   * the reserve.
-   */
+  /** The maximum memory for a history of recent events in the state, such as finished jobs. */
   readonly historyBytes: number;
   /** The same limit for the payloads in such a history, which count toward the disk quota. */
   readonly historyPayloadBytes: number;
@@ -65,12 +63,6 @@ export interface CommandContext<Change = unknown> {
    * place.
    */
   toPayload<T>(value: T): T | PayloadHandle;
-  /** With `useReserve`: raises the reserve for this command to half of the quota. */
-  overdraw(): void;
-  /** Lets this command grow only if the quotas would have room for this many more bytes, without the reserve. */
-  leaveRoom(bytes: number, payloadBytes: number): void;
-  /** Exempts this command from the quota. The machine itself has to bound the data that such commands add. */
-  skipQuota(): void;
   /**
    * Runs a command of this machine once, when the lease of the running command is released or expires. Replaces an
    * attachment with the same id, even if that belongs to another lease. If the command throws, it is repeated like

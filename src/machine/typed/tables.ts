@@ -10,7 +10,7 @@ import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
 import { readState, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
 import { packPieces } from "../pieces.ts";
-import type { Share } from "../quota.ts";
+import type { Growth, Share } from "../quota.ts";
 import { sizeOf, sizeOfText } from "../size.ts";
 
 /** A plain value. Once a row is in a table, the row and its nested values must not change. */
@@ -280,6 +280,17 @@ export class Tables {
     }
   }
 
+  /** Returns the growth of some tables in the running command so far. Default: the tables that are not exempt. */
+  growthOf(tables?: readonly object[]): Growth {
+    const sum = { bytes: 0, payloadBytes: 0 };
+    for (const { table, growth, payloadGrowth } of this.#journal.changes) {
+      if (tables === undefined ? table.options.isExempt : !tables.includes(table)) continue;
+      sum.bytes += growth;
+      sum.payloadBytes += payloadGrowth;
+    }
+    return sum;
+  }
+
   /** Returns by how much the running command has changed the size of each name that it has written. */
   #growthByName(hasPayloads: boolean): Map<string, number> {
     const growths = new Map<string, number>();
@@ -301,7 +312,7 @@ export class Tables {
    *
    * @param hasPayloads true if sizes include payloads, as they do for the disk quota
    */
-  chargedShare(hasPayloads = false): Share | null {
+  chargedShare(hasPayloads = false, chargedName = this.#chargedName): Share | null {
     const growths = this.#growthByName(hasPayloads);
     const shareOf = (name: string): Share => {
       let bytes = -(growths.get(name) ?? 0);
@@ -311,7 +322,7 @@ export class Tables {
       }
       return { name, bytes };
     };
-    if (this.#chargedName !== null) return shareOf(this.#chargedName);
+    if (chargedName !== null) return shareOf(chargedName);
     let largest: Share | null = null;
     for (const [name, growth] of growths) {
       const share = shareOf(name);

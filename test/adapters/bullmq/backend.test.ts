@@ -403,6 +403,30 @@ test.slow("when the quota is used up, add fails, and workers finish every job", 
   await queue.add("again", {});
 });
 
+test.slow(
+  "without room, a result, a job that adds a job, and a scheduler wait, and no job fails or stalls",
+  async () => {
+    await using system = await start({ diskQuotaBytes: 4 * 2 ** 20 });
+    const { queue, work, client } = system;
+    const large = "x".repeat(10_000);
+    await queue.upsertJobScheduler("hourly", { every: 3_600_000 }, { name: "tick", data: large });
+    const [, returning] = await queue.addBulk(["add", "return"].map((name) => ({ name, data: {} })));
+    for (let i = 0; i < 5; i++) await client.put(`filler/${i}`, new Uint8Array(900_000));
+    const [runs, errors, failures]: [string[], string[], unknown[]] = [[], [], []];
+    const run = async ({ name }: Job) =>
+      runs.push(name) && (name === "add" ? (await queue.add("next", large)).id : large);
+    work(run, { concurrency: 2, lockDuration: 1_000 })
+      .on("error", ({ message }) => errors.push(message))
+      .on("failed", (job) => failures.push(job?.name));
+    await eventually("three waits", () => errors.filter((text) => text.includes("loses no attempt")).length >= 3);
+    await client.deletePrefix("filler/");
+    await eventually("all jobs", async () => (await queue.getCompletedCount()) === 4);
+    assert.equal([failures, runs.filter((name) => name !== "add").sort()], [[], ["next", "return", "tick"]]);
+    for (const job of await queue.getCompleted()) assert.equal([job.attemptsMade, job.stalledCounter], [1, 0]);
+    assert.equal([(await queue.getJob(returning?.id ?? ""))?.returnvalue, await queue.getDelayedCount()], [large, 1]);
+  },
+);
+
 for (const [quota, bytes] of [
   ["quotaBytes", 4 * 2 ** 20],
   ["diskQuotaBytes", 8 * 2 ** 20],
@@ -428,7 +452,7 @@ for (const [quota, bytes] of [
   });
 }
 
-test.slow("obliterate works when finished jobs have used up the quota and its reserve", async () => {
+test.slow("obliterate works when finished jobs have used up the quota", async () => {
   await using system = await start({ quotaBytes: 4 * 2 ** 20 });
   const { queue, work } = system;
   const jobs = await queue.addBulk(Array.from({ length: 400 }, () => ({ name: "a", data: {} })));

@@ -419,10 +419,9 @@ test("a host that takes the slots of an ended host needs no room for them", () =
   const machine = newMachine();
   save(machine, []);
   machine.endLease("a");
-  let growth = 0;
-  machine.quota = { ...machine.quota, admit: (bytes: number) => (growth += bytes) };
+  machine.quota = { ...machine.quota, findShortage: () => ({ machine: "actors", name: "" }) };
   join(machine, "b");
-  assert.ok(growth < 1_000, `${growth} bytes`);
+  assert.is(machine.query("hosts", undefined).length, 1);
 });
 
 test.run();

@@ -115,9 +115,9 @@ test("the machine keeps the rows of each actor apart, through rejected saves, de
       if (outcome === "reject") {
         // The quota rejects a save only after the rows have changed.
         const before = machine.content;
-        machine.quota = { ...machine.quota, admit: rejectGrowth };
+        machine.quota = { ...machine.quota, findShortage: rejectGrowth };
         assert.throws(() => save(id, packed), /no room/);
-        machine.quota = { ...machine.quota, admit: () => {} };
+        machine.quota = { ...machine.quota, findShortage: () => null };
         assert.is(machine.content, before);
       } else if (outcome === "destroy") {
         save(id, packed, { actor: null });

@@ -1,8 +1,9 @@
-/** The one-way calls of actors in a node whose quota is used up. */
+/** The calls of actors in a node whose quota is used up. */
 
 import * as assert from "uvu/assert";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
+import { defineActor } from "../../../src/index.ts";
 import { outcomeOf, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
@@ -36,6 +37,28 @@ test("a receiver can run the one-way calls that have filled the share of their s
     const receipts = taken.actors.flat().map(({ id }) => ({ id, failures: 0, repeatMs: null }));
     await machine.save({ ...requestOf("b", 0), receipts });
     assert.is(await send(), "done");
+  }));
+
+test("calls that a token causes leave the last room of a type to the program", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const note = defineActor({
+      name: "note",
+      state: () => ({ count: 0, padding: new Uint8Array(0) }),
+      methods: {
+        pad: ({ state }, bytes: number) => void Object.assign(state, { padding: new Uint8Array(bytes) }),
+        count: ({ state }) => [++state.count, ARGS],
+      },
+    });
+    const { client } = await start("n1", { quotaBytes: 4 * MiB, actors: [note] });
+    await client.actor(note, "a").count();
+    let id = 0;
+    for (const bytes of [200_000, 10_000])
+      while ((await outcomeOf(client.actor(note, `${id++}`).pad(bytes))) === "done");
+    const user = await connect({
+      secret: await client.accessToken({ allow: { actors: ["note/a"] }, expiresInMs: 60_000 }),
+    });
+    assert.is(await outcomeOf(user.actor(note, "a").count()), "QUOTA_EXCEEDED");
+    assert.is(await outcomeOf(client.actor(note, "a").count()), "done");
   }));
 
 test.run();

@@ -241,7 +241,7 @@ test("at the quota, a call that adds rows fails and changes nothing, and deletin
     for (let i = 0; i < count; i++) assert.is(await add(), "done");
   }));
 
-test("calls that replace rows by as many others can't use up the reserve, so deleting still works", () =>
+test("calls that replace rows by as many others can't use up all room, so deleting still works", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client } = await start("n1", { quotaBytes: 4 * KiB * KiB, actors: [store] });
     const { run } = storeOf(client);

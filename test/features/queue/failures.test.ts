@@ -1,18 +1,15 @@
-/** Failures in workers: the stored reason, the reports, the back-off, and results without room. */
+/** Failures in workers: the stored reason, the reports and the back-off. */
 
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
 import type { Job, JobOptions, Queue, QueueOptions } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import { codeOf, eventually } from "../../support/network.ts";
+import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarnings } from "../../support/warnings.ts";
 
 const test = virtualSuite("queue: failures");
-
-const SMALL = { nodes: 1, config: { diskQuotaBytes: 4 * 1024 * 1024 }, onEvent: () => {} };
-const LARGE_RESULT = "x".repeat(900_000);
 
 const fail = (): never => {
   throw new Error("declined");
@@ -21,13 +18,6 @@ const fail = (): never => {
 async function whenFinished<T>(queue: Queue<T>, id: string) {
   await queue.result(id).catch(() => {});
   return queue.getJob(id);
-}
-
-/** Uses up the disk quota, in a queue from which no worker takes jobs. */
-async function fill(queue: Queue<unknown>): Promise<void> {
-  for (const length of [500_000, 50_000, 5_000]) {
-    while ((await queue.push("x".repeat(length)).catch(() => null)) !== null);
-  }
 }
 
 test("the stored reason says what was thrown, and neither it nor the stack has other properties", async () => {
@@ -138,49 +128,6 @@ test("a job gets its usual back-off if `backoff` returns undefined, and with a w
   assert.is(warnings.filter((text) => text.includes("`backoff` of a worker has failed")).length, 3);
 });
 
-test.virtual.slow(
-  "a child whose result has no room waits for memory without running again, but not forever",
-  async () => {
-    await using cluster = await testCluster(SMALL);
-    const { client } = cluster;
-    const children = client.queue("children", { visibilityTimeoutMs: 5_000 });
-    const addFlow = (id: string) =>
-      client.queue("parents").push(null, { children: [{ id, queue: children, data: null, attempts: 1 }] });
-    await addFlow("too late");
-    await fill(client.queue("other"));
-    const runs: string[] = [];
-    await using worker = children.work(({ id }) => runs.push(id) && LARGE_RESULT, { onError() {} });
-    assert.match((await whenFinished(children, "too late"))?.failedReason ?? "", "quota");
-    await worker.pause();
-    await client.queue("other").drain();
-    await addFlow("in time");
-    await fill(client.queue("other"));
-    worker.resume();
-    await sleep(3_000);
-    assert.is((await children.getJob("in time"))?.state, "active");
-    await client.queue("other").drain();
-    const parent = await client.queue("parents").take();
-    assert.ok((await parent.getChildrenValues())[0] === LARGE_RESULT);
-    assert.equal(runs, ["too late", "in time"]);
-  },
-);
-
-test.virtual.slow("a fast queue begins only the flows that a slow queue has room to finish", async () => {
-  await using cluster = await testCluster(SMALL);
-  const options = { visibilityTimeoutMs: 5_000, defaultJobOptions: { attempts: 1 } };
-  const open = (name: string) => cluster.client.queue(name, options);
-  const [parents, fast, slow] = [open("parents"), open("fast"), open("slow")];
-  const children = [fast, fast, slow].map((queue) => ({ queue, data: null, attempts: 1 }));
-  const ids = await parents.pushBulk(Array.from({ length: 30 }, () => ({ data: null, children })));
-  const result = "x".repeat(SMALL.config.diskQuotaBytes / 40);
-  const returned = Promise.withResolvers<void>();
-  await using _fast = fast.work(() => result, { concurrency: 4, onError: () => returned.resolve() });
-  await returned.promise;
-  await using _slow = slow.work(() => result);
-  await using _parents = parents.work(async (job) => (await job.getChildrenValues()).length);
-  assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(30).fill(3));
-});
-
 test("`onCompleted` is called once for each completed job, also after its own `ack`, and its errors become warnings", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const warnings = collectWarnings("done");
@@ -213,40 +160,5 @@ test("`nack` in a worker has the worker's back-off, and `updateData` after a tim
   const job = await queue.getJob("nack");
   assert.equal([job?.state, job?.attemptsMade], ["delayed", 1]);
 });
-
-test("a kept job whose result has no room completes without its result", async () => {
-  await using cluster = await testCluster(SMALL);
-  const warnings = collectWarnings("kept");
-  const queue = cluster.client.queue("kept");
-  const id = await queue.push(null, { removeOnComplete: false });
-  await fill(cluster.client.queue("other"));
-  const worker = queue.work(() => LARGE_RESULT);
-  assert.is(await codeOf(queue.result(id)), "RESULT_NOT_STORED");
-  await worker.close();
-  assert.is((await queue.getJob(id))?.attemptsMade, 1);
-  assert.match(warnings.join(), "A quota of the cluster is used up");
-});
-
-test.virtual.slow(
-  "a worker that gets no job because kept jobs use up the quota warns with the remedy, and continues after it",
-  async () => {
-    await using cluster = await testCluster({ ...SMALL, config: { quotaBytes: 4 * 1024 * 1024 } });
-    const warnings = collectWarnings("full");
-    const queue = cluster.client.queue("full", { defaultJobOptions: { removeOnComplete: false } });
-    const ids = await queue.pushBulk(Array.from({ length: 300 }, () => ({ data: null })));
-    // Small data and the progress of a job stay in memory.
-    const others = Array.from({ length: 50 }, () => ({ data: "x".repeat(250) }));
-    while (
-      (await cluster.client
-        .queue("other")
-        .pushBulk(others)
-        .catch(() => null)) !== null
-    );
-    await using _worker = queue.work((job) => job.progress("x".repeat(5_000)), { concurrency: 50 });
-    await eventually("the warning", () => warnings.some((text) => text.includes("`client.queue(name).drain({ states")));
-    await queue.drain({ states: ["completed"] });
-    await queue.result(ids.at(-1) ?? "");
-  },
-);
 
 test.run();

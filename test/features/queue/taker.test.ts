@@ -136,27 +136,4 @@ test("jobs that end together get their events if these exceed the limit for one 
   assert.equal(ids, pushed);
 });
 
-test.virtual.slow(
-  "a worker whose request for many jobs got no answer goes on with one if the quota is used up",
-  async () => {
-    await using cluster = await testCluster({ nodes: 1, config: { quotaBytes: 4 * 1024 * 1024 }, onEvent: () => {} });
-    const queue = cluster.client.queue("q");
-    await queue.pushBulk(numbers(103));
-    for (const length of [500, 10]) {
-      const jobs = Array.from({ length }, () => ({ data: "x".repeat(250), delayMs: 3_600_000 }));
-      while ((await queue.pushBulk(jobs).catch(() => null)) !== null);
-    }
-    for (const job of await Promise.all([queue.take(), queue.take(), queue.take()])) {
-      await job.progress("x".repeat(52_000)); // Uses up the reserve.
-      await job.moveToDelayed({ delayMs: 3_600_000 });
-    }
-    cluster.kill("n1");
-    const started = Promise.withResolvers<unknown>();
-    await using _worker = queue.work(({ data }) => started.resolve(data), { concurrency: 100 });
-    await sleep(15_000); // Longer than the timeout of the command.
-    await cluster.restart("n1");
-    assert.is(await started.promise, 3);
-  },
-);
-
 test.run();

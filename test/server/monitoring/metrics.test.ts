@@ -58,15 +58,15 @@ test.real("the metrics and the page show the disk quota, and the metrics its rej
     flipBit(payloadFile, 20);
     await saveBackup(node.client, path.join(folder, "a.backup"));
     const push = () => node.client.queue("videos").push(new Uint8Array(1_000_000));
-    for (let i = 0; i < 7; i++) await push();
+    for (let i = 0; i < 6; i++) await push();
     assert.is(await codeOf(push()), "QUOTA_EXCEEDED");
     const after = await read({ urlOf: () => url }, "a");
-    assert.ok(growth(before, after, "disk_quota_used_bytes") > 7_000_000);
+    assert.ok(growth(before, after, "disk_quota_used_bytes") > 6_000_000);
     const names = ["disk_quota_rejections_total", "disk_damaged_payload_files_total", "disk_damaged_payloads"];
     for (const name of names) assert.is(growth(before, after, name), 1, name);
     assert.is(growth(before, after, "state_quota_rejections_total"), 0);
     const { quotas } = JSON.parse(await (await fetch(`${url.replace(/^ws/, "http")}/ui/recording?after=0`)).text());
-    assert.equal(quotas.disk, { text: "83 % of 8.0 MiB", state: "nearly-used" });
+    assert.equal(quotas.disk, { text: "71 % of 8.0 MiB", state: "nearly-used" });
   }),
 );
 

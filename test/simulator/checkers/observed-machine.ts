@@ -90,10 +90,9 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;
       machine.trim?.(room, () => context);
-      const { bytes = 0, cacheBytes = 0 } = machine;
+      const { bytes = 0 } = machine;
       if (bytes !== (before ?? 0)) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
-      if (bytes > quota.bytes * (cacheBytes > 0 ? 1 : QUOTA_WITH_RESERVES))
-        observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
+      if (bytes > quota.bytes) observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
     },
     apply: (command, context) => {
       beforeCommand(context.index);
@@ -149,7 +148,6 @@ export const addPayloads = (digest: number, payloads: readonly PayloadHandle[]):
   payloads.reduce((sum, one) => crc32(`${one.id} ${one.byteLength} ${checksumOf(one)},`, sum), digest);
 
 const NO_RESULT = new Uint8Array(0);
-const QUOTA_WITH_RESERVES = 1.125;
 const MAX_PART_BYTES = 512;
 /** The first byte of each part of a snapshot. It tells whether the part ends one of the machine's pieces. */
 const LAST_PART = 1;

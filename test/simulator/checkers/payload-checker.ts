@@ -6,7 +6,7 @@
 import type { RawMachine } from "../../../src/machine/index.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
 import { checksumOf, checksumOfBytes, isContentOf } from "../../../src/platform/codec/payload-checksum.ts";
-import type { Limits } from "../../../src/platform/limits.ts";
+import { DEFAULT_DISK_QUOTA_BYTES, type Limits } from "../../../src/platform/limits.ts";
 import type { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { RECORD_HEADER_BYTES } from "../../../src/storage/payload-format.ts";
@@ -35,8 +35,6 @@ interface Origin {
 const MAX_UNWRITTEN_SHARE = 1.5;
 /** The share of the disk quota that the history of finished jobs can always take. */
 const HISTORY_SHARE = 0.01;
-/** The disk quota, with the reserve of workers and that history. */
-const QUOTA_WITH_RESERVES = 1.04 + HISTORY_SHARE;
 /** A command passes the quota if it frees as much as it adds. This checker does not see the timers that it frees. */
 const MAX_TIMER_BYTES = 1_024;
 /** Stored answers can refer to the payloads of deleted jobs. Their end does not call for a snapshot. */
@@ -60,10 +58,8 @@ export class PayloadChecker {
   readonly #hosts: ReadonlyMap<string, Host>;
   readonly #raftChecker: RaftChecker;
   readonly #limits: Limits;
-  /** By node: the disk quota and the size of the state when a payload was last added. */
-  readonly #lastSizes = new Map<string, { readonly quotaBytes: number; readonly diskBytes: number }>();
-  /** By disk quota: the size from which its reserve counts. */
-  readonly #reserveStarts = new Map<number, number>();
+  /** The highest disk quota so far. Accepted work can keep its room when the quota falls. */
+  #maxQuotaBytes = 0;
   readonly #report: ReportViolation;
   /** By the id of the payload. */
   readonly #origins = new Map<number, Origin>();
@@ -94,13 +90,9 @@ export class PayloadChecker {
     observed.index = index;
     const quotaBytes = host.node?.status().diskQuotaBytes ?? Number.POSITIVE_INFINITY;
     const diskBytes = (machine.bytes ?? 0) + (machine.payloadBytes ?? 0);
-    // If the quota falls below the size of the state, the reserve of workers begins at that size.
-    const last = this.#lastSizes.get(host.id);
-    const beforeBytes = last?.quotaBytes === quotaBytes ? 0 : Math.max(last?.diskBytes ?? 0, diskBytes - growth);
-    const baseBytes = Math.max(this.#reserveStarts.get(quotaBytes) ?? quotaBytes, beforeBytes);
-    this.#reserveStarts.set(quotaBytes, baseBytes);
-    this.#lastSizes.set(host.id, { quotaBytes, diskBytes });
-    if (growth > HISTORY_SHARE * baseBytes + MAX_TIMER_BYTES && diskBytes > QUOTA_WITH_RESERVES * baseBytes) {
+    if (quotaBytes !== DEFAULT_DISK_QUOTA_BYTES) this.#maxQuotaBytes = Math.max(this.#maxQuotaBytes, quotaBytes);
+    const maxBytes = Math.max(this.#maxQuotaBytes || DEFAULT_DISK_QUOTA_BYTES, quotaBytes);
+    if (growth > HISTORY_SHARE * maxBytes + MAX_TIMER_BYTES && diskBytes > (quotaBytes === 0 ? 0 : maxBytes)) {
       this.#report("payloads-bounded", `${host.id} grows to ${diskBytes} bytes, with a disk quota of ${quotaBytes}`);
     }
   }

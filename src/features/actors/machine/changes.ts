@@ -23,7 +23,7 @@ const SMALL_BYTES = 128;
 const EMPTY = new Uint8Array();
 
 /** Returns a size by which two saves of an actor can be compared. It leaves out the rows. */
-export const sizeOfActor = ({ state, previous, timers }: ActorContent): number =>
+const sizeOfActor = ({ state, previous, timers }: ActorContent): number =>
   timers.reduce((sum, { args }) => sum + 1 + args.byteLength, 1 + state.byteLength + (previous?.byteLength ?? 0));
 
 /** @param base the actor as the cluster stores it; null if the actor is not stored, or was destroyed since */

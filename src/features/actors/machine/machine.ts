@@ -8,13 +8,14 @@
  * `src/guides/how-it-works/actors.md` gives an overview.
  */
 
+import type { WorkKind } from "../../../machine/quota.ts";
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
 import type { Metric } from "../../../platform/codec/prometheus.ts";
 import { ACTORS } from "../../../transport/protocol/topics.ts";
 import { full } from "../../shared/checks.ts";
 import { ACTOR_ARGS } from "./arguments.ts";
-import { type ActorChange, applyChange, sizeOfActor } from "./changes.ts";
+import { type ActorChange, applyChange } from "./changes.ts";
 import {
   addDueCall,
   countCrashes,
@@ -28,6 +29,7 @@ import {
   type CallAttempt,
   type CallStatus,
   forgetCalls,
+  isCausedByUser,
   keepCall,
   type OvertakenCall,
   prepareGeneration,
@@ -115,13 +117,28 @@ export const actors = defineMachine({
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "deleteRows", "leave", "forgetHost"],
   changes: defineChanges<SlotChange | DueNotice>({ maxCount: 65_536 }),
   args: ACTOR_ARGS,
+  kinds: {
+    join: (state: State) => (state.growthOf([state.slots]).bytes > 0 ? "accepted" : "bookkeeping"),
+    save: kindOfSave,
+    keepCall: kindOfCall,
+    closeCall: kindOfCall,
+    callDue: "accepted",
+    release: "bookkeeping",
+    leave: "bookkeeping",
+    forgetHost: "bookkeeping",
+    forgetCalls: "bookkeeping",
+    deleteRows: "bookkeeping",
+    takeCalls: "bookkeeping",
+    returnCalls: "bookkeeping",
+    resumeCalls: "bookkeeping",
+    resumeSetAside: "bookkeeping",
+  },
   commands: {
     /**
      * Adds a host until the lease that was sent with this command ends, or changes the host's types. The host gets its
      * share of the slots. Returns the types for which this host will save states that earlier versions can't read.
      */
     join(state, { host, types, zone, process }: HostRequest, context): readonly string[] {
-      context.useReserve();
       for (const hosted of types) addType(state, hosted);
       if (types.length === 0) rememberOutdated(state, host);
       state.hosts.put(NO_NAME, { id: host, types, zone, process });
@@ -140,7 +157,6 @@ export const actors = defineMachine({
       { host, slots }: Pick<HostRequest, "host"> & { readonly slots: readonly OwnedSlot[] },
       context,
     ): void {
-      context.useReserve();
       for (const slot of slots) releaseSlot(state, host, slot, context);
       takeBackCalls(state, host);
       placeSlots(state, context);
@@ -170,13 +186,11 @@ export const actors = defineMachine({
 
     /** Deletes the results of old calls. */
     forgetCalls(state, _: undefined, context): void {
-      context.skipQuota(); // A full quota must not delay the command that frees memory.
       forgetCalls(state, context);
     },
 
     /** Deletes a batch of the rows of destroyed actors. */
     deleteRows(state, _: undefined, context): void {
-      context.skipQuota();
       if (!state.rows.deleteAbandoned()) deleteRowsLater(context);
     },
 
@@ -213,10 +227,8 @@ export const actors = defineMachine({
         saveCall(state, name, call, result);
       }
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
-      const { rowsId, addedRows, addedBytes } = saveRows(state, request, context);
+      const { rowsId, addedRows } = saveRows(state, request, context);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
-      else if (actor === null || (before !== undefined && sizeOfActor(actor) + addedBytes <= sizeOfActor(before)))
-        context.useReserve(); // The actor has not grown, so its results may use the reserve.
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
@@ -239,7 +251,6 @@ export const actors = defineMachine({
      * `dueTopic`.
      */
     takeCalls(state, { host, maxActors }: Pick<HostRequest, "host"> & { readonly maxActors: number }, context) {
-      context.useReserve();
       return {
         ...takeDueCalls(state, host, maxActors),
         revision: context.revision,
@@ -249,20 +260,16 @@ export const actors = defineMachine({
 
     /** Takes back the calls of an actor, because the host could not run some of them. */
     returnCalls(state, request: Parameters<typeof returnDueCalls>[1], context): void {
-      context.useReserve();
-      chargeToType(state, request.name);
       returnDueCalls(state, request, context);
     },
 
     /** Runs when the delay of `returnCalls` has passed, and lets the host take the returned calls again. */
     resumeCalls(state, { name }: Pick<DueCall, "name">, context): void {
-      chargeToType(state, name);
       updateActor(state, name, context);
     },
 
     /** Retries or discards a call that is set aside. Returns false if no such call has this id. */
     resumeSetAside(state, { id, isDiscarded }: Pick<DueCall, "id" | "isDiscarded">, context): boolean {
-      context.useReserve();
       return resumeSetAside(state, id, isDiscarded, context);
     },
 
@@ -271,7 +278,6 @@ export const actors = defineMachine({
      * effect.
      */
     keepCall(state, { name, call }: CallRequest, context): void {
-      context.useReserve();
       chargeToType(state, name);
       prepareGeneration(state, context);
       keepCall(state, name, call);
@@ -282,7 +288,6 @@ export const actors = defineMachine({
      * that neither this attempt nor an earlier attempt can be saved later.
      */
     closeCall(state, { name, call }: CallRequest, context): CallStatus {
-      context.useReserve();
       chargeToType(state, name);
       prepareGeneration(state, context);
       const status = statusOf(state, name, call);
@@ -388,6 +393,20 @@ export const actors = defineMachine({
   ],
 });
 
+/** Whatever a user with an access token causes is new work, so that the remaining room stays with the program. */
+function kindOfCall(_: State, { call }: CallRequest): WorkKind {
+  return isCausedByUser(call) ? "new" : "accepted";
+}
+
+/** A save is new work if a user has caused it, or if it adds more than the results of its calls. */
+function kindOfSave(state: State, { results, sent, rows }: SaveRequest): WorkKind {
+  if (sent !== undefined || results.some(([call]) => isCausedByUser(call))) return "new";
+  // A deletion never counts as growth, although it can give a page a longer first key.
+  const isDeletion = rows !== undefined && readChanges(rows).every(([, value]) => value.length === 0);
+  const rowBytes = isDeletion ? Math.min(0, state.rows.growthIn(state)) : state.rows.growthIn(state);
+  return state.growthOf([state.actors]).bytes + rowBytes > 0 ? "new" : "accepted";
+}
+
 /** Makes the running command count towards the share of the quota that the type of an actor has. */
 const chargeToType = (state: State, name: string): void => state.chargeTo(splitName(name)[0]);
 
@@ -399,11 +418,10 @@ const countSent = ({ sentCalls }: State): ReturnType<typeof countActors> =>
 
 /**
  * Changes the rows of an actor. A save without a base first gives up the rows that the actor had. Returns the `rowsId`
- * after the save, and the growth of the rows and of their memory.
+ * after the save, and by how much the number of rows has grown.
  */
 function saveRows(state: State, { name, actor, rows }: SaveRequest, context: CommandContext<never>) {
   const [type, id] = splitName(name);
-  const bytesBefore = state.rows.bytesOf(type);
   let rowsId = state.actors.get(type, id)?.rowsId ?? NO_ROWS;
   if (actor?.baseId === undefined) {
     if (!state.rows.abandon(type, rowsId)) deleteRowsLater(context);
@@ -411,11 +429,7 @@ function saveRows(state: State, { name, actor, rows }: SaveRequest, context: Com
   }
   const changes = actor === null || rows === undefined ? [] : readChanges(rows);
   if (changes.length > 0 && rowsId === NO_ROWS) rowsId = context.fencingToken();
-  const addedRows = state.rows.change(type, rowsId, changes);
-  const addedBytes = state.rows.bytesOf(type) - bytesBefore;
-  // A deletion never counts as growth, although it can give a page a longer first key.
-  const isDeletion = changes.every(([, value]) => value.length === 0);
-  return { rowsId, addedRows, addedBytes: isDeletion ? Math.min(addedBytes, 0) : addedBytes };
+  return { rowsId, addedRows: state.rows.change(type, rowsId, changes) };
 }
 
 const deleteRowsLater = (context: CommandContext<never>): void => context.setTimer("delete rows", 0, "deleteRows");

@@ -57,9 +57,9 @@ export class StoredRows {
     this.#abandoned = tables.addTable({ isExempt: true });
   }
 
-  /** Returns the memory of the rows of all actors of a type. */
-  bytesOf(type: string): number {
-    return this.#table.bytesOf(type);
+  /** Returns the memory that the running command has added for rows. */
+  growthIn(tables: Tables): number {
+    return tables.growthOf([this.#table]).bytes;
   }
 
   /** Returns the pages from the one that has the key `start`. Only a single page can exceed `maxBytes`. */

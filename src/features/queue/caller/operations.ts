@@ -14,7 +14,7 @@ const EXPIRED = "The call was interrupted for so long that it may have changed o
  * Returns the last answer, with the `ids` of all answers.
  *
  * @param first the answer to the command that has begun the operation
- * @throws ConclaveError `JOB_NOT_FOUND` if a flow can't resume, `UNKNOWN_OUTCOME`, `QUOTA_EXCEEDED`
+ * @throws ConclaveError `JOB_NOT_FOUND` if a flow can't resume, `UNKNOWN_OUTCOME`
  */
 export async function finishOperation(
   machine: ClientOf<typeof queues>,

@@ -16,7 +16,7 @@ import { encodeJobData } from "../data.ts";
 import { JOB_WITH_TARGET } from "../machine/arguments.ts";
 import type { Pushed } from "../machine/deduplication.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
-import type { Entry, NewJob, PushTarget } from "../machine/producers.ts";
+import type { Entry, NewJob, PushRequest, PushTarget } from "../machine/producers.ts";
 import {
   BULK_JOB,
   type BulkJob,
@@ -33,6 +33,7 @@ import {
   toSentOptions,
 } from "../options.ts";
 import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
+import { isInRunningJob } from "../running-job.ts";
 import { toBatches, toBulkError } from "./batches.ts";
 import { STARTS, type Subject } from "./call-order.ts";
 
@@ -76,7 +77,7 @@ export class Pusher {
       return job.id;
     }
     const { callOrder, machine } = this.#client;
-    const request = { ...this.#target, jobs: [job] };
+    const request = { ...this.#getTarget(), jobs: [job] };
     const send = () => machine().push(request, callOptionsOf(options));
     const pushing = callOrder.start(request.queue, options, send, this.#subjectsOf([options]));
     if (hasKnownId(options)) callOrder.track(request.queue, [options.children ? "" : job.id], pushing);
@@ -96,11 +97,17 @@ export class Pusher {
     }
     encoding.catch(() => {}); // The error is thrown when the call has its turn.
     const { callOrder } = this.#client;
-    const { queue } = this.#target;
-    const send = async (release: () => void) => this.#sendBatches(await encoding, all, options, release);
+    const target = this.#getTarget();
+    const { queue } = target;
+    const send = async (release: () => void) => this.#sendBatches(target, await encoding, all, options, release);
     const pushing = callOrder.startSeveral(queue, options, send, this.#subjectsOf(all));
     if (all.some(hasKnownId)) callOrder.track(queue, [""], pushing);
     return pushing;
+  }
+
+  /** Must be called in the async context of the program's call. */
+  #getTarget(): Omit<PushRequest, "jobs"> {
+    return isInRunningJob() ? { ...this.#target, isFollowUp: true } : this.#target;
   }
 
   /** New jobs depend on the existing jobs if they can be duplicates, or if the queue can be full. */
@@ -129,6 +136,7 @@ export class Pusher {
    * @param onSent is called as soon as the last batch is sent
    */
   async #sendBatches(
+    target: PushTarget,
     batches: readonly NewJob[][],
     all: readonly NewJobOptions[],
     options: CallOptions,
@@ -136,7 +144,7 @@ export class Pusher {
   ): Promise<string[]> {
     const ids: string[] = [];
     for (const batch of batches) {
-      const request = { ...this.#target, jobs: toEntries(batch) };
+      const request = { ...target, jobs: toEntries(batch) };
       const pushing = this.#client.machine().push(request, callOptionsOf(options));
       if (batch === batches.at(-1)) onSent();
       const pushed = await pushing.catch((error: unknown) => Promise.reject(toBulkError(error, ids)));

@@ -190,7 +190,7 @@ export const JOB_WITH_TARGET = args({ ...TARGET, ...NEW_JOB });
 
 /** A function, so that bundlers leave these schemas out of the client. */
 export const createQueueArgs = () => ({
-  push: args({ ...TARGET, jobs: list(fields(ENTRY), MAX_ADDED_JOBS), isFromBullmq: FLAG }),
+  push: args({ ...TARGET, jobs: list(fields(ENTRY), MAX_ADDED_JOBS), isFromBullmq: FLAG, isFollowUp: FLAG }),
   pushFromOutbox: args({
     queue: NAME,
     round: COUNT,

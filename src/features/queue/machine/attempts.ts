@@ -5,7 +5,7 @@
  */
 
 import { encodeText } from "../../../platform/codec/bytes.ts";
-import { BRIEF_REASON_LENGTH, MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "../bounds.ts";
+import { MAX_PROGRESS_BYTES, MAX_TEXT_LENGTH } from "../bounds.ts";
 import {
   type Ack,
   type AssignedJob,
@@ -14,7 +14,6 @@ import {
   type Dated,
   type Failure,
   getAllowedAttempts,
-  isKeptAsData,
   type JobResult,
   type JobState,
   jobIdOf,
@@ -29,7 +28,7 @@ import {
   type StallRisk,
   stateOf,
 } from "../records.ts";
-import { SMALL_RESULT_BYTES, yieldsToOtherFlows } from "./flows.ts";
+import { dropErrorWithoutRoom, hasRoomForProgress, ResultClaims, withFittingError } from "./room.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { checkBytes, enqueued, finish, finishCancelled, newPosition } from "./steps.ts";
@@ -72,7 +71,6 @@ export const takerCommands = {
 
   /** Gives the job of a taker back, without counting the attempt. Returns false if the taker has no job. */
   leave(state: State, { queue: name, taker, delayMs }: LeaveRequest, context: Context): boolean {
-    context.useReserve();
     return removeTaker(openQueue(state, name), taker, context, delayMs);
   },
 
@@ -123,7 +121,7 @@ function ackAll(
   { queue: name, acks }: { readonly queue: string; readonly acks: readonly Omit<Ack, "queue">[] },
   context: Context,
 ): boolean[] {
-  let isBounded = true;
+  const claims = new ResultClaims();
   const answers = acks.map((ack) => {
     const { id, serial, token, result, resultError, at, workerKeep } = ack;
     checkBytes("result", result);
@@ -136,17 +134,11 @@ function ackAll(
     }
     if (active.children?.pending || active.children?.aborts) return false;
     const job = withRetention(queue, active, "completed", ack);
-    const bytes = (result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
-    const isSmall = bytes <= SMALL_RESULT_BYTES && (resultError?.length ?? 0) <= BRIEF_REASON_LENGTH;
-    isBounded &&= isSmall || (job.parent === undefined && !isKeptAsData(job, "completed"));
-    if (!isSmall && yieldsToOtherFlows(state, job, context))
-      context.leaveRoom(state.childResultBytes, state.childPayloadBytes);
+    claims.add(queue, job, ack, context);
     finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
     return true;
   });
-  // Completing jobs must work when the quota is used up, because it frees memory. Skipping the quota is safe for the
-  // default history, which trims itself. It is not safe for a large result that a parent or a kept job has to store.
-  if (isBounded) context.skipQuota();
+  claims.check(state, context);
   return answers;
 }
 
@@ -159,20 +151,19 @@ function withRetention(queue: QueueState, job: OpenJob, end: JobResult["state"],
   return { ...job, options: queue.optionsOf({ ...job.options, ...retention }, createdAtOf(job)) };
 }
 
-/** Returns the queue, and the job if the taker still has it. Stores the progress that the taker reports. */
+/** Returns the queue, and the job if the taker still has it. Stores the progress that the taker reports, if it fits. */
 export function findReported(
   state: State,
   name: string,
   { id, taker, token, progress }: Omit<Report, "queue">,
   context: Context,
-  usesReserve = true,
 ): readonly [QueueState, ActiveJob | undefined] {
   checkBytes("progress", progress, MAX_PROGRESS_BYTES);
-  if (usesReserve) context.useReserve();
   const queue = openQueue(state, name);
   const job = queue.job(id);
   if (job?.taken?.token !== token || job.taken.taker !== taker) return [queue, undefined];
-  if (progress !== undefined) transition(queue, "progress", { ...job, progress }, context);
+  if (progress !== undefined && hasRoomForProgress(name, progress, context))
+    transition(queue, "progress", { ...job, progress }, context);
   return [queue, queue.job(id) as ActiveJob];
 }
 
@@ -249,7 +240,6 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     ...(options.group !== undefined && { group: options.group }),
     ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
-    ...(job.parent !== undefined && { hasParent: true }),
     ...(options.attempts !== undefined && { attempts: options.attempts }),
     ...(options.maxRunMs !== undefined && { maxRunMs: options.maxRunMs }),
     ...(traceparent !== undefined && { traceparent }),
@@ -288,13 +278,8 @@ function removeTaker(queue: QueueState, taker: string, context: Context, delayMs
 
 /** Ends an attempt that does not count. @param next the next version of the job, unless it was cancelled */
 export function giveBack(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
-  if (active.taken?.isCancelled) endCancelledAttempt(queue, active, context);
+  if (active.taken?.isCancelled) finishCancelled(queue, active, context);
   else transition(queue, "returned", next, context);
-}
-
-function endCancelledAttempt(queue: QueueState, job: OpenJob, context: Context): void {
-  context.skipQuota(); // The reason is brief, see `failAttempt`.
-  finishCancelled(queue, job, context);
 }
 
 /** Refunds an attempt that was counted as stalled, when its taker reports late that it never started the job. */
@@ -317,27 +302,24 @@ function failAttempt(
   context: Context,
 ): JobState {
   if (active.taken.isCancelled) {
-    endCancelledAttempt(queue, active, context);
+    finishCancelled(queue, active, context);
     return "failed";
   }
-  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, progress, workerKeep, isFirst, at } = failure;
+  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, workerKeep, isFirst, at } = failure;
   // A taker that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
   const isStackKept = cause === "stalled" && active.taken.maxAttempts === null;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
-  const isUncounted =
-    isScheduleWaiting(queue, job, context) || (lacksRoom === true && yieldsToOtherFlows(queue.state, job, context));
+  const isUncounted = lacksRoom === true || isScheduleWaiting(queue, job, context);
   if (hasAttempt || isUncounted) {
     const next = enqueued(isUncounted ? withoutAttempt(job) : job, delayMs, context, at);
     const position = isFirst ? newPosition(true, context) : next.position;
     transition(queue, isUncounted ? "returned" : "attempt-failed", { ...next, position }, context);
+    dropErrorWithoutRoom(queue, { ...next, position }, context);
     return stateOf(next);
   }
-  // Finishing a job must work when the quota is used up, see `ackAll`.
-  const isBrief = (stack ?? progress) === undefined && (reason?.length ?? 0) <= BRIEF_REASON_LENGTH;
-  const failed = withRetention(queue, job, "failed", failure);
-  if (isBrief || (job.parent === undefined && !isKeptAsData(failed, "failed"))) context.skipQuota();
+  const failed = withFittingError(queue, withRetention(queue, job, "failed", failure), context);
   finish(queue, failed, { state: "failed", token: job.taken.token, at, workerKeep }, context);
   return "failed";
 }

@@ -83,7 +83,6 @@ export function detach(state: State, request: OfJob & { readonly parent: OfJob }
   const isNamed = job.parent?.queue === request.parent.queue && job.parent.id === request.parent.id;
   if (!isNamed || findWaitingParent(state, job) === undefined) return "not-pending";
   const queue = openQueue(state, request.queue);
-  context.useReserve();
   amend(queue, { ...job, parent: undefined }, context);
   reportRemoval(queue, job, context);
   return "detached";

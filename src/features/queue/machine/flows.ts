@@ -12,10 +12,11 @@ import {
   type Stored,
   type StoredJob,
 } from "../records.ts";
-import type { Context, State } from "./state.ts";
+import { positionOf } from "./job-list.ts";
+import type { Context, QueueState, State } from "./state.ts";
 
-/** Up to this size, the result and the progress of a job take less memory than the end of its attempt frees. */
-export const SMALL_RESULT_BYTES = 64;
+/** Results up to this size do not make a flow count as begun. */
+const SMALL_RESULT_BYTES = 64;
 
 /** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
 export type Parent = (OpenJob | (FinishedJob & { readonly data: Stored<JobData> })) & { readonly children: Children };
@@ -66,10 +67,18 @@ export const hasManyResults = (state: State, context: Context): boolean =>
 
 /**
  * Returns true if the result of a child has to leave room for other flows, because it would be the first result of its
- * flow. Otherwise a fast queue could fill a quota with the results of flows that a slow queue can't finish.
+ * flow. Otherwise a fast queue could fill a quota with the results of flows that a slow queue can't finish. A child
+ * that has gone first never yields, because the other flows wait behind it.
  */
 export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
-  job.parent !== undefined && hasManyResults(state, context) && !storesResults(state, job);
+  job.parent !== undefined && positionOf(job) > 0 && hasManyResults(state, context) && !storesResults(state, job);
+
+/**
+ * Returns true if a queue is too full for new work. The children that a running job adds to its own queue then
+ * start first. Otherwise the children of all parents would use up the room that is needed to finish any of them.
+ */
+export const startsChildrenFirst = ({ name }: QueueState, context: Context): boolean =>
+  context.findShortage("new", name, { bytes: 1, payloadBytes: 0 }) !== null;
 
 /** Returns true if a job or one of its ancestors stores results that are not small. */
 function storesResults(state: State, job: StoredJob | undefined): boolean {

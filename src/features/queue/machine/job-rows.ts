@@ -10,6 +10,7 @@ import { readState, writeValue } from "../../../platform/codec/value-codec.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import {
   type FinishedJob,
+  isFinished,
   isKeptAsData,
   type JobData,
   type OpenJob,
@@ -61,10 +62,12 @@ export function newJob(
   return { id, data, options, serial, createdMs, dueMs, dueAfterMs };
 }
 
-/** The memory of a job with the five basic fields, including its entries in its table and in one list. */
-const JOB_BYTES = 108;
-/** The extra memory of a job that was delayed, of a job with any optional field, and of an active job. */
-const DELAY_BYTES = 16;
+/** The memory of a job with the five basic fields and a delay, including its entries in its table and in one list. */
+const JOB_BYTES = 124;
+/**
+ * The extra memory of a job with any optional field, and of an active job. The counters and times that an attempt leaves
+ * in an unfinished job are not charged, so that giving a job back never needs room. `MEMORY_PER_QUOTA` allows for them.
+ */
 const DETAILS_BYTES = 120;
 const ATTEMPT_BYTES = 200;
 /** The memory of a job's entry in one more list or Map. */
@@ -76,6 +79,9 @@ const OPTIONS_BYTES = 250;
  * charged this from the start. Otherwise, draining a queue of small jobs would take the cluster beyond its quota.
  */
 const END_BYTES = 2 * DETAILS_BYTES + sizeOfText("x".repeat(BRIEF_REASON_LENGTH));
+
+/** Returns the memory that an error message or a progress adds to a job. */
+export const sizeOfDetail = (value: unknown): number => DETAILS_BYTES + shallowSizeOf(value);
 
 export const sizeOfOptions = ({ text }: StoredOptions): number => OPTIONS_BYTES + 2 * sizeOfText(text);
 
@@ -100,15 +106,18 @@ export class SharedOptions {
 
 /** Returns the size of a job without its options. */
 export function sizeOfJob(job: OpenJob): number {
-  const { taken, stalledTaker } = job;
+  const { stalledTaker } = job;
   let bytes = JOB_BYTES + sizeOfText(job.id) + shallowSizeOf(job.data) + sizeOfDetails(job);
-  if (job.dueAfterMs !== undefined) bytes += DELAY_BYTES;
   if (job.options.ordered === true) bytes += ENTRY_BYTES;
   if (hasIdentity(job)) bytes += ENTRY_BYTES;
   if (isKeptAsData(job, "completed") || isKeptAsData(job, "failed")) bytes += END_BYTES;
-  if (taken !== undefined) bytes += ATTEMPT_BYTES + sizeOfText(taken.taker) + shallowSizeOf(taken.label);
+  bytes += sizeOfAttempt(job);
   return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
 }
+
+/** Returns the memory that a job has only while it is active. */
+export const sizeOfAttempt = ({ taken }: OpenJob): number =>
+  taken === undefined ? 0 : ATTEMPT_BYTES + sizeOfText(taken.taker) + shallowSizeOf(taken.label);
 
 /** Returns the size of a finished job without its options. */
 export const sizeOfFinished = (job: FinishedJob): number =>
@@ -128,7 +137,8 @@ export const payloadBytesOfJob = (job: OpenJob | FinishedJob): number =>
   (job.children?.payloadBytes ?? 0);
 
 function sizeOfDetails(job: OpenJob | FinishedJob): number {
-  const { attempts, progress, reason, stack, deduplicationId, traceparent, parent, children, log } = job;
+  const { progress, reason, stack, deduplicationId, traceparent, parent, children, log } = job;
+  const attempts = isFinished(job) ? job.attempts : undefined;
   if ((attempts ?? reason ?? progress ?? deduplicationId ?? traceparent ?? parent ?? children ?? log) === undefined)
     return 0;
   const flowBytes =

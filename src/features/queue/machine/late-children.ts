@@ -4,10 +4,10 @@ import { invalid } from "../../shared/checks.ts";
 import type { Children, OfJob, OpenJob, Report } from "../records.ts";
 import { findReported, giveBack, withUncountedStart } from "./attempts.ts";
 import { newChildren } from "./children.ts";
-import { keepsPosition } from "./flows.ts";
+import { keepsPosition, startsChildrenFirst } from "./flows.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { deepenFlow } from "./steps.ts";
+import { deepenFlow, newPosition } from "./steps.ts";
 
 export interface WaitRequest extends Report {
   /** New children, with their own descendants. */
@@ -28,22 +28,28 @@ export function waitForChildren(
   context: Context,
 ): "waiting" | "no-children" | "aborted" | "cancelled" | "lost" {
   const { descendants = [], child } = request;
-  // Unlike the end of an attempt, new jobs must not use the reserve of the quota.
-  const [queue, job] = findReported(state, request.queue, request, context, descendants.length === 0);
+  const [queue, job] = findReported(state, request.queue, request, context);
   if (job === undefined) return "lost";
   if (job.taken.isCancelled) {
     giveBack(queue, job, job, context);
     return "cancelled";
   }
   if (job.children?.aborts) return "aborted";
-  const children = descendants.length > 0 ? addDescendants(queue, job, descendants, context) : job.children;
+  const isFirst = descendants.length > 0 && startsChildrenFirst(queue, context);
+  const placed = descendants.map((one) => ({ ...one, isFirst: isFirst && one.queue === queue.name }));
+  const children = placed.length > 0 ? addDescendants(queue, job, placed, context) : job.children;
   if (!children?.pending || (child !== undefined && !isPending(queue, children, child))) {
     if (descendants.length > 0) throw invalid("`child` can't be combined with new children.");
     return "no-children";
   }
   const waiting = { ...children, runsAhead: undefined, delayMs: 0 };
   const next = { ...withUncountedStart(job), taken: undefined, children: waiting };
-  giveBack(queue, job, keepsPosition(next) ? next : { ...next, position: context.fencingToken() }, context);
+  giveBack(
+    queue,
+    job,
+    keepsPosition(next) && !isFirst ? next : { ...next, position: newPosition(isFirst, context) },
+    context,
+  );
   return "waiting";
 }
 

@@ -15,6 +15,7 @@ import { takerCommands } from "./attempts.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { detach, releaseWaitingParents } from "./dependencies.ts";
 import { inspectQueries } from "./inspect.ts";
+import { createQueueKinds } from "./kinds.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands } from "./manage.ts";
@@ -53,6 +54,7 @@ export const queues = defineMachine({
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
   args: createQueueArgs(),
+  kinds: createQueueKinds(),
   commands: settling(
     {
       ...producerCommands,

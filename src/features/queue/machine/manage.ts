@@ -12,7 +12,6 @@ import {
 } from "../records.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
-import { countsOf } from "./queries.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, Pause, State } from "./state.ts";
 import { enqueued, newPosition, toDueMs } from "./steps.ts";
@@ -77,7 +76,6 @@ export const manageCommands = {
 
   /** Replaces the limits of a queue, and the default limits of its groups. */
   setLimits(state: State, request: OfQueue & { readonly limits: QueueLimits }, context: Context): void {
-    context.useReserve();
     const queue = openQueue(state, request.queue);
     const limits = { ...toStoredLimits(request.limits), group: toStoredLimits(request.limits.group ?? {}) };
     const { row } = queue;
@@ -119,15 +117,12 @@ function toStoredLimits({ concurrency, rateLimit }: JobLimits): JobLimits | unde
 }
 
 function changePause(state: State, of: OfGroup, change: (old: Pause | null) => Pause | null, context: Context): void {
-  context.useReserve();
   const queue = openQueue(state, of.queue);
   const group = of.group === undefined ? null : groupRow(queue, of.group);
   if (group !== null) {
     updateGroup(queue, { ...group, pause: change(group.pause) }, context);
     return;
   }
-  // `obliterate` needs a pause, and frees memory. A queue that has only finished jobs gets one row for that.
-  if (Object.values(countsOf(state, of.queue)).some((count) => count > 0)) context.skipQuota();
   queue.update({ pause: change(queue.row.pause) });
   notify(queue, { type: queue.row.pause === null ? "resumed" : "paused" }, context);
 }

@@ -37,6 +37,8 @@ export interface Descendant extends SentJob, Bounds {
   /** The position of its parent among the descendants; -1 for the root. */
   readonly parent: number;
   readonly isOptional: boolean;
+  /** Set by `late-children.ts`, and not by clients. */
+  readonly isFirst?: boolean;
 }
 
 /** The limits of a queue: the number of its unfinished jobs, and the total size of their data. */

@@ -23,7 +23,6 @@ export function obliterate(
   const queue = openQueue(state, request.queue);
   if (queue.row.pause === null) return "not-paused";
   if (queue.lists.active.size > 0 && !request.force) return "has-active";
-  context.skipQuota();
   for (const _ of deleteAll(queue, context)) if (state.batch.isFull) return "more";
   state.numbers.delete(queue.name, "");
   manageCommands.setLimits(state, { queue: queue.name, limits: {} }, context);

@@ -30,7 +30,7 @@ import { continueWalk, newWalk, type Visitor } from "./walk.ts";
 const SWEPT_STATES = ["waiting-children", "delayed", "waiting", "failed", "completed"] as const;
 /**
  * A timer continues these actions too, so that they end even if their client dies. The others need their client,
- * because it has to get the ids, or the error of a full quota.
+ * because it has to get the ids, or the reason why a job can't be retried.
  */
 const UNATTENDED: readonly Action["action"][] = ["drain", "cancel", "remove", "promote"];
 const MAX_OPERATIONS = 100;
@@ -138,8 +138,6 @@ function forget(state: State, of: OfJob, context: Context): void {
 /** Returns the operation after one more batch. @param ids gets the ids for `OperationStatus` */
 function runBatch(state: State, queue: string, operation: Operation, ids: string[], context: Context): Operation {
   openQueue(state, queue);
-  // Only a retry adds work. The errors of cancelled jobs are brief, and `MAX_OPERATIONS` bounds the rows.
-  if (operation.action !== "retry") context.skipQuota();
   const visitor = createVisitor(state, operation, context);
   let next = operation;
   if (next.walk !== null) {

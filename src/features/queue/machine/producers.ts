@@ -8,7 +8,7 @@ import { type BullmqDeduplication, deduplicateAsBullmq } from "./bullmq-deduplic
 import { newChildren } from "./children.ts";
 import { deduplicate, type Pushed } from "./deduplication.ts";
 import { adopt, linkDependency, type NewParent } from "./dependencies.ts";
-import { findParent } from "./flows.ts";
+import { findParent, startsChildrenFirst } from "./flows.ts";
 import {
   type Bounds,
   type DatedJob,
@@ -60,6 +60,8 @@ export interface PushRequest extends PushTarget {
    * `bullmq-deduplication.ts` decides.
    */
   readonly isFromBullmq?: boolean | undefined;
+  /** True if the function of a running job adds these jobs, see `WorkKind`. */
+  readonly isFollowUp?: boolean | undefined;
 }
 
 export interface DataUpdate extends OfJob {
@@ -97,7 +99,6 @@ export const producerCommands = {
     checkBytes("progress", progress, MAX_PROGRESS_BYTES);
     const job = state.findJob(request);
     if (job?.data === undefined) return false;
-    context.useReserve();
     transition(openQueue(state, name), "progress", { ...job, progress }, context);
     return true;
   },
@@ -167,7 +168,10 @@ class Adder {
       const child = { queue: queue.name, id: job.id, name: job.options.name, levels: 0 };
       const link = parent && linkDependency(queue.state, parent, child, context);
       const children = awaitsChildren ? openChildren(delayMs, context) : undefined;
-      addJob(queue, { ...job, parent: link, children }, context);
+      const isFirst =
+        job.isFirst ||
+        (parent?.queue === queue.name && queue.state.isActive(parent) && startsChildrenFirst(queue, context));
+      addJob(queue, { ...job, parent: link, children, isFirst }, context);
       if (awaitsChildren) this.#parents.set(joinNames(queue.name, job.id), [queue, job.id]);
     }
   }

@@ -57,7 +57,6 @@ export const outboxCommands = {
 
   /** Deletes the receipts of rows that the mover has deleted. Returns the current round, and the remaining receipts. */
   deleteReceipts(state: State, { receipts }: { readonly receipts: readonly string[] }, context: Context) {
-    context.useReserve();
     const deleted = receipts.filter((receipt) => state.receipts.delete("", receipt));
     if (deleted.length > 0) state.outbox.put("", { id: "", round: context.fencingToken() });
     return { round: roundOf(state), receipts: Array.from(state.receipts.valuesOf(""), ({ id }) => id) };

@@ -70,7 +70,6 @@ export const scheduleCommands = {
     context: Context,
   ): boolean {
     checkInteger("nextMs", nextMs, lastMs + 1, Number.MAX_SAFE_INTEGER);
-    context.useReserve();
     const queue = openQueue(state, name);
     const schedule = state.schedules.get(name, id);
     const job = jobIdOf(id, lastMs);

@@ -54,7 +54,6 @@ export const seriesCommands = {
       if (isContinued) notify(queue, { type: "duplicate", id: job.id }, context);
       return "taken";
     }
-    if (isContinued) context.useReserve(); // Otherwise the previous job could not start while the quota is used up.
     if (replaced !== undefined) deleteJob(queue, replaced, context, true);
     const count = row === undefined ? 1 : row.count + Number(isContinued);
     state.series.put(queue.name, { id, job: job.id, timeMs, count, template });
@@ -68,7 +67,6 @@ export const seriesCommands = {
     const row = state.series.get(name, id);
     if (row === undefined) return false;
     const queue = openQueue(state, name);
-    context.skipQuota(); // Removing must work when the quota is used up.
     state.series.delete(name, id);
     const job = queue.job(row.job);
     if (job?.dueMs !== undefined) deleteJob(queue, job, context);

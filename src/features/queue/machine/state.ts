@@ -234,6 +234,10 @@ export class State extends Tables {
     return this.jobs.get(queue, id) ?? this.history.find({ queue, id });
   }
 
+  isActive({ queue, id }: OfJob): boolean {
+    return this.jobs.get(queue, id)?.taken !== undefined;
+  }
+
   #indexOperation(name: string, operation: Operation, sign: 1 | -1): void {
     if (holdsJobs(operation)) this.#queue(name).drains += sign;
     for (const { key } of operation.walk?.path ?? []) this.children.countWalk(key, sign);

@@ -1,5 +1,6 @@
 /** The command with which clients take jobs. */
 
+import { OverQuota } from "../../../machine/quota.ts";
 import { type AssignedJob, type OfTaker, type OpenJob, sumOfBytes, takerOf } from "../records.ts";
 import { assign, cancelStalledAttempt, restartDeadline, type Start } from "./attempts.ts";
 import { availableJobs, nextJob } from "./groups.ts";
@@ -14,6 +15,9 @@ import { countThrottledStart, getThrottledMs, type Throttled } from "./throttle.
  * the events, which have only ids and names.
  */
 const MAX_ANSWER_BYTES = 256 * 1024;
+
+/** About the memory that a job needs in addition while it is active, including its timer. */
+const ACTIVE_JOB_BYTES = 1_000;
 
 export interface TakeRequest extends OfTaker, Omit<Start, "label">, Throttled {
   /** The `label` for each of the jobs. */
@@ -46,15 +50,10 @@ export interface TakeAnswer {
 
 /** Takes the next jobs, in the order that `groups.ts` decides. */
 export function take(state: State, request: TakeRequest, context: Context): TakeAnswer {
-  const { queue: name, taker, first, count } = request;
+  const { queue: name, taker, first } = request;
   const queue = openQueue(state, name);
   context.idleWorkers?.handleTake(taker);
-  context.useReserve();
-  // When the memory quota is used up, one job at a time may still start, even beyond the reserve of the quota.
-  // Otherwise the queue would be stuck, because only finishing jobs frees memory.
-  const isOnlyJob = count === 1 && queue.takers.size === 0;
   const jobs = takeJobs(queue, request, context);
-  if (isOnlyJob && jobs.length > 0) context.overdraw();
   // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
   const throttledMs = getThrottledMs(queue, request, context);
@@ -77,6 +76,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     const held = heldJob(queue, taker);
     const job = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     if (job === undefined) break;
+    if (held === undefined && !hasRoomToStart(queue, jobs.length, context)) break;
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : bytesOf(job, start);
@@ -90,6 +90,20 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     if (bytes > MAX_ANSWER_BYTES) break;
   }
   return jobs;
+}
+
+/**
+ * Returns true if the memory quota has room for one more active job. Each queue can always have one active job, because
+ * only finishing jobs frees memory.
+ *
+ * @param count the number of jobs that the running command has taken so far
+ * @throws OverQuota instead of letting the command take no job
+ */
+function hasRoomToStart({ name, takers }: QueueState, count: number, context: Context): boolean {
+  if (takers.size === 0) return true;
+  const shortage = context.findShortage("accepted", name, { bytes: (count + 1) * ACTIVE_JOB_BYTES, payloadBytes: 0 });
+  if (shortage !== null && count === 0) throw new OverQuota(shortage);
+  return shortage === null;
 }
 
 /** Returns the encoded size of the texts and bytes that an answer has for a job. The other fields are small. */

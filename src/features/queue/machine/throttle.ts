@@ -43,7 +43,6 @@ export function throttle(
   const queue = openQueue(state, request.queue);
   const before = currentPeriod(queue, context);
   const untilMs = context.elapsedMs + Math.ceil(request.durationMs);
-  context.useReserve();
   queue.update({
     throttle: request.durationMs > 0 ? { untilMs, starts: Number.POSITIVE_INFINITY, isFull: true } : null,
   });

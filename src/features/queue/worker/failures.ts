@@ -3,12 +3,12 @@
 import { messageOf } from "../../../platform/errors.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { describeThrown, formatStack } from "../../../platform/stack.ts";
-import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import { warnOfQueue } from "../context.ts";
 import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toBackoff } from "../options.ts";
 import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";
+import { RoomWaits } from "./room-waits.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";
 
@@ -21,7 +21,6 @@ export interface Thrown {
   readonly reason: string;
   readonly stack?: string | undefined;
   readonly isUnrecoverable?: boolean | undefined;
-  readonly lacksRoom?: boolean | undefined;
 }
 
 export const toThrown = (error: unknown): Thrown => ({
@@ -34,9 +33,6 @@ export const toThrown = (error: unknown): Thrown => ({
 /** Shortens an error message to the length that the cluster stores. */
 export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();
 
-/** Shortens an error message to the length that the cluster stores even if the memory quota is used up. */
-export const toBriefReason = (text: string): string => text.slice(0, BRIEF_REASON_LENGTH).toWellFormed();
-
 /** Never throws, although the job's function might have thrown null, or an object whose getters throw. */
 function isUnrecoverable(error: unknown): boolean {
   try {
@@ -47,6 +43,7 @@ function isUnrecoverable(error: unknown): boolean {
 }
 
 export class Failures<T> {
+  readonly roomWaits: RoomWaits;
   readonly #environment: ClientEnvironment;
   readonly #queue: string;
   readonly #options: WorkOptions<T>;
@@ -55,6 +52,7 @@ export class Failures<T> {
   /** @param options those of the worker. A job of `take` has no worker */
   constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoff: 0 }) {
     this.#environment = environment;
+    this.roomWaits = new RoomWaits(environment, queue);
     this.#queue = queue;
     this.#options = options;
     const { backoff } = options;

@@ -70,10 +70,10 @@ export interface Job<T> {
    */
   readonly signal: AbortSignal;
   /**
-   * Completes the job.
+   * Completes the job. In a worker, the call waits while the cluster has no room for the result.
    *
    * @throws ConclaveError `LOST` if the job was taken away; `TIMEOUT` after `maxRunMs`; `ABORTED` from one second after
-   * a cancellation
+   * a cancellation; `QUOTA_EXCEEDED` for a job of `take`, whose attempt then continues
    */
   ack(options?: AckOptions): Promise<void>;
   /**
@@ -130,6 +130,6 @@ export interface Job<T> {
    * @throws ConclaveError `LOST`
    */
   getChildren<R = unknown>(): Promise<ChildResult<R>[]>;
-  /** Calls `nack`, unless this attempt has already ended. */
+  /** Calls `nack`, unless this attempt has already ended. If `ack` had no room, the attempt does not count. */
   [Symbol.asyncDispose](): Promise<void>;
 }

@@ -6,8 +6,8 @@ import { bindContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
+import { runAsJob } from "../running-job.ts";
 import type { Completions } from "./completions.ts";
-import { toSmallerOutcome } from "./endings.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
@@ -19,7 +19,6 @@ type Outcome = EncodedResult | Thrown;
 
 export interface RunnerOptions {
   readonly environment: ClientEnvironment;
-  readonly visibilityTimeoutMs: number;
   readonly completions: Completions;
 }
 
@@ -44,8 +43,13 @@ export class Runner<T> {
     this.#failures = failures;
     this.#onCompleted = onCompleted;
     const { wrapHandler = (handler) => handler } = options.environment;
-    if (typeof run === "function") this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run)));
-    else {
+    if (typeof run === "function") {
+      const call = (job: TakenJob<T>): Promise<Outcome> =>
+        failures.roomWaits.hasReturnedJobs || !job.canRepeat
+          ? runAsJob(job, () => callFunction(job, run))
+          : callFunction(job, run);
+      this.#call = wrapHandler(bindContext(call));
+    } else {
       const threads = createThreadPool(options.environment, run);
       this.threads = threads;
       this.loadThread = wrapHandler((signal: AbortSignal) => threads.ready(signal));
@@ -68,7 +72,7 @@ export class Runner<T> {
     return null;
   }
 
-  /** Completes a job. If its result can't be stored, completes it without the result, so that it does not run again. */
+  /** Completes a job. If its result can never be stored, completes it without one, so that it does not run again. */
   async complete(job: TakenJob<T>, returned: EncodedResult): Promise<void> {
     const failures = this.#failures;
     try {
@@ -79,31 +83,23 @@ export class Runner<T> {
       if (!failures.hasOnError) failures.warn("job-result-missing", text);
       void failures.report(resultNotStored(job.id, resultError), job);
     } catch (error) {
-      const lacksRoom = hasCode(error, "QUOTA_EXCEEDED") && job.canRepeat;
-      if (!job.hasEnded) await job.fail({ ...toThrown(error), lacksRoom });
+      if (!job.hasEnded) await job.fail(toThrown(error));
       else if (!job.isCancelled) this.#reportGone(job, error, job.ended);
     }
   }
 
   /** Returns the reason why the result is missing, if it is. */
   async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<string | undefined> {
-    const { environment, completions, visibilityTimeoutMs } = this.#options;
-    const { clock } = environment;
+    const { environment, completions } = this.#options;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
-    let roomDeadlineMs: number | undefined;
     // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
     for (const backoff = new Backoff(environment); ; ) {
       try {
         await job.complete(outcome, (ack) => completions.ack(ack, job));
         return outcome.resultError;
       } catch (error) {
-        const smaller = toSmallerOutcome(outcome, error);
-        if (hasCode(error, "QUOTA_EXCEEDED") && outcome.result !== undefined && job.hasParent) {
-          // The parent needs the result. Other parents free memory when they finish, so waiting is the back-pressure.
-          roomDeadlineMs ??= clock.nowMs() + visibilityTimeoutMs;
-          if (job.isCancelled || clock.nowMs() >= roomDeadlineMs) throw error;
-          await backoff.wait(error, job.ended, roomDeadlineMs);
-        } else if (smaller !== null) outcome = smaller;
+        if (hasCode(error, "TOO_LARGE") && outcome.resultError === undefined)
+          outcome = { resultError: toReason(error.message) };
         else if (isRetryable(error)) await backoff.wait(error, job.ended);
         else throw hasCode(error, "ABORTED") ? job.ended.reason : error;
         job.ended.throwIfAborted(); // Stops retrying once another worker might have the job.

@@ -1,7 +1,7 @@
 /** Sends the commands with which one taker gets its jobs. Conclave's workers and those of BullMQ both use it. */
 
 import type { CallOptions } from "../../../client/options.ts";
-import { ConclaveError, hasCode, KEPT_JOBS_REMEDY, QUOTA_REMEDY } from "../../../platform/errors.ts";
+import { ConclaveError, hasCode } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeAnswer, TakeRequest } from "../machine/take.ts";
@@ -9,7 +9,7 @@ import { type OfTaker, takerOf } from "../records.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
-const NO_MEMORY = `A worker gets no job, because the memory quota is used up. ${QUOTA_REMEDY} ${KEPT_JOBS_REMEDY}`;
+const NO_MEMORY = "A worker gets no further job until an active job has ended.";
 
 type Terms = Omit<TakeRequest, "queue" | "taker" | "first" | "count">;
 
@@ -52,12 +52,8 @@ export class TakeRequests {
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#unanswered = before;
-      // Gives back the jobs that earlier requests might have got, because each later request would otherwise have to
-      // include them.
-      void this.returnUnanswered();
-      if (count > 1) return this.ask(1, terms, options); // One job at a time can start beyond the quota.
-      warnOfQueue(this.#client.environment, "worker-no-memory", this.#queue, NO_MEMORY);
-      // Even the reserve of the quota is used up. `BUSY` makes the caller retry, and finishing jobs will free memory.
+      warnOfQueue(this.#client.environment, "worker-no-memory", this.#queue, `${NO_MEMORY} ${error.message}`);
+      // `BUSY` makes the caller try again.
       throw new ConclaveError("BUSY", error.message, { cause: error });
     }
   }

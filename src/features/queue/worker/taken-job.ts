@@ -27,6 +27,7 @@ import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../
 import {
   type Ack,
   type AssignedJob,
+  type Failure,
   getAllowedAttempts,
   type JobState,
   type OfTaker,
@@ -35,13 +36,13 @@ import {
   type TakeOptions,
 } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
-import { sendFailure } from "./endings.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { type Delivery, Hold } from "./hold.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
 import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
+import { findLackOfRoom } from "./room-waits.ts";
 import { JobSpan } from "./span.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -92,6 +93,8 @@ export class TakenJob<T> implements Job<T> {
   /** The number of unanswered commands that end the attempt only if they succeed. */
   #openEnds = 0;
   #openWait: Promise<Thrown | null> | null = null;
+  /** Set if the most recent call that should have ended the attempt had no room. */
+  #lackOfRoom: ConclaveError | undefined;
   /** Set by the first call that ends the attempt. See `whenEnded`. */
   #ending: Promise<boolean> | boolean | null = null;
 
@@ -189,7 +192,8 @@ export class TakenJob<T> implements Job<T> {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    if (!this.hasEnded) await this.nack({ reason: DISPOSED });
+    if (this.hasEnded) return;
+    await (this.#lackOfRoom === undefined ? this.nack({ reason: DISPOSED }) : this.fail(toThrown(this.#lackOfRoom)));
   }
 
   // The remaining members are not part of `Job`.
@@ -226,10 +230,6 @@ export class TakenJob<T> implements Job<T> {
   /** Set while a call of `waitForChildren` is in progress. Resolves with the error of that call, or with null. */
   get openWait(): Promise<Thrown | null> | null {
     return this.#openWait;
-  }
-
-  get hasParent(): boolean {
-    return this.#assigned.hasParent === true;
   }
 
   get maxRunMs(): number | undefined {
@@ -318,7 +318,7 @@ export class TakenJob<T> implements Job<T> {
     this.#openEnds++;
     let isDone = false;
     try {
-      isDone = await this.#send((report) => send(Object.assign(report, outcome)));
+      isDone = await this.#send((report) => send(Object.assign(report, outcome)), true);
       this.#hold.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
       this.#ending ??= false;
@@ -446,12 +446,14 @@ export class TakenJob<T> implements Job<T> {
     const { environment, machine } = this.#client;
     // A call that times out would lose its answer. This call outlasts the hold, so it gets the answer if the job can.
     const options = { signal: this.ended, timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
-    return this.#send((report) =>
-      retryUntilAvailable(
-        environment,
-        () => machine().waitForChildren({ ...report, descendants }, options),
-        this.ended,
-      ),
+    return this.#send(
+      (report) =>
+        retryUntilAvailable(
+          environment,
+          () => machine().waitForChildren({ ...report, descendants }, options),
+          this.ended,
+        ),
+      !this.canRepeat, // Any other job is given back, so that its worker can run the jobs that make room.
     );
   }
 
@@ -503,12 +505,17 @@ export class TakenJob<T> implements Job<T> {
     this.#onAbandon?.();
   }
 
-  /** Returns true if it has reported the failure. A cancellation is not reported. */
+  /** Returns true if it has reported the failure. A cancellation and a lack of room are not reported. */
   async #failAndReport(thrown: Thrown, cause: "timeout" | undefined): Promise<boolean> {
     const failures = this.#getFailures();
-    const delayMs = this.isCancelled ? 0 : failures.delayMs(this, this.#assigned.backoff, thrown);
     // If the cluster does not answer, another worker gets the job after its visibility timeout.
     const options = { timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
+    const lack = this.canRepeat && !thrown.isUnrecoverable ? findLackOfRoom(thrown.error) : undefined;
+    if (lack !== undefined) {
+      await this.#sendFailure(thrown, failures.roomWaits.toFailure(lack.message), options).catch(() => {});
+      return false;
+    }
+    const delayMs = this.isCancelled ? 0 : failures.delayMs(this, this.#assigned.backoff, thrown);
     const state = await this.#sendFailure(thrown, { delayMs, cause }, options).catch(() => null);
     if (this.isCancelled) return false;
     // Without an answer, the error might not be stored, and the attempt might have been the final one.
@@ -519,36 +526,45 @@ export class TakenJob<T> implements Job<T> {
   /** Returns the new state of the job, or null if this client had already lost the job. */
   async #sendFailure(
     thrown: Thrown,
-    { delayMs, cause }: { readonly delayMs: number; readonly cause?: "timeout" | undefined },
+    { delayMs, lacksRoom, cause }: Pick<Failure, "delayMs" | "lacksRoom"> & { readonly cause?: "timeout" | undefined },
     options: CallOptions,
   ): Promise<JobState | null> {
     this.#hold.stop("finished");
     this.#signal.suspend();
-    const { reason, stack, isUnrecoverable, lacksRoom } = thrown;
-    const failure = { delayMs: toDuration(delayMs), isUnrecoverable, lacksRoom, cause };
+    const { reason, stack, isUnrecoverable } = thrown;
+    const failure = lacksRoom ? { lacksRoom } : { reason: toReason(reason), stack, isUnrecoverable, cause };
     let state: JobState | null = null;
     try {
-      const report = { ...this.#hold.job, progress: this.#progress?.unstored, reason: toReason(reason), stack };
-      state = await sendFailure(this.#client, { ...report, ...failure }, options);
+      state = await this.#send((report) =>
+        this.#client.machine().nack({ ...report, ...failure, delayMs: toDuration(delayMs) }, options),
+      );
       return state;
     } finally {
-      this.#span?.end(state === null ? "lost" : state === "failed" ? "failed" : "attempt-failed", thrown.error, reason);
+      if (lacksRoom && state !== null) this.#endReturnedSpan();
+      else
+        this.#span?.end(
+          state === null ? "lost" : state === "failed" ? "failed" : "attempt-failed",
+          thrown.error,
+          reason,
+        );
     }
   }
 
   /**
-   * Sends the command that ends the attempt, together with the latest progress. If the cluster has no memory for it,
-   * sends the command again without the progress.
+   * Sends the command that ends the attempt, together with the latest progress.
+   *
+   * @param waitsForRoom applies only to the job of a worker, because nothing extends a job of `take` during the wait
    */
-  async #send<R>(send: (report: Report) => Promise<R>): Promise<R> {
-    const { job } = this.#hold;
+  #send<R>(send: (report: Report) => Promise<R>, waitsForRoom = false): Promise<R> {
+    const { job, delivery } = this.#hold;
     const progress = this.#progress?.unstored;
-    try {
-      return await translateRejections(send(progress ? { ...job, progress } : { ...job }));
-    } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED") || progress === undefined) throw error;
-      return translateRejections(send({ ...job }));
-    }
+    const sendOnce = (): Promise<R> => translateRejections(send(progress ? { ...job, progress } : { ...job }));
+    return sendOnce().catch((error: unknown) => {
+      this.#lackOfRoom = findLackOfRoom(error);
+      if (!waitsForRoom || this.#failures === null) throw error;
+      const keep = () => (this.hasEnded || this.isCancelled ? null : this.ended);
+      return this.#failures.roomWaits.repeat(error, sendOnce, { ...delivery, canRepeat: this.canRepeat, keep });
+    });
   }
 
   #endReturnedSpan(): void {

@@ -168,6 +168,7 @@ export class FunctionWorker<T> implements QueueWorker {
 
   #stop(): void {
     this.#isClosing = true;
+    this.#failures.roomWaits.stop();
     this.#adjustSlots();
   }
 
@@ -216,7 +217,7 @@ export class FunctionWorker<T> implements QueueWorker {
       this.#jobs.set(job, completed);
       completions.add(completed);
       // Asks for the next job in the same tick as the acknowledgement, so that both share one commit. That job can run
-      // while a result waits for memory, which matters if it is the parent that frees the memory.
+      // while a result waits for room, which matters if it is the parent that makes the room.
       if (completions.size > 1) await Promise.race(completions);
     }
     this.#slots--;

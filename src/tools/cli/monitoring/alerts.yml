@@ -135,7 +135,7 @@ groups:
         annotations:
           summary: "The state on {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory quota"
           runbook: >-
-            Find what grows in `conclave_machine_bytes` and delete data, or give every node more memory: from 81 % on, the largest
+            Find what grows in `conclave_machine_bytes` and delete data, or give every node more memory: from 75 % on, the largest
             queue, machine or store is not allowed to grow.
 
       - alert: ConclaveQuotaExceeded
@@ -154,7 +154,7 @@ groups:
           summary: "The jobs on {{ $labels.instance }} use {{ $value | humanizePercentage }} of the disk quota"
           runbook: >-
             Find the queue that grows in `conclave_queue_jobs`, and run or remove its jobs. Or give the nodes more disk space, and raise
-            `diskQuotaBytes` if it is set or you use PostgreSQL: from 90 % on, the queue gets no new jobs.
+            `diskQuotaBytes` if it is set or you use PostgreSQL: from 75 % on, the queue gets no new jobs.
 
       - alert: ConclaveDiskQuotaExceeded
         expr: increase(conclave_disk_quota_rejections_total[5m]) > 0

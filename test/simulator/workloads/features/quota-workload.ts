@@ -14,7 +14,7 @@ import { createFullActorWorkload } from "./full-actor-workload.ts";
 
 /** The share of runs that fill the quota with actors instead. */
 const FULL_ACTOR_CHANCE = 0.25;
-/** Large enough that the 9 % which a flooded queue leaves hold another queue, and the sessions that open later. */
+/** Large enough that the 25 % which a flooded queue leaves hold another queue, and the sessions that open later. */
 const QUOTAS_BYTES = [156, 157, 158, 159, 160].map((kib) => kib * 1024);
 const FLOOD_BATCH = 5;
 /** Small in a snapshot, unlike a text of the same size in memory. */

@@ -265,7 +265,7 @@ export class QueueModel {
   #failAttempt(job: ModelJob, { delayMs, isUnrecoverable, lacksRoom, cause }: Failure): void {
     const isFinal = isUnrecoverable === true || job.isOutdated;
     if (job.isCancelled) this.#steps.finishCancelled(job);
-    else if (lacksRoom && this.#hasEmitted(job, "returned")) this.#steps.enqueue(job, "returned", delayMs);
+    else if (lacksRoom) this.#steps.enqueue(job, "returned", delayMs);
     else if (isFinal || this.#hasEmitted(job, "failed")) {
       if (!isFinal && job.starts < (job.options.attempts ?? 1)) {
         this.#context.report("jobs-exact", `job ${job.id} has failed after only ${job.starts} attempts`);

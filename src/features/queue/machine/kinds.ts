@@ -1,0 +1,43 @@
+/** The room that each command of a queue gets in the quotas. A command that is not listed brings new work. */
+
+import type { CommandKinds } from "../../../machine/typed/definition.ts";
+import type { OfJob } from "../records.ts";
+import type { WaitRequest } from "./late-children.ts";
+import type { OfGroup } from "./manage.ts";
+import type { PushRequest } from "./producers.ts";
+import { countsOf } from "./queries.ts";
+import type { SeriesRequest } from "./series.ts";
+import type { State } from "./state.ts";
+
+/**
+ * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
+ * each job. `take.ts` and `room.ts` ask for room before a further job starts, or a worker's report is stored.
+ */
+// biome-ignore format: one line for each kind of command
+const BOOKKEEPING = [
+  "take", "extend", "leave", "progress", "ack", "ackBulk", "nack", "moveToDelayed", "jobExpired",
+  "changeDelay", "resume", "wake", "continueSchedule", "deduplicationExpired", "deleteReceipts",
+  "cancel", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
+  "detach", "removeSeries", "obliterate", "deleteGarbage", "historyExpired", "historyFull",
+];
+
+const hasJobs = (state: State, queue: string): boolean =>
+  Object.values(countsOf(state, queue)).some((count) => count > 0);
+
+/** A function, so that bundlers leave this table out of the client. */
+export const createQueueKinds = (): CommandKinds<State> => ({
+  ...Object.fromEntries(BOOKKEEPING.map((command) => [command, "bookkeeping"])),
+  push: (state, { isFollowUp, jobs }: PushRequest) =>
+    isFollowUp || jobs.some(({ parent }) => parent && state.isActive(parent)) ? "follow-up" : "new",
+  waitForChildren: (_, { descendants }: WaitRequest) => (descendants?.length ? "follow-up" : "bookkeeping"),
+  addToSeries: (_, { template }: SeriesRequest) => (template === undefined ? "accepted" : "new"),
+  updateData: (state, job: OfJob) => (state.isActive(job) ? "accepted" : "new"),
+  // `obliterate` needs a pause. A queue that has only finished jobs gets one row for that.
+  pause: (state, { queue, group }: OfGroup) =>
+    group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
+  updateProgress: "accepted",
+  scheduleDue: "accepted",
+  setLimits: "accepted",
+  changeLimits: "accepted",
+  throttle: "accepted",
+});

@@ -1,0 +1,75 @@
+/**
+ * Decides what the end of an attempt can store while room is short. A result is never dropped: its command is rejected,
+ * and its worker waits. An error is shortened instead, because a job that can't end would keep the queue from draining.
+ */
+
+import { OverQuota, type WorkKind } from "../../../machine/quota.ts";
+import { shallowSizeOf } from "../../../machine/size.ts";
+import { Rejection } from "../../../machine/typed/definition.ts";
+import { payloadBytesOf } from "../../../platform/codec/payload.ts";
+import { BRIEF_REASON_LENGTH } from "../bounds.ts";
+import { type Ack, isKeptAsData, type OpenJob } from "../records.ts";
+import { yieldsToOtherFlows } from "./flows.ts";
+import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
+import type { Context, QueueState, State } from "./state.ts";
+
+const YIELDS =
+  "The quota of the cluster has no room for more results of children until earlier flows have finished. Run workers " +
+  "for all queues of these flows.";
+
+/** The room that the results of one command need. The default history needs none, because it trims itself. */
+export class ResultClaims {
+  /** The queues that store a result: for a kept job, or for a parent. */
+  readonly #queues = new Set<string>();
+  #attemptBytes = 0;
+  #mustYield = false;
+
+  /** Call this before a job completes. */
+  add({ state, name }: QueueState, job: OpenJob, ack: Partial<Ack>, context: Context): void {
+    this.#attemptBytes += sizeOfAttempt(job);
+    if ((ack.result ?? ack.resultError) === undefined) return;
+    if (isKeptAsData(job, "completed")) this.#queues.add(name);
+    if (job.parent !== undefined) this.#queues.add(job.parent.queue);
+    this.#mustYield ||= yieldsToOtherFlows(state, job, context);
+  }
+
+  /**
+   * Call this after all jobs have completed.
+   *
+   * @throws OverQuota; Rejection `QUOTA_EXCEEDED` with `details.mustYield`, see `yieldsToOtherFlows`
+   */
+  check(state: State, context: Context): void {
+    for (const queue of this.#queues) {
+      const { bytes, payloadBytes } = state.growthOf();
+      // The end of an attempt makes no room, because the next attempt gets that memory even in a full queue.
+      const growth = { bytes: bytes + this.#attemptBytes, payloadBytes };
+      // The results of the flows that have begun must have room to double.
+      if (this.#mustYield && growth.bytes > 0) growth.bytes += state.childResultBytes;
+      if (this.#mustYield && growth.payloadBytes > 0) growth.payloadBytes += state.childPayloadBytes;
+      const shortage = context.findShortage("accepted", queue, growth);
+      if (shortage === null) continue;
+      throw this.#mustYield ? new Rejection("QUOTA_EXCEEDED", { mustYield: true }, YIELDS) : new OverQuota(shortage);
+    }
+  }
+}
+
+export const hasRoomForProgress = (queue: string, progress: Uint8Array, context: Context): boolean =>
+  context.findShortage("accepted", queue, { bytes: sizeOfDetail(progress), payloadBytes: 0 }) === null;
+
+function hasRoomForError(kind: WorkKind, queue: string, { reason, stack }: OpenJob, context: Context): boolean {
+  const growth = { bytes: sizeOfDetail(reason) + shallowSizeOf(stack), payloadBytes: payloadBytesOf(stack) };
+  return context.findShortage(kind, queue, growth) === null;
+}
+
+/** Returns a job that fails for good with as much of its error as fits. A brief message was charged with the job. */
+export function withFittingError({ name }: QueueState, job: OpenJob, context: Context): OpenJob {
+  const isInDefaultHistory = job.parent === undefined && !isKeptAsData(job, "failed");
+  if (isInDefaultHistory || hasRoomForError("accepted", job.parent?.queue ?? name, job, context)) return job;
+  return { ...job, reason: job.reason?.slice(0, BRIEF_REASON_LENGTH).toWellFormed(), stack: undefined };
+}
+
+/** Drops the error of a job that will run again, if the error would take the room that results need. */
+export function dropErrorWithoutRoom({ state, name }: QueueState, job: OpenJob, context: Context): void {
+  if (!hasRoomForError("follow-up", name, job, context))
+    state.jobs.put(name, { ...job, reason: undefined, stack: undefined });
+}
