@@ -162,7 +162,9 @@ export const INVARIANTS = {
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 
   // The cluster
-  "quota-respected": "The state stays within the quota and its reserves, and a command without room changes nothing.",
+  "quota-respected": "The state stays within the quota, and a command without room changes nothing.",
+  "jobs-only-delayed":
+    "A lack of room costs no job an attempt or its result, and a full queue of jobs that add jobs drains by itself.",
   "quota-shared": "While one name floods, others can grow, and deletions, locks, workers, caches and limiters go on.",
   "directory-monotonic": "The directory never announces a leader of an older term than before.",
   "no-unexpected-error": "No process of the cluster throws an unexpected error, or stops without a reason.",

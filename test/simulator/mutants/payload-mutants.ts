@@ -263,7 +263,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     rule: "The disk quota rejects jobs before a disk is full.",
     ...BACKLOGS,
     caughtBy: ["payloads-bounded"],
-    edits: [{ file: "machine/quota.ts", find: "this.#admitToDisk(bytes, claim);", replace: "" }],
+    edits: [{ file: "machine/quota.ts", find: "claim.canHavePayloads !== true", replace: "true" }],
   },
   {
     name: "disk-quota-stops-workers",
@@ -271,6 +271,6 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     ...BACKLOGS,
     faultKinds: ["kill"],
     caughtBy: ["payloads-bounded"],
-    edits: [{ file: "machine/quota.ts", find: "usesReserve ? disk.payloadGrowth : disk", replace: "disk" }],
+    edits: [{ file: "machine/quota.ts", find: '(kind === "accepted" ? 0 : growth)', replace: "growth" }],
   },
 ];

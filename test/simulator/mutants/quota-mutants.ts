@@ -12,8 +12,8 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/quota.ts",
-        find: "    if (bytes <= 0) return;",
-        replace: "    if (bytes <= Number.MAX_VALUE) return;",
+        find: "growth <= 0 || fits(machineBytes)",
+        replace: "true",
       },
     ],
   },
@@ -26,8 +26,52 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/quota.ts",
-        find: "    if (machineBytes + bytes <= LARGE_SHARE * machineLimit) return null;",
-        replace: "    if (machineBytes + bytes <= machineLimit / LARGE_SHARE) return null;",
+        find: "SHARES[kind] * (bytes + freeBytes)",
+        replace: "bytes + freeBytes",
+      },
+    ],
+  },
+  {
+    name: "follow-ups-are-new-work",
+    rule: "The jobs that a running job adds have room in a full queue.",
+    profile: "calm",
+    features: ["full-queues"],
+    caughtBy: ["jobs-only-delayed"],
+    edits: [{ file: "machine/quota.ts", find: '"follow-up": 0.9', replace: '"follow-up": 0.75' }],
+  },
+  {
+    name: "children-wait-behind-parents",
+    rule: "In a full queue, children start before further parents add theirs.",
+    profile: "calm",
+    features: ["full-queues"],
+    caughtBy: ["jobs-only-delayed"],
+    edits: [
+      {
+        file: "features/queue/machine/late-children.ts",
+        find: "startsChildrenFirst(queue, context)",
+        replace: "false",
+      },
+    ],
+  },
+  {
+    name: "lack-of-room-costs-attempt",
+    rule: "The attempt of a job that has lacked room does not count.",
+    profile: "calm",
+    features: ["full-queues"],
+    caughtBy: ["jobs-only-delayed"],
+    edits: [{ file: "features/queue/machine/attempts.ts", find: "lacksRoom === true || ", replace: "" }],
+  },
+  {
+    name: "result-without-room-dropped",
+    rule: "A result without room waits, and is not dropped.",
+    profile: "calm",
+    features: ["full-queues"],
+    caughtBy: ["jobs-only-delayed"],
+    edits: [
+      {
+        file: "features/queue/worker/runner.ts",
+        find: 'hasCode(error, "TOO_LARGE")',
+        replace: 'hasCode(error, "TOO_LARGE", "QUOTA_EXCEEDED")',
       },
     ],
   },
@@ -81,7 +125,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/replicated-state.ts",
-        find: "      this.#quota.state = quota;\n",
+        find: "      this.#quota.bytes = head.quotaBytes;\n",
         replace: "",
       },
     ],

@@ -23,6 +23,7 @@ import {
   type FeatureWorkload,
   isExpected,
 } from "./features/feature.ts";
+import { FullQueueWorkload } from "./features/full-queue-workload.ts";
 import { createInvalidCallWorkload } from "./features/invalid-call-workload.ts";
 import { countJobs } from "./features/job-counts.ts";
 import { createLockWorkload } from "./features/lock-workload.ts";
@@ -61,7 +62,14 @@ const UPGRADED = "machines";
  * Features that run alone. Either they stop nodes, or the state of additional features would not fit into the simulated
  * messages or the quota.
  */
-export const EXCLUSIVE: readonly string[] = ["actor-rows", "adversary", "backups", "queue-backlogs", "quota"];
+export const EXCLUSIVE: readonly string[] = [
+  "actor-rows",
+  "adversary",
+  "backups",
+  "full-queues",
+  "queue-backlogs",
+  "quota",
+];
 
 /**
  * The workloads of actors and queues, by name. They get about half of the default run, because most bugs were found
@@ -95,6 +103,7 @@ const OTHER_WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   counters: createCounterWorkload,
   cron: createCronWorkload,
   "expiring-keys": createExpiringKeyWorkload,
+  "full-queues": (context) => new FullQueueWorkload(context),
   "invalid-calls": createInvalidCallWorkload,
   locks: createLockWorkload,
   [UPGRADED]: createBankWorkload,
@@ -208,7 +217,10 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     diskBytesOf: (node) => workloads[0]?.diskBytesOf?.(node),
     faultKinds: workloads[0]?.faultKinds,
     prefersLoneNode: workloads[0]?.prefersLoneNode,
-    probe: features.includes("quota") ? (client, options) => client.delete("liveness", options) : keyValue.probe,
+    probe:
+      features.includes("quota") || features.includes("full-queues")
+        ? (client, options) => client.delete("liveness", options)
+        : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],
     clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),
     getExcusedMs: () => workloads.reduce((sum, workload) => sum + (workload.getExcusedMs?.() ?? 0), 0),
