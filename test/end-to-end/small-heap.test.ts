@@ -44,6 +44,19 @@ for (const kind of process.env["FLOOD"] === "all" ? (["jobs", ...OTHER_FLOODS] a
   );
 }
 
+onNode("every job of a full queue can fail, and a full follower then installs that state", () =>
+  withEmbeddedCluster(3, async (cluster) => {
+    const [n1, , n3] = await Promise.all([start(cluster, "n1"), start(cluster, "n2"), start(cluster, "n3")]);
+    assert.is((await n1.call<Flooded>("flood", { kind: "due jobs", from: 0 })).code, "QUOTA_EXCEEDED");
+    await n1.call("failJobs");
+    await n3.kill("SIGKILL");
+    const compactions = n1.events("compacted").length;
+    while (n1.events("compacted").length <= compactions + 2)
+      await n1.call("flood", { kind: "large values", from: 0, to: 10 });
+    await (await start(cluster, "n3")).event("snapshot-installed");
+  }),
+);
+
 onNode("a full follower installs a snapshot beside its own state, and deleting makes the cluster writable", () =>
   withEmbeddedCluster(3, async (cluster) => {
     const kind = "large values";

@@ -1,5 +1,6 @@
 /** A program with an embedded node, which fills the cluster with one kind of data. */
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { keyvStore } from "../../../src/adapters/keyv.ts";
 import { defineActor, join } from "../../../src/index.ts";
 import { codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
@@ -30,6 +31,7 @@ const FLOODS = {
   "tiny keys": (i: number) => client.put(`k${i}`, "", LONG),
   "two-byte texts": (i: number) => client.put(`k${i}`, `${i}`.padEnd(2_000, "€"), LONG),
   jobs: (i: number) => client.queue("mail").push(i, { delayMs: i % 2 === 0 ? 0 : 1e9, ...LONG }),
+  "due jobs": (i: number) => client.queue("mail").push(i, LONG),
   actors: (i: number) => client.actor(page, `${i}`).write("x".repeat(4_000)),
   "cached values": (i: number) => keyvStore(client).set(`k${i}`, `${i}`.padEnd(20_000, "x")),
 };
@@ -46,6 +48,15 @@ export interface Flooded {
 serveCalls({
   status: () => node.status(),
   clear: () => client.deletePrefix("k1", LONG),
+
+  /** Lets every job fail once, so that all of them have the counters that the quota does not count. */
+  async failJobs(): Promise<void> {
+    const queue = client.queue("mail");
+    const worker = queue.work(() => Promise.reject(new Error("down")), { concurrency: CALLERS, backoff: 1e9 });
+    while ((await queue.getJobCounts(LONG)).waiting > 0) await sleep(200);
+    await worker.close();
+    await client.queue("other").push(0, LONG);
+  },
 
   /** Adds or overwrites items until a call fails, or up to `to`. */
   async flood({ kind, from, to }: { kind: Flood; from: number; to?: number }): Promise<Flooded> {
