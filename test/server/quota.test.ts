@@ -13,10 +13,12 @@ import {
 } from "../../src/index.ts";
 import { defineMachine } from "../../src/machine/index.ts";
 import { NO_NAME, Tables } from "../../src/machine/typed/tables.ts";
+import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import type { NodeEvent } from "../../src/server/index.ts";
 import type { WithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type Hosts, peersOf, urlOf, withHosts } from "./hosts.ts";
 
 const test = suite("quota of a cluster");
@@ -270,6 +272,26 @@ test.virtual(
     );
     await (await queue.take()).ack();
     await pushSmall(client.queue("other"));
+  }),
+);
+
+test.virtual(
+  "a job that its worker can't extend on a full disk runs again, and loses no attempt",
+  withHosts(async (hosts) => {
+    const disk = new MemoryDisk();
+    hosts.disks.set("n1", disk);
+    const client = await startOne(hosts);
+    const queue = client.queue("q", { visibilityTimeoutMs: 2_000 });
+    const id = await queue.push(null, { attempts: 1 });
+    let runs = 0;
+    await using _worker = queue.work(() => ++runs && sleep(5_000), { onError() {} });
+    await eventually("the start", () => runs === 1);
+    disk.freeBytes = 0;
+    while (!hosts.node("n1").status().isDiskFull) await client.put("large", LARGE, { timeoutMs: 200 }).catch(() => {});
+    await sleep(70_000); // Longer than the client's session lasts.
+    disk.freeBytes = Number.POSITIVE_INFINITY;
+    await queue.result(id);
+    assert.equal([runs, (await queue.getJob(id))?.attemptsMade], [2, 1]);
   }),
 );
 

@@ -6,13 +6,16 @@
 import { waitAtMost } from "../../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../../client/leases.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
+import { hasCode } from "../../../platform/errors.ts";
+import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { queues } from "../machine/machine.ts";
-import type { OfTaker } from "../records.ts";
+import type { OfTakenJob, OfTaker } from "../records.ts";
 import { Cancellations } from "./cancellations.ts";
 
 const RELEASE_TIMEOUT_MS = 5_000;
+const PROBE_TIMEOUT_MS = 250;
 
 export class OpenJobs {
   /** True once the client has begun to close. It must not ask for jobs then. */
@@ -44,6 +47,20 @@ export class OpenJobs {
     this.#releases.add(released);
     await released;
     this.#releases.delete(released);
+  }
+
+  /**
+   * Call this when a worker has lost a job. If the disks are full, no extension could succeed, so the job gets its
+   * attempt back as soon as they have room. Never rejects.
+   */
+  async refundIfDiskFull(job: OfTakenJob): Promise<void> {
+    try {
+      await this.#machine().extend({ ...job, token: 0 }, { timeoutMs: PROBE_TIMEOUT_MS }); // No attempt has this token.
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL")) return;
+      const leave = () => this.#machine().leave({ queue: job.queue, taker: job.taker });
+      await retryUntilAvailable(this.#environment, leave).catch(() => {});
+    }
   }
 
   /** Gives all jobs back. Returns null if there is nothing to wait for. */

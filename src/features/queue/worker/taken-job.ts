@@ -485,7 +485,10 @@ export class TakenJob<T> implements Job<T> {
   /** Reacts to a change of the hold, and to the end of `maxRunMs`. */
   #update(): void {
     const { end } = this.#hold;
-    if (end !== null) this.#client.openJobs.holders.delete(this);
+    const { openJobs } = this.#client;
+    if (end === "lost" && this.#failures !== null && this.canRepeat && openJobs.holders.has(this))
+      void openJobs.refundIfDiskFull(this.#hold.job);
+    if (end !== null) openJobs.holders.delete(this);
     const { interruption } = this;
     if (end === null) return;
     if (this.#onAbandon === null) this.#timer?.cancel();
@@ -512,7 +515,8 @@ export class TakenJob<T> implements Job<T> {
     const options = { timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
     const lack = this.canRepeat && !thrown.isUnrecoverable ? findLackOfRoom(thrown.error) : undefined;
     if (lack !== undefined) {
-      await this.#sendFailure(thrown, failures.roomWaits.toFailure(lack.message), options).catch(() => {});
+      const returning = this.#sendFailure(thrown, failures.roomWaits.toFailure(lack.message), options);
+      await returning.catch(() => void this.#client.openJobs.refundIfDiskFull(this.#hold.job));
       return false;
     }
     const delayMs = this.isCancelled ? 0 : failures.delayMs(this, this.#assigned.backoff, thrown);
