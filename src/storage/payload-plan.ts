@@ -18,7 +18,7 @@ const MIN_COPIED_FILES = 32;
 export interface CopyBudget {
   /** The space that the disk has for the copies. */
   readonly roomBytes: number;
-  /** The size of the snapshot's own file. It copies at least as much if it can, so that it frees more than it writes. */
+  /** The size of the snapshot's own file. A snapshot that copies less might write more than it frees. */
   readonly snapshotBytes: number;
 }
 

@@ -146,7 +146,7 @@ export class SnapshotRule {
     return Math.min(this.#endedMs + PAUSE_PER_COST * this.#costMs, this.#workedMs + IDLE_MS);
   }
 
-  /** When the node should count its live payloads, because so much was deleted that a snapshot might free space. */
+  /** The time of the next count of the live payloads; infinite unless deletions might let a snapshot free space. */
   get countDueMs(): number {
     const { limits, replicated, store } = this.#context;
     if (this.#retryMs !== null || this.#isCatchingUp) return Number.POSITIVE_INFINITY;
@@ -257,7 +257,7 @@ export class SnapshotRule {
     return state.service === "replaying" || replicated.appliedIndex < raft.snapshot.index;
   }
 
-  /** The space that replacing the snapshot's own file frees, minus what it writes. Negative unless the state shrinks. */
+  /** The space that replacing the snapshot's own file frees, minus what it writes. Usually negative. */
   get #gainOfSnapshotFile(): number {
     return (this.#context.store.latest?.bytes ?? 0) - 2 * this.snapshotBytes;
   }
