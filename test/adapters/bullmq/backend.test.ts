@@ -452,6 +452,13 @@ for (const [quota, bytes] of [
   });
 }
 
+test.slow("a running job completes although its progress has no room", async () => {
+  await using system = await start({ quotaBytes: 4 * 2 ** 20 });
+  const jobs = await system.queue.addBulk(Array.from({ length: 80 }, () => ({ name: "a", data: {} })));
+  system.work((job) => job.updateProgress("x".repeat(60_000)));
+  await eventually("all jobs", async () => (await system.queue.getCompletedCount()) === jobs.length);
+});
+
 test.slow("obliterate works when finished jobs have used up the quota", async () => {
   await using system = await start({ quotaBytes: 4 * 2 ** 20 });
   const { queue, work } = system;

@@ -35,7 +35,7 @@ export const createQueueKinds = (): CommandKinds<State> => ({
   // `obliterate` needs a pause. A queue that has only finished jobs gets one row for that.
   pause: (state, { queue, group }: OfGroup) =>
     group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
-  updateProgress: "accepted",
+  updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
   scheduleDue: "accepted",
   setLimits: "accepted",
   changeLimits: "accepted",

@@ -20,6 +20,7 @@ import {
   toOptions,
   withinBounds,
 } from "./new-jobs.ts";
+import { hasRoomForProgress } from "./room.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { type AddedJob, addJob, checkBytes, released } from "./steps.ts";
@@ -99,6 +100,8 @@ export const producerCommands = {
     checkBytes("progress", progress, MAX_PROGRESS_BYTES);
     const job = state.findJob(request);
     if (job?.data === undefined) return false;
+    // An error would keep a running job from ending, and so from making room.
+    if (state.isActive(request) && !hasRoomForProgress(name, progress, context)) return true;
     transition(openQueue(state, name), "progress", { ...job, progress }, context);
     return true;
   },
