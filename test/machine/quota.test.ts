@@ -102,7 +102,7 @@ test("each machine has 5 % of the quota as its room, even if the state exceeds t
     assert.equal([state.flood(path), state.flood(path, "accepted")], [1_200, 320]);
 });
 
-test("a disk quota that falls leaves accepted work its room, and gives it no more when it falls again", () => {
+test("a disk quota that falls leaves accepted work its room, and does not enlarge that room when it falls again", () => {
   const { quota, sizes } = new Fixture();
   const acceptedBytesAt = (bytes: number, usedBytes: number): number => {
     sizes.set("queues/mail", usedBytes);

@@ -65,6 +65,7 @@ import {
 import type { Queue, Schedule } from "./queue.ts";
 import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits, type TakeOptions } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
+import { getRunningJob, pushFollowUps } from "./running-job.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Job } from "./worker/job.ts";
 import { takeNext } from "./worker/take.ts";
@@ -103,11 +104,16 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   push(data: T, options: PushOptions = {}): Promise<string> {
-    return this.#pusher.push(data, options);
+    const job = getRunningJob();
+    if (job === undefined) return this.#pusher.push(data, options);
+    return pushFollowUps(job, this.name, async () => [await this.#pusher.push(data, options)]).then(([id = ""]) => id);
   }
 
   pushBulk(jobs: readonly BulkJob<T>[], options: PushBulkOptions = {}): Promise<string[]> {
-    return this.#pusher.pushBulk(jobs, options);
+    const job = getRunningJob();
+    if (job === undefined || !Array.isArray(jobs)) return this.#pusher.pushBulk(jobs, options);
+    const all = [...jobs];
+    return pushFollowUps(job, this.name, (addedCount) => this.#pusher.pushBulk(all.slice(addedCount), options));
   }
 
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {

@@ -31,19 +31,22 @@ async function fillCluster({ client }: Awaited<ReturnType<typeof start>>): Promi
   return () => client.deletePrefix("filler/");
 }
 
-test("a full queue drains if each job adds children and grandchildren, and no job has to wait", async () => {
-  await using cluster = await start();
-  const warnings = collectWarnings("tree");
-  const queue = cluster.client.queue("tree", ONE_ATTEMPT);
-  const ids = await fill(queue, LARGE.repeat(2), { name: "0" });
-  let roots = 0;
-  await using _worker = queue.work(async (job) => {
-    if (job.name === "2" || (await job.getChildren()).length > 0) roots += Number(job.name === "0");
-    else await job.waitForChildren([{ data: LARGE, name: `${Number(job.name) + 1}` }]);
-  });
-  await eventually("all jobs", () => roots === ids.length);
-  assert.equal(warnings, []);
-});
+test.virtual.slow(
+  "a full queue drains if each job adds children and grandchildren, and no job has to wait",
+  async () => {
+    await using cluster = await start();
+    const warnings = collectWarnings("tree");
+    const queue = cluster.client.queue("tree", ONE_ATTEMPT);
+    const ids = await fill(queue, LARGE.repeat(2), { name: "0" });
+    let roots = 0;
+    await using _worker = queue.work(async (job) => {
+      if (job.name === "2" || (await job.getChildren()).length > 0) roots += Number(job.name === "0");
+      else await job.waitForChildren([{ data: LARGE, name: `${Number(job.name) + 1}` }]);
+    });
+    await eventually("all jobs", () => roots === ids.length);
+    assert.equal(warnings, []);
+  },
+);
 
 for (const name of ["parents", "children"]) {
   test.virtual.slow(
@@ -84,6 +87,23 @@ test("a full queue drains if each job pushes another job into it, while other ca
   await eventually("all jobs", () => followUps === ids.length);
 });
 
+test("a job that adds more jobs than another queue holds waits for that queue, and does not add them again and again", async () => {
+  await using cluster = await start();
+  collectWarnings("letters");
+  const [letters, mails] = [
+    cluster.client.queue("letters", ONE_ATTEMPT),
+    cluster.client.queue("mails", { maxItems: 2 }),
+  ];
+  const sent: unknown[] = [];
+  await using _mails = mails.work(({ data }) => sleep(100).then(() => sent.push(data)));
+  await using _letters = letters.work(async () => {
+    for (let i = 0; i < 5; i++) await mails.push(i);
+  });
+  await letters.result(await letters.push(0));
+  await eventually("the last mail", () => sent.includes(4));
+  assert.equal(sent, [0, 1, 0, 1, 2, 3, 4]);
+});
+
 test("results wait for room with a warning, and their jobs run once", async () => {
   await using cluster = await start();
   const warnings = collectWarnings("results");
@@ -96,7 +116,7 @@ test("results wait for room with a warning, and their jobs run once", async () =
   await using _worker = queue.work(run, { concurrency: 3 });
   await sleep(LONG_MS);
   assert.is((await queue.getJobCounts()).active, 3);
-  assert.match(warnings[0] ?? "", /wait for room to store their results\..*raise `diskQuotaBytes`/);
+  assert.match(warnings[0] ?? "", /wait for room to store their results.*raise `diskQuotaBytes`/);
   await makeRoom();
   for (const id of ids) assert.ok((await queue.result(id)) === LARGE);
   assert.ok((await (await parents.take()).getChildrenValues())[0] === LARGE);

@@ -393,7 +393,7 @@ export const actors = defineMachine({
   ],
 });
 
-/** Whatever a user with an access token causes is new work, so that the remaining room stays with the program. */
+/** A call that a user with an access token has caused is new work, so that the last room stays with the program. */
 function kindOfCall(_: State, { call }: CallRequest): WorkKind {
   return isCausedByUser(call) ? "new" : "accepted";
 }

@@ -33,7 +33,7 @@ import {
   toSentOptions,
 } from "../options.ts";
 import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
-import { isInRunningJob } from "../running-job.ts";
+import { getRunningJob } from "../running-job.ts";
 import { toBatches, toBulkError } from "./batches.ts";
 import { STARTS, type Subject } from "./call-order.ts";
 
@@ -107,7 +107,7 @@ export class Pusher {
 
   /** Must be called in the async context of the program's call. */
   #getTarget(): Omit<PushRequest, "jobs"> {
-    return isInRunningJob() ? { ...this.#target, isFollowUp: true } : this.#target;
+    return getRunningJob() ? { ...this.#target, isFollowUp: true } : this.#target;
   }
 
   /** New jobs depend on the existing jobs if they can be duplicates, or if the queue can be full. */

@@ -70,10 +70,10 @@ export interface Job<T> {
    */
   readonly signal: AbortSignal;
   /**
-   * Completes the job. In a worker, the call waits while the cluster has no room for the result.
+   * Completes the job. In a worker, a call without `timeoutMs` waits while the cluster has no room for the result.
    *
    * @throws ConclaveError `LOST` if the job was taken away; `TIMEOUT` after `maxRunMs`; `ABORTED` from one second after
-   * a cancellation; `QUOTA_EXCEEDED` for a job of `take`, whose attempt then continues
+   * a cancellation; `QUOTA_EXCEEDED` if it does not wait. The attempt then continues
    */
   ack(options?: AckOptions): Promise<void>;
   /**

@@ -82,8 +82,9 @@ export class RoomWaits {
       const stopped = attempt.canRepeat ? this.#stopped.signal : undefined;
       const ended = stopped !== undefined && (stopped.aborted || hasYielded) ? null : await attempt.keep();
       if (ended === null) throw error;
-      this.#warn("Jobs have run, and wait for room to store their results.", error.message);
+      this.#warn("Active jobs wait for room to store their results or their new jobs.", error.message);
       await sleep(clock, delayAfter(waitedMs, MIN_RESULT_DELAY_MS), ended, stopped);
+      if (ended.aborted) throw error;
       try {
         return await send();
       } catch (next) {

@@ -35,6 +35,7 @@ import {
   type Report,
   type TakeOptions,
 } from "../records.ts";
+import type { RunningJob } from "../running-job.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { type Delivery, Hold } from "./hold.ts";
@@ -51,7 +52,7 @@ const NO_CHILDREN = "job.waitForChildren needs an array with at least one child.
 const CHILD_HAS_FAILED =
   "can't wait for more children, because a child that BullMQ has added has failed. Retry that child.";
 
-export class TakenJob<T> implements Job<T> {
+export class TakenJob<T> implements Job<T>, RunningJob {
   readonly id: string;
   readonly name: string;
   readonly group: string | null;
@@ -68,6 +69,7 @@ export class TakenJob<T> implements Job<T> {
   readonly schedule: PendingSchedule | undefined;
   /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
   readonly canRepeat: boolean;
+  hasAddedJobs = false;
   /** Encodes children with the options of the queue object that has taken this job. */
   readonly #pusher: Pick<Pusher, "toDescendants">;
   readonly #client: QueueClientOptions;
@@ -232,6 +234,10 @@ export class TakenJob<T> implements Job<T> {
     return this.#openWait;
   }
 
+  get queue(): string {
+    return this.#hold.job.queue;
+  }
+
   get maxRunMs(): number | undefined {
     return this.#maxRunMs;
   }
@@ -313,12 +319,12 @@ export class TakenJob<T> implements Job<T> {
   }
 
   /** Completes the job with an encoded result. `send` sends the acknowledgement, either alone or in a batch. */
-  async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>): Promise<void> {
+  async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>, waitsForRoom = true): Promise<void> {
     this.#signal.suspend();
     this.#openEnds++;
     let isDone = false;
     try {
-      isDone = await this.#send((report) => send(Object.assign(report, outcome)), true);
+      isDone = await this.#send((report) => send(Object.assign(report, outcome)), waitsForRoom);
       this.#hold.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
       this.#ending ??= false;
@@ -331,6 +337,13 @@ export class TakenJob<T> implements Job<T> {
         this.#update();
       }
     }
+  }
+
+  /** Only the job of a worker waits, because nothing would extend a job of `take`. */
+  async waitForRoom<R>(error: unknown, send: () => Promise<R>): Promise<R> {
+    if (this.#failures === null) throw error;
+    const keep = () => (this.hasEnded || this.isCancelled ? null : this.ended);
+    return this.#failures.roomWaits.repeat(error, send, { ...this.#hold.delivery, canRepeat: this.canRepeat, keep });
   }
 
   /** Fails the attempt, unless a call has already ended it, and reports the failure. Never rejects. */
@@ -370,7 +383,7 @@ export class TakenJob<T> implements Job<T> {
       throw interruption ?? this.#error("LOST");
     }
     const outcome = result === undefined ? {} : { result: encodeData("result", result) };
-    await this.complete(outcome, (ack) => this.#client.machine().ack(ack, options));
+    await this.complete(outcome, (ack) => this.#client.machine().ack(ack, options), options.timeoutMs === undefined);
   }
 
   async #nack(given: NackOptions): Promise<void> {
@@ -554,20 +567,14 @@ export class TakenJob<T> implements Job<T> {
     }
   }
 
-  /**
-   * Sends the command that ends the attempt, together with the latest progress.
-   *
-   * @param waitsForRoom applies only to the job of a worker, because nothing extends a job of `take` during the wait
-   */
+  /** Sends the command that ends the attempt, together with the latest progress. */
   #send<R>(send: (report: Report) => Promise<R>, waitsForRoom = false): Promise<R> {
-    const { job, delivery } = this.#hold;
+    const { job } = this.#hold;
     const progress = this.#progress?.unstored;
     const sendOnce = (): Promise<R> => translateRejections(send(progress ? { ...job, progress } : { ...job }));
     return sendOnce().catch((error: unknown) => {
       this.#lackOfRoom = findLackOfRoom(error);
-      if (!waitsForRoom || this.#failures === null) throw error;
-      const keep = () => (this.hasEnded || this.isCancelled ? null : this.ended);
-      return this.#failures.roomWaits.repeat(error, sendOnce, { ...delivery, canRepeat: this.canRepeat, keep });
+      return waitsForRoom ? this.waitForRoom(error, sendOnce) : Promise.reject(error);
     });
   }
 
