@@ -185,7 +185,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     started.add(worker.client);
     const rejectionsBefore = context.getZeroQuotaRejections();
     const ignoreExpected = (error: unknown): void => {
-      // Failed snapshots lower the disk quota to 0 in any run. `queue-backlogs` checks that workers continue then.
+      // Failed snapshots lower the disk quota to 0 in any run. `log-observer.ts` checks that workers continue then.
       const wasQuotaZero = context.getZeroQuotaRejections() > rejectionsBefore;
       if (wasQuotaZero && hasCode(error, "QUOTA_EXCEEDED") && error.details["quota"] === "disk") return;
       if (!isExpected(error)) throw error;

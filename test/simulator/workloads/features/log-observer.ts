@@ -42,6 +42,7 @@ type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) =>
 const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key"> =>
   BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
 
+const NEVER_REJECTED = ["take", "extend", "leave", "progress", "nack", "moveToDelayed", "cancel", "retry", "sweep"];
 const MAX_CHANGES = 1_000;
 const ROUNDING_MS = 1;
 
@@ -144,13 +145,14 @@ export class LogObserver {
     });
   }
 
-  /** Checks here that the disk quota lets workers take jobs, because that error need not reach the workload. */
+  /** Checks here that the disk quota lets workers take and end jobs, because that error need not reach the workload. */
   #apply(machines: RawMachine, command: Uint8Array, context: ApplyContext): Uint8Array {
     try {
       return machines.apply(command, this.#observeEffects(machines, context));
     } catch (error) {
-      if (error instanceof OverQuota && error.owner.isDisk === true && describeCall(command).name === "take") {
-        this.#context.report("payloads-bounded", `entry ${context.index}: the disk quota rejects "take"`);
+      const { name } = describeCall(command);
+      if (error instanceof OverQuota && error.owner.isDisk === true && NEVER_REJECTED.includes(name)) {
+        this.#context.report("payloads-bounded", `entry ${context.index}: the disk quota rejects "${name}"`);
       }
       throw error;
     }
