@@ -252,7 +252,7 @@ test.virtual(
   }),
 );
 
-test.virtual(
+test.virtual.slow(
   "a full queue goes on when the errors of its jobs have no room, and so do other queues",
   withHosts(async (hosts) => {
     const client = await startOne(hosts);

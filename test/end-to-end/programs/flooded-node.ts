@@ -31,7 +31,7 @@ const FLOODS = {
   "tiny keys": (i: number) => client.put(`k${i}`, "", LONG),
   "two-byte texts": (i: number) => client.put(`k${i}`, `${i}`.padEnd(2_000, "€"), LONG),
   jobs: (i: number) => client.queue("mail").push(i, { delayMs: i % 2 === 0 ? 0 : 1e9, ...LONG }),
-  "due jobs": (i: number) => client.queue("mail").push(i, LONG),
+  "due jobs": (i: number) => client.queue("mail").pushBulk(Array(20).fill({ data: i }), LONG),
   actors: (i: number) => client.actor(page, `${i}`).write("x".repeat(4_000)),
   "cached values": (i: number) => keyvStore(client).set(`k${i}`, `${i}`.padEnd(20_000, "x")),
 };
@@ -52,7 +52,7 @@ serveCalls({
   /** Lets every job fail once, so that all of them have the counters that the quota does not count. */
   async failJobs(): Promise<void> {
     const queue = client.queue("mail");
-    const worker = queue.work(() => Promise.reject(new Error("down")), { concurrency: CALLERS, backoff: 1e9 });
+    const worker = queue.work(() => Promise.reject(new Error("down")), { concurrency: 200, backoff: 1e9 });
     while ((await queue.getJobCounts(LONG)).waiting > 0) await sleep(200);
     await worker.close();
     await client.queue("other").push(0, LONG);

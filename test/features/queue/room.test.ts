@@ -1,5 +1,7 @@
 /** Jobs in a cluster that has no room: they wait, and lose neither an attempt nor their result. */
 
+// @full-tier
+
 import * as assert from "uvu/assert";
 import { type Job, type JobOptions, type Queue, UnrecoverableError } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
