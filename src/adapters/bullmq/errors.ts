@@ -48,4 +48,4 @@ export const notSupported = (what: string, alternative: string): ConclaveError =
 
 /** Like `findLackOfRoom`, for the message of an error, because BullMQ gives its backend nothing else. */
 export const isLackOfRoom = (reason: string): boolean =>
-  /^The (disk )?quota of the cluster has no room for /.test(reason);
+  /^The ((disk )?quota of the cluster has no room for|disks of .+ are full: nothing is written) /.test(reason);
