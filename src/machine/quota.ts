@@ -105,6 +105,10 @@ export const clientBytesOf = (quotaBytes: number): number => quotaBytes * SMALL_
 /** Returns the maximum number of sessions or leases, if each takes `bytes`. */
 export const maxCountOf = (quotaBytes: number, bytes: number): number => Math.floor(clientBytesOf(quotaBytes) / bytes);
 
+/** Returns true if less than a tenth of the memory quota is free. */
+export const isNearlyFull = ({ bytes, room }: Pick<Quota, "bytes" | "room">): boolean =>
+  room.cacheBytes < bytes * SMALL_SHARE * CACHE_SHARE;
+
 /** A quota that rejects nothing. */
 export const UNLIMITED: Quota = {
   bytes: Number.POSITIVE_INFINITY,

@@ -10,7 +10,7 @@
  * have been counted there.
  */
 
-import { OverQuota } from "../../machine/quota.ts";
+import { isNearlyFull, OverQuota } from "../../machine/quota.ts";
 import type { Space, UpdateContext } from "../key-value/machine.ts";
 import type { StoredEntry, Write } from "../key-value/plan.ts";
 import { groupOf, RATE_LIMITS } from "../key-value/spaces.ts";
@@ -62,7 +62,9 @@ function update(key: string, args: unknown, context: UpdateContext): unknown {
     const { value, ttlMs = endlessMs } = target === shared?.key ? next : inherit(next, shared, context.nowMs);
     return [toWrite(target, { value, ttlMs }, false)];
   };
-  if (!tryWrite(writeTo(sharedKey), context)) context.write(writeTo(lastKey), "accepted");
+  // The last room is for the own keys of other limiters.
+  const mayShare = shared?.key === sharedKey || !isNearlyFull(context.quota);
+  if (!mayShare || !tryWrite(writeTo(sharedKey), context)) context.write(writeTo(lastKey), "accepted");
   return result;
 }
 

@@ -112,8 +112,7 @@ test(
       await flood(take, "once", 1, 200);
       assert.is(await countAllowed(take, "visitor"), LIMIT);
       await flood(take, "twice", 2, 200);
-      assert.is(await countAllowed(take, "victim"), 0);
-      assert.ok((await countAllowed(take, "late victim")) <= LIMIT);
+      assert.equal([await countAllowed(take, "victim"), await countAllowed(take, "late victim")], [0, 0]);
     }
   }),
 );
