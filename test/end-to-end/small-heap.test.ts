@@ -1,6 +1,6 @@
 /** Nodes with a heap of 64 MB survive a flood of data. `FLOOD=all` tries all kinds of `programs/flooded-node.ts`. */
 
-// @full-tier @long
+// @full-tier @alone: its nodes keep the garbage collectors busy.
 
 import * as assert from "uvu/assert";
 import type { NodeStatus } from "../../src/transport/protocol/node.ts";
