@@ -37,7 +37,7 @@ const ballast = defineMachine({
   name: "ballast",
   version: 1,
   state: () => new Ballast(),
-  kinds: { resize: "bookkeeping" },
+  kinds: { resize: "accepted" },
   commands: {
     resize: ({ rows }, share: number) => rows.put(NO_NAME, { id: "", bytes: Math.floor(share * QUOTA_BYTES) }),
   },
@@ -78,7 +78,7 @@ export class FullQueueWorkload implements FeatureWorkload {
     if (!this.#hasBallast) await client.machine(ballast).resize(BALLAST.usual);
     this.#hasBallast = true;
     if (!this.#isFull || prng.chance(0.6)) return this.#fill(worker);
-    if (prng.chance(0.2)) await client.machine(ballast).resize(prng.pick(Object.values(BALLAST)));
+    if (prng.chance(0.2)) await this.#tryToAdd(client.machine(ballast).resize(prng.pick(Object.values(BALLAST))));
     await using _running = this.#startWorker(worker);
     await worker.sleep(prng.skewed(0, WAIT_MS));
   }
@@ -95,8 +95,12 @@ export class FullQueueWorkload implements FeatureWorkload {
     const { prng } = worker;
     // Each different `maxRunMs` takes memory for the options of its job.
     const addJob = () => getQueue(worker).push(DATA, { name: prng.pick(NAMES), maxRunMs: 1e9 + prng.below(1e6) });
+    await this.#tryToAdd(Promise.all(Array.from({ length: BULK }, addJob)));
+  }
+
+  async #tryToAdd(call: Promise<unknown>): Promise<void> {
     try {
-      await Promise.all(Array.from({ length: BULK }, addJob));
+      await call;
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#context.count(this.#isOnDisk ? "diskQuotaRejections" : "quotaRejections");
