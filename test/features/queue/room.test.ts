@@ -91,17 +91,17 @@ test("a full queue drains if each job pushes another job into it, while other ca
 
 test("a job that adds more jobs than another queue holds waits for that queue, and does not add them again and again", async () => {
   await using cluster = await start();
-  collectWarnings("letters");
-  const [letters, mails] = [
-    cluster.client.queue("letters", ONE_ATTEMPT),
+  collectWarnings("campaigns");
+  const [campaigns, mails] = [
+    cluster.client.queue("campaigns", ONE_ATTEMPT),
     cluster.client.queue("mails", { maxItems: 2 }),
   ];
   const sent: unknown[] = [];
   await using _mails = mails.work(({ data }) => sleep(100).then(() => sent.push(data)));
-  await using _letters = letters.work(async () => {
+  await using _campaigns = campaigns.work(async () => {
     for (let i = 0; i < 5; i++) await mails.push(i);
   });
-  await letters.result(await letters.push(0));
+  await campaigns.result(await campaigns.push(0));
   await eventually("the last mail", () => sent.includes(4));
   assert.equal(sent, [0, 1, 0, 1, 2, 3, 4]);
 });
