@@ -148,7 +148,7 @@ export interface Usage {
 const historyShareOf = (quotaBytes: number, freeBytes: number): number =>
   Math.max(freeBytes, quotaBytes * SMALL_SHARE) * SMALL_SHARE;
 
-/** Up to this size, it keeps that 1 % while the disk quota has fallen, because clients wait for results and events. */
+/** When the disk quota falls, a history keeps 1 % of `maxBytes` up to this size, because clients wait for results. */
 const KEPT_HISTORY_BYTES = 4 * 1024 * 1024;
 
 /**

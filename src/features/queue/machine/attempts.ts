@@ -74,7 +74,7 @@ export const takerCommands = {
     return removeTaker(openQueue(state, name), taker, context, delayMs);
   },
 
-  /** Stores the progress of a job. Returns false if the taker has lost the job. */
+  /** Stores the progress of a job, if it fits. Returns false if the taker has lost the job. */
   progress(state: State, request: Report, context: Context): boolean {
     return findReported(state, request.queue, request, context)[1] !== undefined;
   },
