@@ -3,7 +3,7 @@
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { type ActorEvent, ActorSystem, harmless, normalUrl } from "../../transport/mailbox/index.ts";
+import { type ActorEvent, ActorSystem, harmless, normalUrl, routeTo } from "../../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../transport/protocol/directory.ts";
 import type { Member } from "../../transport/protocol/node.ts";
 import { type DirectoryEvent, directoryActor } from "./directory.ts";
@@ -40,7 +40,13 @@ export interface RunningDirectory {
  */
 export async function startDirectory(options: DirectoryOptions): Promise<RunningDirectory> {
   const { environment, cluster, url, limits, members } = options;
-  const onEvent = harmless(options.onEvent);
+  /** The URLs of the registered nodes, by name. The directory relays clients only to these URLs. */
+  const registered = new Map<string, string>();
+  const onEvent: DirectoryOptions["onEvent"] = harmless((event) => {
+    if (event.type === "member-registered") registered.set(event.name, event.url);
+    if (event.type === "member-unregistered") registered.delete(event.name);
+    options.onEvent(event);
+  });
   const nodes = new Map(members.map(({ id, url: at }) => [id, { name: id, url: normalUrl(at) }]));
   const system = new ActorSystem({
     environment,
@@ -49,6 +55,7 @@ export async function startDirectory(options: DirectoryOptions): Promise<Running
     url,
     linkLimits: { maxMessageBytes: limits.maxMessageBytes, maxSendBufferBytes: limits.maxSendBufferBytes },
     maxMailboxSize: limits.maxMailboxSize,
+    findRelay: (target) => routeTo(environment, [...registered.values()].find((one) => one === target) ?? null),
     onEvent,
   });
   system.spawn(DIRECTORY_ACTOR, directoryProtocol, (context) =>

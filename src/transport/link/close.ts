@@ -46,6 +46,10 @@ export interface Closing {
   readonly byUs: boolean;
 }
 
+/** Returns the reason of a closing, or describes its code if it has no reason. */
+export const reasonOf = ({ code, reason }: Closing): string =>
+  reason || (code === CloseCode.abnormal ? "the connection broke" : `code ${code}`);
+
 /** Why one side does not accept the other. */
 export interface LinkRejection {
   readonly code: number;

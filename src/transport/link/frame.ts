@@ -31,6 +31,7 @@ export const LinkKind = {
    */
   receivedCalls: 6,
   receivedBulk: 7,
+  delegation: 8,
 } as const;
 export const FIRST_FREE_KIND = 16;
 

@@ -6,6 +6,7 @@
  */
 
 import { ByteReader, ByteWriter, decodeText, encodeText } from "../../platform/codec/bytes.ts";
+import { ownField } from "../../platform/security/own-fields.ts";
 import { CloseCode, type LinkRejection } from "./close.ts";
 
 /**
@@ -64,6 +65,10 @@ export interface Hello {
    * authenticated yet.
    */
   readonly processName?: string;
+  /** The URL of the node that a client wants to reach through the process that it has dialed. See `relay.ts`. */
+  readonly target?: string | undefined;
+  /** True if a gateway sends this hello for a client. The handshake then continues with a `Delegation`. */
+  readonly isDelegated?: boolean;
   /** The address of the process, if it listens. */
   readonly url: string | null;
 }
@@ -82,6 +87,8 @@ const Tag = {
   zone: 12,
   host: 13,
   processName: 14,
+  target: 15,
+  isDelegated: 16,
   /** Always the last field. */
   authentication: 9,
 } as const;
@@ -107,6 +114,9 @@ export function encodeHello(hello: Hello): Uint8Array {
   if (hello.quotaBytes !== undefined) writer.u8(Tag.quotaBytes).u16(8).u53(hello.quotaBytes);
   if (hello.place !== undefined) for (const name of ["zone", "host"] as const) field(Tag[name], hello.place[name]);
   if (hello.processName !== undefined) field(Tag.processName, hello.processName);
+  const target = ownField(hello, "target");
+  if (target !== undefined) field(Tag.target, target);
+  if (ownField(hello, "isDelegated")) field(Tag.isDelegated, "");
   return writer.finish();
 }
 
@@ -143,6 +153,8 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
       ...(quota === undefined ? {} : { quotaBytes: new ByteReader(quota).u53() }),
       ...(fields.has(Tag.host) && { place: { zone: textIn(fields, Tag.zone, 0), host: textIn(fields, Tag.host) } }),
       ...(fields.has(Tag.processName) && { processName: textIn(fields, Tag.processName) }),
+      ...(fields.has(Tag.target) && { target: textIn(fields, Tag.target) }),
+      ...(fields.has(Tag.isDelegated) && { isDelegated: true }),
       url: fields.has(Tag.url) ? textIn(fields, Tag.url, 0) : null,
     };
   } catch {

@@ -1,7 +1,7 @@
 /** One persistent WebSocket between two processes. */
 
-export { CloseCode, type Closing, isRejection, type LinkRejection } from "./close.ts";
-export { DEFAULT_BACKOFF, Dialer, type RedialDelays } from "./dialer.ts";
+export { CloseCode, type Closing, isRejection, type LinkRejection, reasonOf } from "./close.ts";
+export { DEFAULT_BACKOFF, Dialer, type RedialDelays, type Routes } from "./dialer.ts";
 export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, isKeepAlive, TrafficClass } from "./frame.ts";
 export {
   ANY_CLUSTER,
@@ -14,3 +14,4 @@ export {
 } from "./hello.ts";
 export { DEFAULT_LINK_LIMITS, type LinkLimits } from "./limits.ts";
 export { Link, type LinkAdmission, type LinkOwner, type LinkUsage, MAX_HANDSHAKE_MESSAGE_BYTES } from "./link.ts";
+export { Relay, type RelayRoute } from "./relay.ts";

@@ -12,6 +12,10 @@
  * The acceptor's hello and the proof also authenticate their senders (`platform/security/authenticator.ts`). Before
  * `accepted`, each side accepts only these messages, in this order. Each message must be short, and the handshake must
  * finish within `handshakeTimeoutMs`.
+ *
+ * A gateway connects a client to a node with two links (`relay.ts`). It dials the node after the client's proof. The node
+ * answers the gateway's proof by asking for the `Delegation`, which can be long, and the gateway sends it. The gateway's
+ * `accepted` to the client then contains the hello of the node.
  */
 
 import { ByteWriter } from "../../platform/codec/bytes.ts";
@@ -26,9 +30,11 @@ import {
   type Verifier,
   WITHOUT_SECRETS,
 } from "../../platform/security/authenticator.ts";
+import { ownField } from "../../platform/security/own-fields.ts";
 import { type Identity, nameOf, UNRESTRICTED } from "../../platform/security/rights.ts";
 import { isRejectionCode, REJECTION_CODES, type Security } from "../../platform/security/security.ts";
 import { CloseCode, type Closing, type LinkRejection } from "./close.ts";
+import { type Delegation, decodeDelegation, encodeDelegation } from "./delegation.ts";
 import { FlowControl } from "./flow-control.ts";
 import {
   FIRST_FREE_KIND,
@@ -65,20 +71,21 @@ export interface LinkUsage {
 }
 
 export type LinkAdmission =
-  | { readonly type: "admitted"; readonly usage: LinkUsage | null }
-  | { readonly type: "full"; readonly reason: string };
+  /** A "relayed" link does not open yet. Its `Relay` opens or closes it. */
+  | { readonly type: "admitted" | "relayed"; readonly usage: LinkUsage | null }
+  | ({ readonly type: "rejected" } & LinkRejection);
 
 export interface LinkOwner {
   readonly clock: Clock;
   readonly limits: LinkLimits;
   readonly hello: Hello;
   readonly security: Security | undefined;
+  /** The client for which a gateway dials. Requires `hello.isDelegated`. */
+  readonly delegation?: Delegation;
   /** Decides whether to talk to a process of the same cluster. The link opens only if both sides return `null`. */
   verify(remote: Hello): Promise<LinkRejection | null>;
-  /**
-   * The final check of an incoming link: decides whether the process has room for it. If so, the link opens at once.
-   */
-  admit?(link: Link, identity: Identity): LinkAdmission;
+  /** The final check of an incoming link, whose `identity` is known. An admitted link opens at once. */
+  admit?(link: Link, remote: Hello): LinkAdmission;
   onOpen(link: Link): void;
   onFrames(link: Link, frames: readonly Frame[]): void;
   /** Called exactly once, after all other callbacks. `link.remote` is null if the handshake did not finish. */
@@ -86,10 +93,11 @@ export interface LinkOwner {
 }
 
 /**
- * In the states `hello`, `proof` and `accepted`, the link waits for the message of that name. In `verifying`, it waits
- * for an asynchronous check of the peer.
+ * In a state with the name of a handshake message, the link waits for that message. In `verifying`, it waits for an
+ * asynchronous check of the peer, or for its relay.
  */
-type State = "connecting" | "hello" | "verifying" | "proof" | "accepted" | "open" | "closing" | "closed";
+type State = "connecting" | HandshakeMessage | "verifying" | "open" | "closing" | "closed";
+type HandshakeMessage = "hello" | "proof" | "delegation" | "accepted";
 
 /** The largest message of a handshake. It can contain a token. */
 export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_SECRET_LENGTH + 1024;
@@ -105,6 +113,7 @@ const MAX_JOINED_BYTES = 64 * 1024;
  */
 const EXPIRY_CHECK_MS = 60_000;
 
+const NO_DELEGATION = { code: CloseCode.wrongIdentity, reason: "only a node can connect on behalf of a client" };
 const NOTHING = new Uint8Array(0);
 
 export class Link {
@@ -112,7 +121,7 @@ export class Link {
   readonly isDialer: boolean;
   readonly #owner: LinkOwner;
   readonly #socket: Socket;
-  /** The same socket, if this side has accepted it. */
+  /** The same socket, if this side has accepted it, until the other side is authenticated. */
   #accepted: AcceptedSocket | null = null;
   /** Null unless this side has accepted the connection, and admitted it. */
   #verifier: Verifier | null = null;
@@ -123,7 +132,11 @@ export class Link {
   /** The authentication data in the acceptor's hello. */
   #answer: Uint8Array = NOTHING;
   #identity: Identity = UNRESTRICTED;
+  #remoteAddress: string | null = null;
   #usage: LinkUsage | null = null;
+  /** Receives all messages in place of this link. See `divert`. */
+  #diverted: ((message: Uint8Array) => void) | null = null;
+  #isConnected = false;
   #hasOpened = false;
   /** Frames that leave at the end of this turn of the event loop. */
   #batch: Uint8Array[] = [];
@@ -158,6 +171,7 @@ export class Link {
     // `connectTimeoutMs`, and none would finish if all were restarted.
     const onConnect = (link: Link): void => {
       if (link.#state !== "connecting") return;
+      link.#isConnected = true;
       link.#timer.cancel();
       link.#timer = link.#openWithin(owner.limits.handshakeTimeoutMs);
     };
@@ -182,6 +196,7 @@ export class Link {
   static accept(owner: LinkOwner, socket: AcceptedSocket): Link {
     const link = new Link(owner, false, owner.limits.handshakeTimeoutMs, () => socket);
     link.#accepted = socket;
+    link.#remoteAddress = socket.channel.address;
     socket.handle(link.#handlers());
     const admission = admit(owner.security, socket.channel);
     if (admission.type === "admitted") link.#verifier = admission.verifier;
@@ -204,14 +219,19 @@ export class Link {
     return this.#agreement;
   }
 
-  /** The rights of the other side. Known once the link has opened. */
+  /** The rights of the other side. Known once it is authenticated. */
   get identity(): Identity {
     return this.#identity;
   }
 
-  /** The IP address of the other side; null if this side has opened the connection. */
+  /** The IP address of the other side, or of the client behind a gateway; null if this side has dialed. */
   get remoteAddress(): string | null {
-    return this.#accepted?.channel.address ?? null;
+    return this.#remoteAddress;
+  }
+
+  /** Whether the host that this side has dialed has accepted the TCP connection. */
+  get isConnected(): boolean {
+    return this.#isConnected;
   }
 
   get isOpen(): boolean {
@@ -256,6 +276,24 @@ export class Link {
   }
 
   /**
+   * For a `Relay`: passes all further messages to `receive` unread, and stops the link's own pings. Returns the socket,
+   * on which the relay sends.
+   */
+  divert(receive: (message: Uint8Array) => void): Socket {
+    this.#timer.cancel();
+    this.#diverted = receive;
+    return this.#socket;
+  }
+
+  /** For a `Relay`: opens the diverted link of a client, and tells the client which node serves it. */
+  acceptFor({ remote }: Link): void {
+    if (this.#state !== "verifying" || remote === null) return;
+    this.#socket.send(linkFrame(LinkKind.accepted, 0, encodeHello(remote)));
+    this.#hasOpened = true;
+    this.#state = "open";
+  }
+
+  /**
    * On a trusted socket (`Socket.isTrusted`), a process with the cluster's secret sends no proof, because the socket
    * already grants all rights. The two sides can therefore have different secrets.
    */
@@ -285,8 +323,9 @@ export class Link {
     this.#lastReceivedMs = this.#owner.clock.nowMs();
     this.#pingSentMs = null;
     try {
-      if (this.#state === "open" || this.#state === "closing") this.#deliver(message);
-      else this.#continueHandshake(message);
+      if (this.#state !== "open" && this.#state !== "closing") this.#continueHandshake(message);
+      else if (this.#diverted === null) this.#deliver(message);
+      else this.#diverted(message);
     } catch (error) {
       this.#fail(error);
     }
@@ -314,9 +353,11 @@ export class Link {
       case "proof":
         this.#receiveProof(handshakeBody(message, "proof"));
         break;
+      case "delegation":
+        this.#receiveDelegation(handshakeBody(message, "delegation"));
+        break;
       case "accepted":
-        handshakeBody(message, "accepted");
-        this.#open();
+        this.#receiveAccepted(handshakeBody(message, "accepted"));
         break;
       default:
         throw new MalformedFrame("a message came before this side had answered the last one");
@@ -324,17 +365,24 @@ export class Link {
   }
 
   #receiveHello(body: Uint8Array): void {
+    const remote = this.#agreeWith(body);
+    if (remote === null) return;
+    if (this.isDialer) this.#proveTo(remote, body);
+    else if (this.#verifier !== null) this.#answerTo(body, this.#verifier);
+  }
+
+  /** Decodes a hello. Closes the link, and returns null, if the two sides can't have a link. */
+  #agreeWith(body: Uint8Array): Hello | null {
     const remote = decodeHello(body);
     if (remote === null) throw new MalformedFrame("the hello is not valid");
     this.#claimed = remote;
     const agreement = agree(this.#owner.hello, remote);
     if ("code" in agreement) {
       this.#shut(agreement.code, agreement.reason);
-      return;
+      return null;
     }
     this.#agreement = agreement;
-    if (this.isDialer) this.#proveTo(remote, body);
-    else if (this.#verifier !== null) this.#answerTo(body, this.#verifier);
+    return remote;
   }
 
   /** The acceptor's part: says hello, and proves that it is a node. */
@@ -354,7 +402,8 @@ export class Link {
       const proof = await this.#authenticator.prove(data, exchange);
       const rejection = await this.#owner.verify(remote);
       if (rejection !== null || this.#state !== "verifying") return rejection;
-      this.#state = "accepted";
+      // A gateway accepts no `accepted` before it has delegated, because the client would get the gateway's rights.
+      this.#state = ownField(this.#owner.hello, "isDelegated") ? "delegation" : "accepted";
       this.#socket.send(linkFrame(LinkKind.proof, 0, proof));
       return null;
     });
@@ -365,20 +414,67 @@ export class Link {
     if (remote === null || verifier === null) return;
     this.#verify(async () => {
       const identity = await verifier.identify(proof, this.#answer, this.#exchange);
-      // Only nodes and directories are allowed to choose their name and URL. A client's URL is dropped, and its name
-      // gets a colon, which no node's name has, so it can't pose as a node.
-      const isNode = identity.right === "node";
-      const claimed = isNode ? remote : { ...remote, url: null, name: `${remote.name}:${nameOf(identity)}` };
-      const rejection = await this.#owner.verify(claimed);
-      if (rejection !== null || this.#state !== "verifying") return rejection;
-      this.#claimed = claimed;
-      const admission = this.#owner.admit?.(this, identity);
-      if (admission?.type === "full") return { code: CloseCode.tryAgainLater, reason: admission.reason };
-      this.#usage = admission?.usage ?? null;
-      this.#identity = identity;
-      this.#socket.send(linkFrame(LinkKind.accepted));
-      this.#open();
+      if (!ownField(remote, "isDelegated")) return this.#admit(remote, identity);
+      if (identity.right !== "node") return NO_DELEGATION;
+      if (this.#state !== "verifying") return null;
+      this.#endHandshake();
+      this.#state = "delegation";
+      this.#socket.send(linkFrame(LinkKind.delegation));
       return null;
+    });
+  }
+
+  /** The gateway receives the node's request for the delegation, and the node receives the delegation. */
+  #receiveDelegation(body: Uint8Array): void {
+    const [remote, own] = [this.#claimed, ownField(this.#owner, "delegation")];
+    if (own !== undefined) {
+      this.#state = "accepted";
+      this.#socket.send(linkFrame(LinkKind.delegation, 0, encodeDelegation(own)));
+    } else if (remote !== null) {
+      const { identity, address } = decodeDelegation(body);
+      this.#remoteAddress = address;
+      this.#verify(() => this.#admit({ ...remote, url: null }, identity));
+    }
+  }
+
+  /** The acceptor's last step: decides whether to serve, relay or reject a process that is authenticated. */
+  async #admit(remote: Hello, identity: Identity): Promise<LinkRejection | null> {
+    // Only nodes and directories are allowed to choose their name and URL. A client's URL is dropped, and its name
+    // gets a colon, which no node's name has, so it can't pose as a node.
+    const isNode = identity.right === "node";
+    const claimed = isNode ? remote : { ...remote, url: null, name: `${remote.name}:${nameOf(identity)}` };
+    const rejection = await this.#owner.verify(claimed);
+    if (rejection !== null || this.#state !== "verifying") return rejection;
+    this.#claimed = claimed;
+    this.#identity = identity;
+    const admission = this.#owner.admit?.(this, remote);
+    if (admission?.type === "rejected") return admission;
+    this.#usage = admission?.usage ?? null;
+    this.#endHandshake();
+    if (admission?.type === "relayed") return null;
+    this.#socket.send(linkFrame(LinkKind.accepted));
+    this.#open();
+    return null;
+  }
+
+  /** Lifts the limits for strangers. Only the first call has an effect. */
+  #endHandshake(): void {
+    this.#accepted?.endHandshake((bytes) => this.#usage?.addIncomplete(bytes) ?? true);
+    this.#accepted = null;
+  }
+
+  /** @param body the hello of the node behind a gateway; empty if the dialed process serves the link itself */
+  #receiveAccepted(body: Uint8Array): void {
+    if (body.byteLength === 0) {
+      this.#open();
+      return;
+    }
+    const served = this.#agreeWith(body);
+    if (served === null) return;
+    this.#verify(async () => {
+      const rejection = await this.#owner.verify(served);
+      if (rejection === null && this.#state === "verifying") this.#open();
+      return rejection;
     });
   }
 
@@ -401,7 +497,6 @@ export class Link {
     this.#timer.cancel();
     this.#hasOpened = true;
     this.#state = "open";
-    this.#accepted?.endHandshake(this.#usage?.addIncomplete.bind(this.#usage));
     this.#checkSilence();
     this.#checkExpiry();
     this.#owner.onOpen(this);
@@ -550,8 +645,9 @@ export class Link {
 }
 
 /** The body of a handshake message. @throws MalformedFrame if it is too long, or another message */
-function handshakeBody(message: Uint8Array, kind: "hello" | "proof" | "accepted"): Uint8Array {
-  if (message.byteLength > MAX_HANDSHAKE_MESSAGE_BYTES) {
+function handshakeBody(message: Uint8Array, kind: HandshakeMessage): Uint8Array {
+  // A delegation lists all names of a token, and its sender is authenticated.
+  if (kind !== "delegation" && message.byteLength > MAX_HANDSHAKE_MESSAGE_BYTES) {
     throw new MalformedFrame(`the handshake message "${kind}" was expected, and not ${message.byteLength} bytes`);
   }
   const [frame, ...others] = parseFrames(message);

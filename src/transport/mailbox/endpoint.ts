@@ -1,7 +1,7 @@
 /** A process known by its URL: the link to it, or the frames that wait for one. */
 
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import { type Closing, Dialer, type Link, type LinkOwner, type RedialDelays } from "../link/index.ts";
+import { type Closing, Dialer, type Link, type LinkOwner, type RedialDelays, type Routes } from "../link/index.ts";
 import type { Peer } from "./actor.ts";
 
 /** The maximum number of frames that wait for a link. */
@@ -25,10 +25,10 @@ export class Endpoint {
   #waiting: Uint8Array[] = [];
   #isStopped = false;
 
-  constructor(url: string, environment: ClientEnvironment, owner: LinkOwner, backoff: RedialDelays) {
+  constructor(url: string, environment: ClientEnvironment, owner: LinkOwner, backoff: RedialDelays, routes?: Routes) {
     this.url = url;
     const isLinkWanted = (): boolean => (this.#keepers > 0 || this.#waiting.length > 0) && this.#link === null;
-    this.#dialer = new Dialer(environment, owner, url, backoff, isLinkWanted);
+    this.#dialer = new Dialer(environment, owner, url, backoff, isLinkWanted, routes);
   }
 
   get link(): Link | null {

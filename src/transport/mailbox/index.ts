@@ -2,6 +2,7 @@
 
 export type * from "./actor.ts";
 export type { Answer } from "./answer.ts";
+export { routeTo } from "./links.ts";
 export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
 export { encodeTell } from "./remote.ts";
 export { type ActorEvent, ActorSystem, harmless, reasonFor, type SystemOptions } from "./system.ts";

@@ -18,6 +18,10 @@ import {
   type LinkRejection,
   MAX_HANDSHAKE_MESSAGE_BYTES,
   type RedialDelays,
+  Relay,
+  type RelayRoute,
+  type Routes,
+  reasonOf,
 } from "../link/index.ts";
 import type { Peer } from "./actor.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
@@ -33,9 +37,23 @@ export type LinkEvent =
   /** This side closed the link because the other side broke the protocol. */
   | { readonly type: "protocol-error"; readonly peer: string; readonly code: number; readonly reason: string };
 
+/**
+ * Returns the route on which this process relays an authenticated client. With null, the process serves the client
+ * itself, or rejects a client that asks for another node.
+ *
+ * @param target see `Hello.target`
+ */
+export type FindRelay = (target: string | undefined) => Promise<RelayRoute> | null;
+
+/** Returns the route to a URL, with the network and the secret of this process. */
+export const routeTo = ({ network, security }: ClientEnvironment, url: string | null): ReturnType<FindRelay> =>
+  url === null ? null : Promise.resolve({ url, network, security });
+
 export interface LinksOptions {
   readonly environment: ClientEnvironment;
   readonly backoff: RedialDelays;
+  readonly routes: Routes | undefined;
+  readonly findRelay: FindRelay | undefined;
   readonly link: Pick<LinkOwner, "limits" | "hello">;
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   verify(remote: Hello, dialedUrl: string | null): Promise<LinkRejection | null>;
@@ -88,6 +106,13 @@ const MAX_REJECTIONS = 256;
  */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
+/** How many secrets a gateway remembers as revoked. It asks the node again about a secret that it has forgotten. */
+const MAX_REPORTED_REVOCATIONS = 10_000;
+const NO_ROUTE: LinkAdmission = {
+  type: "rejected",
+  code: CloseCode.goingAway,
+  reason: "the gateway has no link to a member with this URL",
+};
 const STOPPING = "the process is stopping";
 
 export class Links {
@@ -101,6 +126,11 @@ export class Links {
   #tokens: TokenPool;
   /** The accepted links that count for `maxConnections`. */
   readonly #admitted = new Map<Link, TokenUsage | null>();
+  readonly #relays = new Map<Link, Relay>();
+  /** The ids of revoked secrets. A process without a secret needs them too, because gateways delegate to it. */
+  readonly #revokedIds = new Set<string>();
+  /** The `secretIds`, as JSON, of the relayed clients that a node has rejected as revoked. */
+  readonly #reportedRevocations = new Set<string>();
   /** The reason of the most recent rejection, by the URL or the name of the peer. */
   readonly #rejections = new Map<string, string>();
   /** The count for `MAX_STRANGERS_REPORTED`, in the minute that began at `sinceMs`. */
@@ -172,8 +202,8 @@ export class Links {
     const known = this.#endpoints.get(url);
     if (known !== undefined) return known;
     const owner = this.#owner(url, () => endpoint);
-    const { environment, backoff } = this.#options;
-    const endpoint: Endpoint = new Endpoint(url, environment, owner, backoff);
+    const { environment, backoff, routes } = this.#options;
+    const endpoint: Endpoint = new Endpoint(url, environment, owner, backoff, routes);
     this.#endpoints.set(url, endpoint);
     return endpoint;
   }
@@ -207,9 +237,16 @@ export class Links {
     else watcher.link(false, null, peer);
   }
 
-  /** Closes links because their secret was revoked. */
-  closeRevoked(isAffected: (link: Link) => boolean): void {
-    for (const link of this.#links.keys()) if (isAffected(link)) link.close(CloseCode.secretExpired, REVOKED);
+  /** Closes the links whose secret has one of these ids, and admits no such link again. */
+  revoke(ids: ReadonlySet<string>): void {
+    for (const id of ids) this.#revokedIds.add(id);
+    for (const link of this.#links.keys()) {
+      if (this.#isRevoked(link.identity)) link.close(CloseCode.secretExpired, REVOKED);
+    }
+  }
+
+  #isRevoked({ secretIds }: Identity): boolean {
+    return secretIds.some((id) => this.#revokedIds.has(id)) || this.#reportedRevocations.has(JSON.stringify(secretIds));
   }
 
   /** Closes links, also those in their handshake. Links that are still needed are opened again. */
@@ -269,7 +306,7 @@ export class Links {
       hello: link.hello,
       verify: async (remote) =>
         (await verify(remote, dialedUrl)) ?? (dialedUrl === null ? this.#checkDuplicate(remote) : null),
-      admit: (accepted, identity) => this.#admit(accepted, identity),
+      admit: (accepted, remote) => this.#admit(accepted, remote),
       onOpen: (opened) => this.#opened(opened, endpointOf(opened)),
       onFrames: (from, frames) => {
         const peer = this.#links.get(from);
@@ -279,15 +316,31 @@ export class Links {
     };
   }
 
-  #admit(link: Link, identity: Identity): LinkAdmission {
-    const { token } = identity;
-    const isFull = this.#admitted.size >= this.#tokens.settings.maxConnections * (1 - RESERVED_SHARE);
-    if (isFull && !hasRight(identity, "admin")) return { type: "full", reason: "it has too many connections" };
-    const reason = token && this.#tokens.findShortage(token.subject);
-    if (reason !== null) return { type: "full", reason };
-    const usage = token && new TokenUsage(this.#tokens, token.subject, link);
+  #admit(link: Link, remote: Hello): LinkAdmission {
+    const { environment, findRelay, link: settings } = this.#options;
+    const { identity } = link;
+    const rejection = this.#findRejection(identity);
+    if (rejection !== null) return { type: "rejected", ...rejection };
+    const target = ownField(remote, "target");
+    const route = findRelay?.(target) ?? null;
+    if (route === null && target !== undefined && target !== settings.hello.url) return NO_ROUTE;
+    const relay = route && new Relay(link, { clock: environment.clock, limits: settings.limits });
+    const usage = identity.token && new TokenUsage(this.#tokens, identity.token.subject, relay ?? link);
     this.#admitted.set(link, usage);
-    return { type: "admitted", usage };
+    if (relay === null) return { type: "admitted", usage };
+    this.#relays.set(link, relay);
+    route?.then((found) => relay.start(found, remote, usage)).catch((error) => relay.terminate(messageOf(error)));
+    return { type: "relayed", usage };
+  }
+
+  #findRejection(identity: Identity): LinkRejection | null {
+    if (this.#isRevoked(identity)) return { code: CloseCode.secretExpired, reason: REVOKED };
+    const isFull = this.#admitted.size >= this.#tokens.settings.maxConnections * (1 - RESERVED_SHARE);
+    const reason =
+      isFull && !hasRight(identity, "admin")
+        ? "it has too many connections"
+        : identity.token && this.#tokens.findShortage(identity.token.subject);
+    return reason === null ? null : { code: CloseCode.tryAgainLater, reason };
   }
 
   #opened(link: Link, endpoint: Endpoint | null): void {
@@ -335,10 +388,11 @@ export class Links {
     this.#links.delete(link);
     this.#admitted.get(link)?.close();
     this.#admitted.delete(link);
+    this.#closeRelay(link, closing);
     const endpoint = this.#openLinks.get(link)?.endpoint ?? null;
     const peer = link.claimed?.name ?? dialedFor?.url ?? "an unknown process";
     const { code } = closing;
-    const reason = closing.reason || (code === CloseCode.abnormal ? "the connection broke" : `code ${code}`);
+    const reason = reasonOf(closing);
     this.#reportLoss(link, { ...closing, reason }, peer, endpoint ?? dialedFor);
     if (code !== CloseCode.duplicate && endpoint !== null) endpoint.isReportedUp = false;
     this.#detach(link, closing);
@@ -353,6 +407,17 @@ export class Links {
       if (left?.isIdle && this.#endpoints.get(left.url) === left) this.#endpoints.delete(left.url);
     }
     if (this.#isClosed && this.#links.size === 0) this.#onEmpty();
+  }
+
+  /** Also remembers a revocation, so that the next attempts of that client cause no link to the node. */
+  #closeRelay(link: Link, { reason, byUs }: Closing): void {
+    const relay = this.#relays.get(link);
+    if (relay === undefined) return;
+    this.#relays.delete(link);
+    relay.close();
+    if (!byUs || reason !== REVOKED) return;
+    if (this.#reportedRevocations.size === MAX_REPORTED_REVOCATIONS) this.#reportedRevocations.clear();
+    this.#reportedRevocations.add(JSON.stringify(link.identity.secretIds));
   }
 
   #reportLoss(link: Link, { code, reason, byUs }: Closing, peer: string, endpoint: Endpoint | null): void {

@@ -3,6 +3,7 @@
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { ownField } from "../../platform/security/own-fields.ts";
 import { findMissingRight, NOT_FOR_TOKENS, nameOf } from "../../platform/security/rights.ts";
 import {
   CloseCode,
@@ -18,12 +19,13 @@ import {
   type LinkRejection,
   PROTOCOL_VERSIONS,
   type RedialDelays,
+  type Routes,
 } from "../link/index.ts";
 import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Sender, TokenAccess } from "./actor.ts";
 import type { Answer } from "./answer.ts";
 import { Asks } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
-import { type LinkEvent, Links, type ListenAt } from "./links.ts";
+import { type FindRelay, type LinkEvent, Links, type ListenAt } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
 import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
 import { answerOver, Kind, LinkPeer, RemoteRef, type Route, sendError } from "./remote.ts";
@@ -71,6 +73,10 @@ export interface SystemOptions {
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
   readonly backoff?: RedialDelays;
+  /** Lets a client reach nodes through gateways. Default: each URL is dialed directly. */
+  readonly routes?: Routes;
+  /** Makes this process a gateway. */
+  readonly findRelay?: FindRelay;
   /**
    * The maximum number of deliveries that wait in one mailbox. The deliveries from one link can take up to an eighth of
    * the free places.
@@ -155,6 +161,8 @@ export class ActorSystem {
     this.#links = new Links({
       environment,
       backoff: options.backoff ?? DEFAULT_BACKOFF,
+      routes: ownField(options, "routes"),
+      findRelay: ownField(options, "findRelay"),
       link: { limits, hello },
       verify: options.verify ?? (() => Promise.resolve(null)),
       peerOf: (link, url, usage) => new LinkPeer(link, url, usage, this.#routes),
@@ -244,9 +252,9 @@ export class ActorSystem {
   /** Closes the links of clients whose secret has one of these ids, and rejects new links with these secrets. */
   rejectSecrets(ids: ReadonlySet<string>): void {
     const { revokedSecrets } = this.#options.environment.security ?? {};
-    if (revokedSecrets === undefined || ids.size === 0) return;
-    for (const id of ids) revokedSecrets.add(id);
-    this.#links.closeRevoked(({ identity }) => identity.secretIds.some((id) => ids.has(id)));
+    if (ids.size === 0) return;
+    for (const id of ids) revokedSecrets?.add(id);
+    this.#links.revoke(ids);
   }
 
   /** Stops all actors and closes all links. Open questions fail with `CLOSED`. */

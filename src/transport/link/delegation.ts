@@ -1,0 +1,39 @@
+/** The message in which a gateway tells a node for which client it has opened a link. See `relay.ts`. */
+
+import * as v from "valibot";
+import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
+import { type Identity, RIGHTS } from "../../platform/security/rights.ts";
+import { MalformedFrame } from "./frame.ts";
+
+export interface Delegation {
+  /** The rights of the client, as the gateway has verified them. */
+  readonly identity: Identity;
+  /** The IP address from which the client has reached the gateway. */
+  readonly address: string | null;
+}
+
+const texts = v.array(v.string());
+const names = v.object({ readKey: texts, subscribeToTopic: texts, subscribeToActor: texts, callActor: texts });
+const schema = v.object({
+  address: v.nullable(v.string()),
+  identity: v.object({
+    right: v.picklist(RIGHTS),
+    caller: v.nullable(v.string()),
+    secretIds: texts,
+    // JSON writes Infinity as null.
+    expiresAt: v.nullable(v.number(), Number.POSITIVE_INFINITY),
+    token: v.nullable(v.object({ subject: v.string(), names })),
+  }),
+});
+
+/** Uses JSON, because JSON keeps lone surrogates. UTF-8 would replace them, and the token would allow other names. */
+export const encodeDelegation = (delegation: Delegation): Uint8Array => encodeText(JSON.stringify(delegation));
+
+/** @throws MalformedFrame */
+export function decodeDelegation(bytes: Uint8Array): Delegation {
+  try {
+    return v.parse(schema, JSON.parse(decodeText(bytes)));
+  } catch {
+    throw new MalformedFrame("the delegation is not valid");
+  }
+}

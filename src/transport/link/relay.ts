@@ -1,0 +1,155 @@
+/**
+ * Connects a client to a node that the client can't dial. The process that the client has dialed (the gateway)
+ * authenticates the client, opens a second link to the node with its own secret, and delegates that link to the client.
+ * From then on, the gateway copies messages without reading them. Pings and acknowledgements pass too, so the client and
+ * the node see each other's silence and speed, and the node applies the client's rights, limits and expiry.
+ */
+
+import type { Network, Socket, Timer } from "../../platform/runtime/environment.ts";
+import type { Security } from "../../platform/security/security.ts";
+import { CloseCode, type Closing } from "./close.ts";
+import type { Hello } from "./hello.ts";
+import { Link, type LinkOwner, type LinkUsage } from "./link.ts";
+
+/** Says how a gateway reaches a node. */
+export interface RelayRoute {
+  readonly url: string;
+  readonly network: Network;
+  /** The secret with which the gateway proves that it is allowed to delegate. */
+  readonly security: Security | undefined;
+  /** Asks the node to relay the client again. A node never sets this itself, so relays can't form a loop. */
+  readonly target?: string | undefined;
+}
+
+/** A buffered message costs about this much memory besides its bytes. */
+const MESSAGE_COST_BYTES = 512;
+/** When the client has left, up to this many of its bytes are still sent to the node. */
+const MAX_LEFT_BYTES = 64 * 1024;
+
+/**
+ * The codes with which a node rejects the client itself. All other failures of the handshake concern the gateway, such
+ * as a wrong secret, so the client must not take them for its own.
+ */
+const CLIENT_CODES: readonly number[] = [CloseCode.secretExpired, CloseCode.tryAgainLater, CloseCode.wrongProtocol];
+
+/** The socket of one of the two links, and the messages that are copied to it. */
+interface Output {
+  readonly link: Link;
+  readonly socket: Socket;
+  /** The number of messages that were sent since the socket's buffer was empty. */
+  queuedCount: number;
+  /** Whether a message was sent since the most recent check for silence. */
+  isActive: boolean;
+}
+
+export class Relay {
+  readonly #client: Link;
+  readonly #owner: Pick<LinkOwner, "clock" | "limits">;
+  #node: Link | null = null;
+  #outputs: readonly Output[] = [];
+  #timer: Timer | null = null;
+  #isClosed = false;
+
+  /** @param client an accepted link that is authenticated, and not open yet */
+  constructor(client: Link, owner: Pick<LinkOwner, "clock" | "limits">) {
+    this.#client = client;
+    this.#owner = owner;
+  }
+
+  /** The estimated memory of the messages that wait to be sent, in both directions. */
+  get bufferedBytes(): number {
+    let bytes = 0;
+    for (const { socket, queuedCount } of this.#outputs) {
+      if (socket.bufferedBytes > 0) bytes += socket.bufferedBytes + queuedCount * MESSAGE_COST_BYTES;
+    }
+    return bytes;
+  }
+
+  /** Dials the node. The client's link opens when the node has accepted the client, and otherwise closes. */
+  start({ url, network, security, target }: RelayRoute, hello: Hello, usage: LinkUsage | null): void {
+    if (this.#isClosed) return;
+    const { clock, limits } = this.#owner;
+    const owner: LinkOwner = {
+      clock,
+      limits,
+      security,
+      hello: { ...hello, url: null, target, isDelegated: true },
+      delegation: { identity: this.#client.identity, address: this.#client.remoteAddress },
+      verify: async () => null, // The client verifies the node.
+      onOpen: (node) => this.#open(node, usage),
+      onFrames: () => {},
+      onClose: (node, closing) => this.#handleNodeLost(node, closing),
+    };
+    this.#node = Link.dial(owner, network, url);
+  }
+
+  /** Breaks both connections at once, to free the memory of their buffers. */
+  terminate(reason: string): void {
+    this.#client.terminate(reason);
+    this.#node?.terminate(reason);
+  }
+
+  /** Call this when the client's link has closed. */
+  close(): void {
+    this.#isClosed = true;
+    this.#timer?.cancel();
+    // No limit counts the buffer from now on, so a large buffer must not stay.
+    if (this.bufferedBytes > MAX_LEFT_BYTES) this.#node?.terminate("the client has left");
+    else this.#node?.close(CloseCode.normal, "the client has left");
+  }
+
+  #open(node: Link, usage: LinkUsage | null): void {
+    const client = this.#client;
+    const fromClient = (message: Uint8Array): void => {
+      // Counts one frame for each message, because the gateway does not read the frames.
+      const excess = usage?.handleReceived(message.byteLength, 1) ?? null;
+      if (excess === null) this.#copy(message, toNode, usage);
+      else client.close(CloseCode.tryAgainLater, excess);
+    };
+    const fromNode = (message: Uint8Array): void => this.#copy(message, toClient, usage);
+    const toNode = createOutput(node, node.divert(fromNode));
+    const toClient = createOutput(client, client.divert(fromClient));
+    this.#outputs = [toNode, toClient];
+    client.acceptFor(node);
+    this.#checkSilence();
+  }
+
+  #copy(message: Uint8Array, output: Output, usage: LinkUsage | null): void {
+    const { link, socket } = output;
+    if (!link.isOpen) return;
+    output.isActive = true;
+    output.queuedCount = socket.bufferedBytes === 0 ? 1 : output.queuedCount + 1;
+    // A small view would keep the whole chunk in which it has arrived in memory.
+    socket.send(message.buffer.byteLength > 2 * message.byteLength + MESSAGE_COST_BYTES ? message.slice() : message);
+    usage?.handleSent();
+    if (this.bufferedBytes > this.#owner.limits.maxSendBufferBytes) this.terminate("the other side reads too slowly");
+  }
+
+  /**
+   * Ends the relay if one side has sent nothing for a whole period. The gateway sends no pings of its own, because the
+   * client would take them for signs of life of the node.
+   */
+  #checkSilence(): void {
+    const { clock, limits } = this.#owner;
+    if (this.#isClosed) return;
+    if (this.#outputs.some(({ isActive }) => !isActive)) {
+      this.terminate("nothing was received");
+      return;
+    }
+    for (const output of this.#outputs) output.isActive = false;
+    // Defers the check, so that waiting messages are read first after a stall of the event loop.
+    this.#timer = clock.setTimer(limits.silenceMaxMs, () => clock.defer(() => this.#checkSilence()));
+  }
+
+  #handleNodeLost(node: Link, { code, reason, byUs }: Closing): void {
+    const hasOpened = node.remote !== null;
+    const isForClient = !byUs && (CLIENT_CODES.includes(code) || (hasOpened && code === CloseCode.renewSecret));
+    if (isForClient) this.#client.close(code, reason);
+    else {
+      const problem = hasOpened ? "the gateway has lost the node" : "the gateway can't reach the node";
+      this.#client.close(CloseCode.goingAway, reason === "" ? problem : `${problem}: ${reason}`);
+    }
+  }
+}
+
+const createOutput = (link: Link, socket: Socket): Output => ({ link, socket, queuedCount: 0, isActive: true });
