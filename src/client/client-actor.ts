@@ -105,6 +105,10 @@ export class ClientActor implements StateMachineClient {
       },
       verify: async (remote, dialedUrl) => this.#knownCluster.verify(remote, dialedUrl),
       backoff: { ...DEFAULT_BACKOFF, longestMs: options.maxRedialMs ?? DEFAULT_BACKOFF.longestMs },
+      routes: {
+        getFirst: (url) => this.#leaderTracker.routes.getFirst(url),
+        findFallback: (url) => this.#leaderTracker.routes.findFallback(url),
+      },
       maxMailboxSize: MAX_MAILBOX_SIZE,
       linkLimits: {
         maxMessageBytes: options.maxMessageBytes ?? DEFAULT_LIMITS.maxMessageBytes,
@@ -139,6 +143,7 @@ export class ClientActor implements StateMachineClient {
       },
       onChange: (leader) => this.#emit("leader", leader),
       onLinkFailed: (failure) => this.#emit("link-failed", failure),
+      onRejected: (error) => this.#requests.cancelAll(error),
     });
     const { timeoutMs, maxCalls = DEFAULT_MAX_CALLS } = options;
     const base = { environment, leaderTracker: this.#leaderTracker, timeoutMs, maxCalls };

@@ -36,6 +36,10 @@ export interface Source {
    * The name of the process that answers at this URL, or null without a link. Behind a load balancer, it can change.
    */
   linkedTo: string | null;
+  /** True if the linked node has another URL than this one, which then belongs to a load balancer or a tunnel. */
+  isAlias: boolean;
+  /** The most recent report over the current link. Null if there is none. */
+  view: LeaderView | null;
   /** The reason why the most recent attempt to connect has failed. Null if it has not failed. */
   failure: Closing | null;
 }
@@ -85,7 +89,7 @@ export type SearchEvent =
   | { readonly type: "suspect" }
   | { readonly type: "report"; readonly from: string | null; readonly view: LeaderView }
   | { readonly type: "members"; readonly members: readonly Member[] }
-  | { readonly type: "link-up"; readonly url: string; readonly name: string }
+  | { readonly type: "link-up"; readonly url: string; readonly name: string; readonly isAlias?: boolean }
   | { readonly type: "link-failed"; readonly url: string; readonly closing: Closing }
   /** A link is "lost" if it broke, and "closed" if the client has closed it because it was no longer needed. */
   | { readonly type: "link-lost" | "link-closed"; readonly url: string };
@@ -93,6 +97,8 @@ export type SearchEvent =
 export type SearchEffect =
   /** Asks a linked source to report the leader, now and after each change. A directory is also asked for its nodes. */
   | { readonly type: "subscribe"; readonly url: string; readonly isDirectory: boolean }
+  /** Closes the link to a source, and connects again. */
+  | { readonly type: "redial"; readonly url: string }
   /** Asks the connected leader for the members. */
   | { readonly type: "fetch-members" }
   /** A leader is connected: a new one, or the same one in a new term or over a new link. */
@@ -136,6 +142,11 @@ const MAX_IDLE_CONNECT_MS = 10_000;
  * can take that long to answer.
  */
 const HANG_MS = 2_000;
+/**
+ * Once in this many rounds, the client connects again to a load balancer whose node does not lead it to a leader. That
+ * node might be cut off, or might have left the cluster, and the next connection can reach another node.
+ */
+const REDIAL_ROUNDS = 3;
 /** The maximum number of sources that are remembered. */
 const MAX_SOURCES = 128;
 
@@ -159,7 +170,8 @@ export function createSearch(directories: readonly string[], nodes: readonly str
   };
 }
 
-const UNKNOWN_NODE = { isDirectory: false, isSeed: false, id: null, isWanted: false, linkedTo: null, failure: null };
+const UNLINKED = { linkedTo: null, isAlias: false, view: null };
+const UNKNOWN_NODE = { ...UNLINKED, isDirectory: false, isSeed: false, id: null, isWanted: false, failure: null };
 
 export const nextTickMs = ({ dueMs }: Search): number => Math.min(dueMs.round, dueMs.connect, dueMs.calls);
 
@@ -177,7 +189,7 @@ export function stepSearch(search: Search, event: SearchEvent, readings: Reading
   const step: Step = { ...readings, search, effects: [] };
   handle(step, event);
   if (search.connected !== null) {
-    const wanted = [search.connected.url, ...observersBeside(search, search.connected.url)];
+    const wanted = [search.connected.url, ...observersBeside(search, search.connected)];
     for (const [url, node] of nodesOf(search)) node.isWanted = wanted.includes(url);
   }
   return step.effects;
@@ -203,6 +215,7 @@ function handle(step: Step, event: SearchEvent): void {
       suspect(step);
       return;
     case "report":
+      if (sources.get(event.from ?? "")?.linkedTo) updateSource(search, event.from ?? "", { view: event.view });
       handleReport(step, event.view, sources.get(event.from ?? "")?.isDirectory === true);
       return;
     case "members":
@@ -211,6 +224,7 @@ function handle(step: Step, event: SearchEvent): void {
     case "link-up": {
       const source = addNode(search, event.url, event.name);
       source.linkedTo = event.name;
+      source.isAlias = event.isAlias === true;
       source.failure = null;
       subscribe(step, event.url, source);
       return;
@@ -227,12 +241,18 @@ function handle(step: Step, event: SearchEvent): void {
       return;
     }
     case "link-lost":
-      updateSource(search, event.url, { linkedTo: null });
+      unlink(search, event.url);
       handleLinkLost(step, event.url);
       return;
     case "link-closed":
-      updateSource(search, event.url, { linkedTo: null, failure: null });
+      unlink(search, event.url);
+      updateSource(search, event.url, { failure: null });
   }
+}
+
+/** Also forgets which node an alias has led to, because the next link might lead to another node. */
+function unlink(search: Search, url: string): void {
+  updateSource(search, url, search.sources.get(url)?.isAlias ? { ...UNLINKED, id: null } : UNLINKED);
 }
 
 function updateSource({ sources }: Search, url: string, fields: Partial<Source>): void {
@@ -260,7 +280,12 @@ function handleReport(step: Step, { term, leader }: LeaderView, isFromDirectory:
   if (!weighReport(search, term, leader.id, isFromDirectory)) {
     // The earlier report for this term might have had an outdated URL. Remembers this URL, so the next round tries it
     // too.
-    if (search.connected === null && term === search.report.term) addNode(search, leader.url, leader.id);
+    if (search.connected !== null || term !== search.report.term) return;
+    addNode(search, leader.url, leader.id);
+    // An alias that has led to the leader before might now lead to another node.
+    if (search.sources.get(search.report.leader?.url ?? "")?.id === leader.id) return;
+    search.report = { ...search.report, leader };
+    connect(step);
     return;
   }
   const isOlder = term < search.report.term;
@@ -392,10 +417,15 @@ function askAll(step: Step): void {
   if (++search.rounds > 1) search.report.isSuspect = false;
   for (const [url, source] of search.sources) {
     source.isWanted = true;
-    if (source.linkedTo !== null) subscribe(step, url, source);
+    if (search.rounds % REDIAL_ROUNDS === 0 && isDeadEnd(search, source)) step.effects.push({ type: "redial", url });
+    else if (source.linkedTo !== null) subscribe(step, url, source);
   }
   scheduleRound(step);
 }
+
+/** Whether an alias leads to a node that knows no leader, or only a leader to which the client has failed to connect. */
+const isDeadEnd = ({ sources }: Search, { isSeed, isAlias, view }: Source): boolean =>
+  isSeed && isAlias && view !== null && (view.leader === null || Boolean(sources.get(view.leader.url)?.failure));
 
 function checkCalls({ search, nowMs, openSinceMs }: Step): void {
   search.isHanging = nowMs >= openSinceMs + HANG_MS;
@@ -407,8 +437,8 @@ function checkCalls({ search, nowMs, openSinceMs }: Step): void {
  * One node is enough, preferably the node in this process. With directories, no other node is needed. Returns all nodes
  * while no other node is linked, or while the leader seems to hang.
  */
-function observersBeside(search: Search, leader: string): string[] {
-  const others = nodesOf(search).filter(([url]) => url !== leader);
+function observersBeside(search: Search, leader: Member): string[] {
+  const others = nodesOf(search).filter(([url, { id, isSeed }]) => url !== leader.url && (isSeed || id !== leader.id));
   if (!search.isHanging) {
     if (search.ownNode !== null) return [search.ownNode];
     if (hasDirectories(search)) return [];

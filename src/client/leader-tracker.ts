@@ -6,7 +6,7 @@
 import { ConclaveError } from "../platform/errors.ts";
 import { Alarm } from "../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { Closing } from "../transport/link/index.ts";
+import type { Closing, Routes } from "../transport/link/index.ts";
 import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, type DirectoryAnswer, directoryProtocol } from "../transport/protocol/directory.ts";
 import type { LeaderView } from "../transport/protocol/leader.ts";
@@ -29,9 +29,11 @@ import {
   type Search,
   type SearchEffect,
   type SearchEvent,
+  type Source,
   stepSearch,
 } from "./leader-search.ts";
-import { noLeaderError } from "./no-leader.ts";
+import { isRejectedForGood, noLeaderError, type SecretState } from "./no-leader.ts";
+import { ClientRoutes } from "./routes.ts";
 
 export type { LeaderInfo, LinkFailure };
 
@@ -61,10 +63,12 @@ export interface LeaderTrackerOptions {
   onLost(): void;
   onChange(leader: LeaderInfo | null): void;
   onLinkFailed(failure: LinkFailure): void;
+  /** Called in each round while the cluster rejects the client's secret for good, so that calls need not wait. */
+  onRejected(error: ConclaveError): void;
 }
 
 interface KeptLink {
-  readonly release: () => void;
+  release: () => void;
   peer: Peer | null;
   /** The node's latest explanation of why it knows no leader. */
   reason?: string | undefined;
@@ -85,6 +89,7 @@ export class LeaderTracker {
   readonly #options: LeaderTrackerOptions;
   readonly #search: Search;
   readonly #links = new Map<string, KeptLink>();
+  readonly #routes: ClientRoutes;
   readonly #alarm: Alarm;
   #leader: ConnectedLeader | null = null;
   /** The leader that was asked for the members, until it has answered. */
@@ -96,7 +101,13 @@ export class LeaderTracker {
     const { directories, nodes, ownNode } = options;
     this.#options = options;
     this.#search = createSearch(directories.map(normalUrl), nodes.map(normalUrl), ownNode && normalUrl(ownNode));
+    const isHeld = (url: string): boolean => (this.#links.get(url)?.holds ?? 0) > 0;
+    this.#routes = new ClientRoutes(this.#search, options.environment.network.isOfPage === true, isHeld);
     this.#alarm = new Alarm(options.environment.clock, () => this.#step({ type: "tick" }));
+  }
+
+  get routes(): Routes {
+    return this.#routes;
   }
 
   /** The connected leader. */
@@ -165,7 +176,7 @@ export class LeaderTracker {
     link.holds++;
     link.idleUntilMs ??= 0;
     return () => {
-      if (--link.holds > 0 || this.#search.sources.get(url)?.isWanted === true) return;
+      if (--link.holds > 0 || this.#isWanted(url)) return;
       if (link.idleUntilMs !== null) link.idleUntilMs = this.#options.environment.clock.nowMs() + IDLE_LINK_MS;
       this.#updateLinks();
     };
@@ -181,10 +192,18 @@ export class LeaderTracker {
       return new ConclaveError(code, `${timeoutError(timeoutMs).message} ${explanation}`);
     }
     if (this.#leader !== null) return timeoutError(timeoutMs);
-    const canChange = this.#options.environment.security?.authenticator.canChange === true;
     const links = [this.#links.get(this.#search.ownNode ?? ""), ...this.#links.values()];
     const reason = links.find((link) => link?.peer && link.reason !== undefined)?.reason;
-    return noLeaderError(timeoutMs, this.#search, { wasAccepted: this.#hadLink, canChange }, reason);
+    return noLeaderError(timeoutMs, { sources: this.#dialedSources }, this.#secret, reason);
+  }
+
+  get #dialedSources(): Map<string, Source> {
+    return new Map([...this.#search.sources].filter(([url]) => this.#routes.isWorthDialing(url)));
+  }
+
+  get #secret(): SecretState {
+    const canChange = this.#options.environment.security?.authenticator.canChange === true;
+    return { wasAccepted: this.#hadLink, canChange };
   }
 
   /**
@@ -222,8 +241,11 @@ export class LeaderTracker {
     const isFromDirectory = this.#search.sources.get(from.url ?? "")?.isDirectory === true;
     // Binds the client to a cluster only when its leader reports itself. An open link is not proof enough, because it
     // might still lead to a dead process of another cluster.
-    if (!isFromDirectory && from.hello.name === leader?.id) knownCluster.remember(from);
-    const view = { term, leader: leader && { id: leader.id, url: normalUrl(leader.url) } };
+    const isFromLeader = !isFromDirectory && from.hello.name === leader?.id;
+    if (isFromLeader) knownCluster.remember(from);
+    // Keeps a link that already leads to the leader, whichever URL the client has dialed for it.
+    const isLinked = isFromLeader && this.#links.get(from.url ?? "")?.peer === from;
+    const view = { term, leader: leader && { id: leader.id, url: (isLinked && from.url) || normalUrl(leader.url) } };
     this.#step({ type: "report", from: from.url, view });
   }
 
@@ -233,7 +255,7 @@ export class LeaderTracker {
     link.peer = peer;
     link.idleUntilMs ??= 0;
     this.#hadLink = true;
-    this.#step({ type: "link-up", url, name: peer.hello.name });
+    this.#step({ type: "link-up", url, name: peer.hello.name, isAlias: peer.hello.url !== url });
   }
 
   linkLost(url: string): void {
@@ -263,6 +285,14 @@ export class LeaderTracker {
     const effects = stepSearch(this.#search, event, readings);
     if (event.type !== "link-closed") this.#updateLinks();
     for (const effect of effects) this.#carryOut(effect);
+    if (event.type === "link-failed" || event.type === "tick") this.#reportRejection();
+  }
+
+  /** A client of a shared node is exempt, because it learns the secret only from the process that runs the node. */
+  #reportRejection(): void {
+    if (this.#leader !== null || this.#options.explainTimeout !== undefined) return;
+    if (isRejectedForGood([...this.#dialedSources.values()], this.#secret))
+      this.#options.onRejected(this.timeoutError(0));
   }
 
   #carryOut(effect: SearchEffect): void {
@@ -270,6 +300,9 @@ export class LeaderTracker {
     switch (effect.type) {
       case "subscribe":
         this.#subscribe(effect.url, effect.isDirectory);
+        break;
+      case "redial":
+        this.#redial(effect.url);
         break;
       case "fetch-members":
         this.#fetchMembers();
@@ -301,9 +334,9 @@ export class LeaderTracker {
     if (this.#isClosed) return;
     const { sources } = this.#search;
     const nowMs = this.#options.environment.clock.nowMs();
-    for (const [url, { isWanted }] of [...sources]) if (isWanted) this.#keep(url);
+    for (const url of [...sources.keys()]) if (this.#isWanted(url)) this.#keep(url);
     for (const [url, { holds, idleUntilMs, release }] of this.#links) {
-      if (holds > 0 || sources.get(url)?.isWanted === true) continue;
+      if (holds > 0 || this.#isWanted(url)) continue;
       if (idleUntilMs !== null && idleUntilMs > nowMs) {
         this.#alarm.setFor(idleUntilMs);
         continue;
@@ -313,6 +346,20 @@ export class LeaderTracker {
       this.#step({ type: "link-closed", url });
     }
     this.#alarm.setFor(nextTickMs(this.#search));
+  }
+
+  #isWanted(url: string): boolean {
+    const source = this.#search.sources.get(url);
+    return source?.isWanted === true && (source.linkedTo !== null || this.#routes.isWorthDialing(url));
+  }
+
+  #redial(url: string): void {
+    const link = this.#links.get(url);
+    if (link === undefined) return;
+    link.release();
+    link.peer = null;
+    this.#step({ type: "link-closed", url });
+    link.release = this.#options.context.keepLink(url);
   }
 
   #keep(url: string): KeptLink {

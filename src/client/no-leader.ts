@@ -1,4 +1,4 @@
-/** Explains why a client has found no leader, and decides whether its secret is the reason. */
+/** Explains why a client has reached no leader, and decides whether its secret is the reason. */
 
 import { ConclaveError } from "../platform/errors.ts";
 import { warn } from "../platform/runtime/process/warning.ts";
@@ -16,59 +16,86 @@ export interface SecretState {
 const MAX_LISTED = 10;
 
 /**
- * Returns the error for a call that has found no leader. That is `NO_LEADER`, unless the cause is a rejected secret.
+ * Returns the error for a call that has reached no leader. That is `NO_LEADER`, unless the cause is a rejected secret. It
+ * is `TIMEOUT` if a node knows a leader that this client can't reach.
  *
+ * @param sources the sources that the client dials
  * @param explanation a node's own explanation of why it has no leader
  */
 export function noLeaderError(
   timeoutMs: number,
-  { sources, report }: Search,
+  { sources }: Pick<Search, "sources">,
   secret: SecretState,
   explanation?: string,
 ): ConclaveError {
-  // Leaves out URLs with port 0. A node that several processes share reports such a URL, and is reachable only at the
-  // addresses that the client was given.
-  const reachable = [...sources].filter(([url, { isSeed }]) => isSeed || !url.endsWith(":0"));
-  const all = reachable.map(([, source]) => source);
-  const reasonOf = ({ isDirectory, linkedTo, failure }: Source): string => {
-    if (linkedTo === null) return failure?.reason ?? "it has not answered";
-    return isDirectory && report.leader !== null
-      ? `the last known leader is ${report.leader.id}`
-      : "it knows no leader";
-  };
-  const attempts = reachable.map(([url, source]) => ({ url, reason: reasonOf(source) }));
+  const all = [...sources.values()];
+  const attempts = [...sources].map(([url, source]) => ({ url, reason: reasonOf(source) }));
   const listed = attempts.slice(0, MAX_LISTED).map(({ url, reason }) => `${url}: ${reason.replace(/\.$/, "")}`);
   if (attempts.length > MAX_LISTED) listed.push(`and ${attempts.length - MAX_LISTED} more`);
   const tried = `Tried ${listed.join("; ")}.`;
   const code = findRejection(all, secret);
-  if (code === undefined) {
-    // Warns too, because workers and watches retry silently, so a caller might never see the error.
-    if (all.some((source) => CODES.some((one) => hasRejected(source, one))))
-      warn(
-        "client-rejected",
-        `No leader was found, and some addresses reject this client. ${tried} The client keeps trying.`,
-      );
-    const remedy = all.some(({ linkedTo }) => linkedTo !== null)
-      ? "A leader needs a majority of the nodes, and a new cluster needs all of them. Start the nodes that are down."
-      : "Check these URLs, and that the nodes run.";
-    const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${remedy}`}`;
-    return new ConclaveError("NO_LEADER", message, { details: { attempts } });
+  if (code !== undefined) {
+    const isFinal = isRejectedForGood(all, secret);
+    const message = `${describeRejection(code)} ${tried} ${REMEDIES[code]}`;
+    if (!isFinal) warn("client-rejected", `${message} The client keeps trying.`);
+    return new ConclaveError(code, message, { details: { attempts, isFinal } });
   }
+  // Warns too, because workers and watches retry silently, so a caller might never see the error.
+  if (all.some((source) => CODES.some((one) => hasRejected(source, one))))
+    warn(
+      "client-rejected",
+      `No leader was reached, and some addresses reject this client. ${tried} The client keeps trying.`,
+    );
+  const leader = findUnreachableLeader(all);
+  if (leader !== undefined) {
+    const problem = `The leader is ${leader}, but this client has not reached it within ${timeoutMs} ms.`;
+    const remedy = "Check the network between these addresses and the leader.";
+    return new ConclaveError("TIMEOUT", `${problem} ${tried} ${remedy}`, { details: { attempts } });
+  }
+  const remedy = all.some(({ linkedTo }) => linkedTo !== null)
+    ? "A leader needs a majority of the nodes, and a new cluster needs all of them. Start the nodes that are down."
+    : "Check these URLs, and that the nodes run.";
+  const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${remedy}`}`;
+  return new ConclaveError("NO_LEADER", message, { details: { attempts } });
+}
+
+/** Whether the sources have rejected the client's secret, and waiting can't change that. */
+export function isRejectedForGood(all: readonly Source[], secret: SecretState): boolean {
+  const code = findRejection(all, secret);
+  if (code === undefined) return false;
   // One report of a revocation is proof. An expiry is certain only if all sources report it, because a single node
   // might have a wrong clock.
   const isCertain = all.some(reportsRevocation) || all.every((source) => hasRejected(source, code));
   // A client that was accepted before keeps trying after a "wrong secret", because any process can answer that, such as
   // a node that was started with the wrong secret. Only the real cluster can report an expired secret.
-  const isFinal = isCertain && !secret.canChange && (code === "SECRET_EXPIRED" || !secret.wasAccepted);
-  const message =
-    code === "SECRET_EXPIRED"
-      ? `The secret of this client has expired, or was revoked. ${tried} Get a new one.`
-      : `No address has accepted this client. ${tried} Check these URLs, and CONCLAVE_SECRET or the option \`secret\`.`;
-  if (!isFinal) warn("client-rejected", `${message} The client keeps trying.`);
-  return new ConclaveError(code, message, { details: { attempts, isFinal } });
+  return isCertain && !secret.canChange && (code === "SECRET_EXPIRED" || !secret.wasAccepted);
 }
 
 const CODES = Object.keys(REJECTION_CODES).filter(isRejectionCode);
+
+const describeRejection = (code: RejectionCode): string =>
+  code === "SECRET_EXPIRED"
+    ? "The secret of this client has expired, or was revoked."
+    : "No address has accepted this client.";
+
+const CHECK_SECRET = "Check these URLs, and CONCLAVE_SECRET or the option `secret`. A page needs `accessToken`.";
+const REMEDIES = { SECRET_REQUIRED: CHECK_SECRET, WRONG_SECRET: CHECK_SECRET, SECRET_EXPIRED: "Get a new one." };
+
+function reasonOf({ linkedTo, view, failure }: Source): string {
+  if (linkedTo === null) return failure?.reason ?? "it has not answered";
+  return view?.leader ? `the last known leader is ${view.leader.id}` : "it knows no leader";
+}
+
+/**
+ * Returns the id of the leader in the newest term that a linked node reports, unless the client has a link to that
+ * leader. Directories do not count, because they keep reporting a leader that has ended.
+ */
+function findUnreachableLeader(all: readonly Source[]): string | undefined {
+  const views = all.flatMap(({ isDirectory, view }) => (isDirectory ? [] : (view ?? [])));
+  const term = Math.max(...views.map((view) => view.term));
+  const id = views.find((view) => view.term === term && view.leader !== null)?.leader?.id;
+  return all.some(({ linkedTo }) => linkedTo === id) ? undefined : id;
+}
 
 const hasRejected = ({ linkedTo, failure }: Source, code: RejectionCode): boolean =>
   linkedTo === null && failure?.code === REJECTION_CODES[code];

@@ -2,6 +2,7 @@
  * Sends single requests to the nodes, and creates the queues for requests that must stay in order or share messages.
  */
 
+import type { ConclaveError } from "../platform/errors.ts";
 import { List } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { AnswerTo, NodeRequest } from "../transport/protocol/node.ts";
@@ -79,6 +80,10 @@ export class Requests {
     let sinceMs = Number.POSITIVE_INFINITY;
     for (const { openSinceMs } of this.#context.active) sinceMs = Math.min(sinceMs, openSinceMs);
     return sinceMs;
+  }
+
+  cancelAll(error: ConclaveError): void {
+    for (const queue of [...this.#context.active]) queue.cancelAll(error);
   }
 
   /** @param leader null if the client has lost its leader */

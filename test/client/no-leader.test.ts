@@ -66,7 +66,7 @@ test("NO_LEADER says why the function in `secret` has failed, with one full stop
     assert.match(message, `Log in first. ${START_NODES}`);
   }));
 
-test("NO_LEADER tells web pages to check the allowed origins", () =>
+test("NO_LEADER tells web pages where to find the reason for a rejection", () =>
   withFakes(async (fakes) => {
     const original = globalThis.WebSocket;
     /** Sends the origin of a page, as browsers do. */
@@ -74,13 +74,15 @@ test("NO_LEADER tells web pages to check the allowed origins", () =>
       constructor(url: string) {
         super(url, { origin: "https://shop.example" });
         this.on("error", () => {}); // Browsers do not throw it.
-        this.on("error", () => {}); // Browsers do not throw it.
       }
     }
     Object.assign(globalThis, { WebSocket: PageWebSocket });
     try {
       const environment = { ...realEnvironment, network: browserNetwork };
-      assert.match(await messageOf(fakes, fakes.n1.url, { environment }), /its `allowedOrigins` contains the origin/);
+      assert.match(
+        await messageOf(fakes, fakes.n1.url, { environment }),
+        /If the server rejects this page, it prints a warning/,
+      );
     } finally {
       Object.assign(globalThis, { WebSocket: original });
     }

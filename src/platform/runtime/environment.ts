@@ -125,6 +125,8 @@ export interface Network {
    * Default: 0.
    */
   readonly maxConnectDelayMs?: number;
+  /** True in a browser, whose client dials only the URLs that it was given. Default: false. */
+  readonly isOfPage?: boolean;
   /** Opens a connection. A failure to connect is reported by `onClose`. */
   connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket;
   /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
@@ -146,7 +148,7 @@ export interface ListenOptions extends SocketOptions {
    * host names.
    */
   readonly url?: string | undefined;
-  /** Connections from web pages of other origins are rejected with HTTP 403. */
+  /** Connections from web pages of other origins are rejected with HTTP 403. See `isAllowedOrigin` for the exception. */
   readonly allowedOrigins: readonly string[];
   /**
    * The maximum number of open WebSockets that are authenticated (see `AcceptedSocket.endHandshake`). Further

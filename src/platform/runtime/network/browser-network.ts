@@ -9,7 +9,7 @@ const ABNORMAL = 1006;
 const TOO_BIG = 1009;
 /** Browsers hide from pages why a connection failed. */
 const UNKNOWN_REASON =
-  "the connection failed. Check that the server runs, that its certificate is trusted, and that its `allowedOrigins` contains the origin of this page";
+  "the connection failed. Check that the server runs, that its certificate is trusted, and that proxies pass WebSockets on. If the server rejects this page, it prints a warning";
 
 function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
   // Use TLS whenever a token leaves the host, because anyone who reads a token can use it.
@@ -61,6 +61,7 @@ export const network: Network = {
   // The longest delay of Chromium. Attempts must wait that long, because Chromium counts an attempt that is closed
   // during the delay as another failure.
   maxConnectDelayMs: 5_000,
+  isOfPage: true,
   connect,
   listen: () => Promise.reject(invalidArgument("This runtime can't listen for WebSocket connections.")),
 };
