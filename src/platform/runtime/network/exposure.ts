@@ -9,6 +9,7 @@ import type { Socket } from "node:net";
 import { TLSSocket, Server as TlsServer } from "node:tls";
 import { ConclaveError } from "../../errors.ts";
 import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../../security/admission.ts";
+import { ownField } from "../../security/own-fields.ts";
 import type { Security } from "../../security/security.ts";
 import { headerOf } from "./requests.ts";
 
@@ -48,7 +49,7 @@ function addressOf(socket: Socket): string | null {
  * certificate, because on Deno a socket without one can be `authorized`.
  */
 function tlsOf(socket: Socket): Channel["tls"] {
-  if (Object.getOwnPropertyDescriptor(socket, "encrypted")?.value !== true) return "none";
+  if (ownField(socket as Partial<TLSSocket>, "encrypted") !== true) return "none";
   const isAuthorized = socket instanceof TLSSocket && Object.hasOwn(socket, "authorized") && socket.authorized;
   return isAuthorized && Object.hasOwn(socket.getPeerCertificate() ?? {}, "raw") ? "mutual" : "server";
 }

@@ -2,6 +2,8 @@
 
 import type { IncomingMessage, RequestListener, Server } from "node:http";
 import type { Duplex } from "node:stream";
+import { messageOf } from "../../errors.ts";
+import { warn } from "../process/warning.ts";
 import { http } from "./node-http.ts";
 
 /** Each header costs far more memory than its bytes. A runtime also drops further headers, which could hide `Origin`. */
@@ -94,6 +96,10 @@ function limitRequestBytes(connection: Duplex): void {
 
 /** The connections that have left HTTP. Their new protocol has its own limits. */
 export const upgraded = new WeakSet<Duplex>();
+
+/** Reports an exception in the handling of a request, whose connection has been closed. */
+export const warnOfFailedRequest = (error: unknown): void =>
+  warn("request-failed", `A request to Conclave has failed, and its connection was closed: ${messageOf(error)}`);
 
 /** Answers a request for an upgrade with an error, and closes its connection. */
 export function rejectUpgrade(stream: Duplex, status: number, reason: string): void {

@@ -2,8 +2,9 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { ownFields } from "../../security/own-fields.ts";
+import type { PageContent } from "../environment.ts";
 import type { PageHandler } from "./pages.ts";
-import { admitRequest } from "./requests.ts";
+import { admitRequest, warnOfFailedRequest } from "./requests.ts";
 
 export class Router {
   readonly #webSocketPath: string;
@@ -21,34 +22,39 @@ export class Router {
     return path === this.#webSocketPath || find(this.#pages, path) !== null;
   }
 
-  /** Answers a request without an upgrade. An error of a page is answered with 500, and has no other effect. */
+  /** Answers a request without an upgrade. Never rejects, because that would end the program. */
   async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    if (!admitRequest(request)) return;
+    try {
+      if (admitRequest(request)) send(request, response, await this.#getContent(request));
+    } catch (error) {
+      response.destroy();
+      warnOfFailedRequest(error);
+    }
+  }
+
+  /** An error of a page is answered with 500, and has no other effect. */
+  async #getContent(request: IncomingMessage): Promise<PageContent> {
     const path = pathOf(request);
     const page = find(this.#pages, path);
-    if (page === null && path === this.#webSocketPath)
-      send(response, 426, "This path accepts WebSockets only.\n", { upgrade: "websocket" });
-    else if (page === null) send(response, 404, "Not found.\n");
-    else {
-      try {
-        const { status = 200, headers, body } = ownFields(await page(request));
-        send(response, status, body, headers);
-      } catch {
-        send(response, 500, "This page has failed.\n");
-      }
+    if (page === null) return path === this.#webSocketPath ? WEB_SOCKETS_ONLY : { status: 404, body: "Not found.\n" };
+    try {
+      return await page(request);
+    } catch {
+      return { status: 500, body: "This page has failed.\n" };
     }
   }
 }
 
+const WEB_SOCKETS_ONLY: PageContent = { status: 426, body: "This path accepts WebSockets only.\n" };
+
 /** Closes the connection after the response, because a connection can send only one request. */
-function send(
-  response: ServerResponse,
-  status: number,
-  body: string | Uint8Array,
-  headers: Readonly<Record<string, string>> = {},
-): void {
+function send({ httpVersionMajor }: IncomingMessage, response: ServerResponse, content: PageContent): void {
   if (response.headersSent) return; // The program has answered first, for example at its own timeout.
-  response.writeHead(status, { "content-type": "text/plain", ...headers, connection: "close" });
+  const { status = 200, headers, body } = ownFields(content);
+  // HTTP/2 forbids the headers of a connection (RFC 9113, section 8.2.2).
+  const ofConnection =
+    httpVersionMajor > 1 ? {} : { connection: "close", ...(content === WEB_SOCKETS_ONLY && { upgrade: "websocket" }) };
+  response.writeHead(status, { "content-type": "text/plain", ...headers, ...ofConnection });
   response.end(body); // Without the body, if the method is HEAD.
 }
 
