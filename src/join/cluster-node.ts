@@ -31,9 +31,10 @@ export interface ClusterNode {
    */
   status(): NodeStatus;
   /**
-   * Answers a request of the server in the option `server`, if the request is for a page of this node, such as
-   * `/conclave/metrics`. Returns false for all other requests, which the program has to answer. Call it before anything
-   * reads the body. Without the option `server`, it always returns false.
+   * Answers a request of the server in the option `server`, if the request is for the health checks `/conclave/livez`
+   * and `/conclave/readyz`. A node whose URL has that path also serves its metrics and its live page there. Returns false
+   * for all other requests, which the program has to answer. Call it before anything reads the body. It never throws.
+   * Without the option `server`, it always returns false.
    */
   handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
   /** Transfers leadership to another node if this one is the leader, and stops. */

@@ -12,9 +12,9 @@ import type { SecretReader } from "../platform/security/secret-files.ts";
 import { readSecretVariables } from "../platform/security/secret-variables.ts";
 import { hasSecurityOptions } from "../platform/security/security.ts";
 
-interface EnvironmentOptions extends SecurityOptions {
+export interface EnvironmentOptions extends SecurityOptions {
   readonly id: string;
-  readonly server?: Server;
+  readonly server?: Server | undefined;
   readonly environment?: Environment;
 }
 
@@ -24,7 +24,7 @@ interface EnvironmentOptions extends SecurityOptions {
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` if a security option can't take effect
  */
 export function environmentOf(options: EnvironmentOptions, config: Config, read?: SecretReader): Environment {
-  const { id, server, secret, tls, insecure, proxies = [], environment = realEnvironment } = ownFields(options);
+  const { id, server, secret, tls, insecure, environment = realEnvironment } = ownFields(options);
   if (Array.isArray(secret) && secret.length === 0 && readSecretVariables().some((value) => value !== undefined)) {
     throw new ConclaveError("SECRET_INVALID", EMPTY_SECRETS);
   }
@@ -33,15 +33,19 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
   if (tls !== undefined && !checksPeers && !insecure) {
     throw new ConclaveError("SECRET_REQUIRED", TLS_WITHOUT_SECRET);
   }
-  if (proxies.length > 0 && (server === undefined || usesTls(server))) {
-    throw invalidArgument(UNUSED_PROXIES);
-  }
+  checkProxies(options);
   const hasOwnPort = server === undefined || config.directories.some(({ node }) => node === id);
   if (tls?.cert !== undefined && !hasOwnPort) throw invalidArgument(UNUSED_CERTIFICATE);
   // Do not spread the environment: the `security` getter of the real one reads CONCLAVE_SECRET, even if `secret`
   // overrides it.
   const { clock, random, network, disk, memoryBytes, resolver, processName, warn, wrapHandler } = environment;
   return { clock, random, network, disk, memoryBytes, resolver, processName, security, warn, wrapHandler };
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkProxies(options: Pick<EnvironmentOptions, "server" | "proxies">): void {
+  const { server, proxies = [] } = ownFields(options);
+  if (proxies.length > 0 && (server === undefined || usesTls(server))) throw invalidArgument(UNUSED_PROXIES);
 }
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */

@@ -4,15 +4,18 @@
 
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import { nameCaller, nameCallers } from "../platform/caller.ts";
-import type { Config } from "../platform/config/index.ts";
-import type { ConclaveError } from "../platform/errors.ts";
+import { type Config, portOf } from "../platform/config/index.ts";
+import { type ConclaveError, invalidArgument } from "../platform/errors.ts";
 import { bindCallbacks, withoutContext } from "../platform/runtime/async/async-context.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
+import { addressOf } from "../platform/runtime/network/network.ts";
 import { warn } from "../platform/runtime/process/warning.ts";
 import { loadSecurityFiles } from "../platform/security/create-security.ts";
+import { ownFields } from "../platform/security/own-fields.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
+import { type Gateway, gatewaySecurityOf, startGateway, withoutGateway } from "./gateway.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { joinOneHost } from "./one-host/join.ts";
@@ -35,6 +38,8 @@ import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
  * the node runs in a worker thread, it also does so when the process exits.
  *
  * With `storage`, all processes with the same database share one node, as on one host, and need no disks.
+ *
+ * In each of these deployments, the option `server` lets pages connect to the HTTP server of any process.
  *
  * @example
  * ```ts
@@ -81,9 +86,30 @@ export async function joinWithHooks(given: JoinOptions | ReplicaOptions, hooks: 
   return joinCluster(given, await configOf(given), hooks);
 }
 
-async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
-  const { id } = options;
-  const readSecret = await loadSecurityFiles(options);
+/**
+ * Whether the option `server` gets a gateway, because the node has a port of its own. A node whose URL has a path, or the
+ * port on which the server already listens, listens on that server itself.
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+function needsGateway(options: JoinOptions, config: Config): boolean {
+  const { server, path, host, id, url = config.nodes.find((node) => node.id === id)?.url } = ownFields(options);
+  if (server === undefined) return false;
+  if (url === undefined) throw invalidArgument(`Beside "server", join needs the URL of ${id}. Pass it as "url".`);
+  const ownPath = new URL(url).pathname;
+  if (ownPath === "/" && addressOf(server).port !== portOf(url)) return true;
+  if (host === undefined && (path ?? ownPath) === ownPath) return false;
+  const name = host === undefined ? "path" : "host";
+  throw invalidArgument(
+    `The option "${name}" of join has no effect, because the URL of this node leads to "server". Leave it out.`,
+  );
+}
+
+async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks): Promise<ClusterNode> {
+  const { id, server } = given;
+  const readSecret = await loadSecurityFiles(given);
+  const security = needsGateway(given, config) ? gatewaySecurityOf(given, readSecret) : null;
+  const options = security === null ? given : withoutGateway(given);
   const environment = environmentOf(options, config, readSecret);
   let isStopped = false;
   let stop: (reason: ConclaveError | null) => void = () => {};
@@ -109,9 +135,11 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     },
   );
   let client: Client | undefined;
+  let gateway: Gateway | undefined;
   let closing: Promise<void> | null = null;
   const close = async (): Promise<void> => {
     try {
+      if (gateway !== undefined) await gateway.close();
       await client?.close();
       await (await starting).close();
     } finally {
@@ -132,6 +160,10 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     // Never resolve if a signal is ending the process: without our listeners, the program would not have continued.
     if (listeners?.isEnding()) await new Promise(() => {});
     client = await connectTo(node, options, config, environment);
+    if (server !== undefined && security !== null) {
+      const findRoute = async () => ({ url: node.url, network: node.network, security: environment.security });
+      gateway = await startGateway({ ...given, server, config, environment, security, client, findRoute });
+    }
   } catch (error) {
     await closeOnce().catch(() => {});
     throw error;
@@ -152,7 +184,7 @@ async function joinCluster(options: JoinOptions, config: Config, hooks: JoinHook
     },
     stopped,
     status,
-    handleRequest: node.handleRequest ?? (() => false),
+    handleRequest: (gateway ?? node).handleRequest ?? (() => false),
     close: closeOnce,
     [Symbol.asyncDispose]: closeOnce,
   });

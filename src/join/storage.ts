@@ -30,8 +30,6 @@ const OTHER_OPTIONS = [
   "joinUrls",
   "dataDir",
   "forceNewCluster",
-  "server",
-  "proxies",
 ] as const;
 
 /** The options of `join` for any number of replicas without disks. */
@@ -39,8 +37,8 @@ export interface StorageOptions
   extends Omit<ReplicaOptions, (typeof OTHER_OPTIONS)[number] | "host" | "url" | "machine"> {
   readonly storage: NodeStorage;
   /**
-   * A port on which this process listens while it runs the node. Browsers, `/metrics` and direct connections from other
-   * replicas use it. A port requires a secret. Default: the port of `url`. Without either option, all messages go
+   * A port on which this process listens while it runs the node. `/metrics` and direct connections from other replicas
+   * use it. A port requires a secret. Default: the port of `url`. Without either option, all messages go
    * through the database.
    */
   readonly port?: number | undefined;

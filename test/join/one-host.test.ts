@@ -370,7 +370,8 @@ test("options of other shapes are errors, and production needs oneHost", async (
   const dataDir = createFolder();
   const reject = (options: object): Promise<string> => errorOf(join({ dataDir, ...options }));
   assert.match(await reject({ id: "a" }), /^INVALID_ARGUMENT The option "id" of join has no effect on one host/);
-  assert.match(await reject({ secret: ["none"] }), /"secret" of join has no effect/);
+  assert.match(await reject({ tls: {} }), /"tls" of join has no effect/);
+  assert.match(await reject({ proxies: ["10.0.0.5"] }), /"proxies" of join has no effect without "server"/);
   assert.match(await reject({ machine: {} }), /"machine" of join does not work on one host.* in an actor/);
   assert.match(await reject({ peer: {} }), /Did you mean "peers"/);
   assert.match(

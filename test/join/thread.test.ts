@@ -165,7 +165,7 @@ test("a node that can't have a thread runs on that of its program, unless `threa
   const endEarly = (): void => onNextWorker((worker) => queueMicrotask(() => void worker.terminate()));
   const cases: readonly (readonly [RegExp, Partial<JoinOptions>, (() => void)?])[] = [
     [/"machine" needs/, { machine: () => new Tape() }],
-    [/"server" needs/, { server: createServer() }],
+    [/"server" needs/, { server: createServer(), url: "ws://127.0.0.1:1/conclave" }],
     [/"environment" needs/, { environment: realEnvironment }],
     [/it has exited/, {}, endEarly],
   ];

@@ -4,6 +4,7 @@ import { Client } from "../../features/client.ts";
 import type { ClusterNode } from "../../join/cluster-node.ts";
 import { startEmbeddedNode } from "../../join/embedded-node.ts";
 import { environmentOf } from "../../join/environment.ts";
+import { gatewaySecurityOf, withoutGateway } from "../../join/gateway.ts";
 import type { EmbeddedNodeOptions } from "../../join/node-interface.ts";
 import type { FollowOptions, JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
@@ -40,11 +41,13 @@ const MAX_REDIAL_MS = 100;
 export async function joinPostgres(
   database: unknown,
   schema: string | undefined,
-  options: StorageOptions & CommandOptions,
+  given: StorageOptions & CommandOptions,
 ): Promise<ClusterNode> {
+  const options = given.server === undefined ? given : withoutGateway(given);
   // Checks the options now, so that a mistake fails at the start, and not at a later takeover.
   const config = sharedConfigOf(options);
   const readSecret = await loadSecurityFiles(options);
+  const security = given.server && gatewaySecurityOf(given, readSecret);
   const environment = environmentOf({ ...options, id: NODE_ID }, config, readSecret);
   const direct = findDirectPort(options, environment);
   const tables = await openTables(database, schema, options.environment);
@@ -68,7 +71,7 @@ export async function joinPostgres(
     starterOf: () => nodeStarter({ tables, options, config, environment, readSecret, direct }),
   });
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
-  return participant.join(options);
+  return participant.join(given, security);
 }
 
 /**

@@ -70,7 +70,8 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   #known: ClusterRow | null = null;
   /** The commit index at which this process's own node has most recently stopped. */
   #committedIndex = 0;
-  #isConnected = false;
+  /** The number of open connections to the node: that of the client, and those that a gateway relays. */
+  #connectionCount = 0;
   #nodeFailure: ConclaveError | null = null;
   /**
    * The name under which this process most recently held the lock. If the row still has this name, the lock counts as
@@ -118,7 +119,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     const isSilent = silentMs > (hasEnded ? ENDED_SILENCE_MS : MAX_SILENCE_MS + row.graceMs);
     if (holder === null || holder === this.#own || isFenced || isSilent) return this.#handleFree();
     this.#freeSinceMs = null;
-    const waitMs = (): number => (this.#isConnected && !hasEnded && silentMs < POLL_MS ? POLL_MS : SEARCH_MS);
+    const waitMs = (): number => (this.#connectionCount > 0 && !hasEnded && silentMs < POLL_MS ? POLL_MS : SEARCH_MS);
     return { name: holder, url, waitForChange: (given) => sleep(clock, waitMs(), given, this.#wake.signal) };
   }
 
@@ -182,16 +183,17 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     return this.#relay.close();
   }
 
-  /** Wraps a network, so that the lock is read again at once when the client's connection to the node closes. */
+  /** Wraps a network, so that the lock is read again at once when the last connection to the node closes. */
   #observe(network: Network): Network {
     const connect: Network["connect"] = (url, options, handlers) => {
+      let isOpen = false;
       const onOpen = (): void => {
-        this.#isConnected = true;
+        isOpen = true;
+        this.#connectionCount++;
         handlers.onOpen();
       };
       const onClose = (code: number, reason: string): void => {
-        if (this.#isConnected) this.#wake.abort();
-        this.#isConnected = false;
+        if (isOpen && --this.#connectionCount === 0) this.#wake.abort();
         handlers.onClose(code, reason);
       };
       return network.connect(url, options, { ...handlers, onOpen, onClose });

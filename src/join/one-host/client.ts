@@ -9,11 +9,17 @@ import { Participant } from "../takeover/participant.ts";
 import { type HeldFolder, HostFolder } from "./folder.ts";
 import { nodeStarter } from "./node.ts";
 import type { OneHostOptions } from "./options.ts";
+import { loadProgramSecurity } from "./token-secret.ts";
 
-/** @throws ConclaveError `INVALID_ARGUMENT` */
+/** @throws ConclaveError `INVALID_ARGUMENT`, `SECRET_INVALID` */
 export async function connectToOneHost(dataDir: string, options: FollowOptions): Promise<Client> {
   const folder = await HostFolder.find(dataDir);
-  return followNode({ lock: folder, environment: folder.environment, exists: () => folder.exists() }, options);
+  const security = await loadProgramSecurity({});
+  const { environment } = folder;
+  return followNode(
+    { lock: folder, environment, exists: () => folder.exists(), getTokenSecurity: () => security },
+    options,
+  );
 }
 
 /**

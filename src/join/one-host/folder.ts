@@ -23,9 +23,11 @@ import { warn } from "../../platform/runtime/process/warning.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
 import { createSecurity } from "../../platform/security/create-security.ts";
 import { createSecret } from "../../platform/security/secret.ts";
+import type { Security } from "../../platform/security/security.ts";
 import { isNotFoundError, lostLockError, toDiskError } from "../../storage/index.ts";
 import { findSharedFolder } from "../data-dir.ts";
-import { environmentOf } from "../environment.ts";
+import { type EnvironmentOptions, environmentOf } from "../environment.ts";
+import { gatewaySecurityOf } from "../gateway.ts";
 import { NODE_ID, sharedConfigOf } from "../takeover/node.ts";
 import type { HeldNodeLock, Holder, NodeLock } from "../takeover/takeover.ts";
 import { registerProcess } from "./processes.ts";
@@ -59,6 +61,8 @@ export class HostFolder implements NodeLock<HeldFolder> {
    * other processes need not request it again.
    */
   #secret = createSecret();
+  /** The objects that have to follow `#secret`, each with its other options. */
+  readonly #securities = new Map<Security, Omit<EnvironmentOptions, "id">>();
   #environment: Environment | null = null;
   readonly #processId = realEnvironment.random.id();
   #registered: ReturnType<typeof registerProcess> | null = null;
@@ -107,10 +111,22 @@ export class HostFolder implements NodeLock<HeldFolder> {
    */
   get environment(): Environment {
     this.#environment ??= {
-      ...environmentOf({ id: NODE_ID, secret: this.#secret }, sharedConfigOf({})),
+      ...environmentOf({ id: NODE_ID, secret: "none" }, sharedConfigOf({})),
+      security: this.createSecurity({}),
       processId: this.#processId,
     };
     return this.#environment;
+  }
+
+  /**
+   * Returns a `Security` that always has the secret of the current holder of the lock.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`
+   */
+  createSecurity(options: Omit<EnvironmentOptions, "id">): Security {
+    const security = gatewaySecurityOf({ ...options, secret: this.#secret });
+    this.#securities.set(security, options);
+    return security;
   }
 
   get place(): string {
@@ -182,8 +198,8 @@ export class HostFolder implements NodeLock<HeldFolder> {
     const secret = await onDisk(this.path, () => requestSecret(this.path, offer, signal));
     if (secret === null) return;
     this.#secret = secret;
-    // Update the object in place, because the client keeps a reference to it, and reads it for each connection.
-    Object.assign(this.environment.security ?? {}, createSecurity({ secret }));
+    // Update the objects in place, because clients and gateways keep references, and read them for each connection.
+    for (const [security, options] of this.#securities) Object.assign(security, createSecurity({ ...options, secret }));
   }
 
   /** Returns null while the file `address` is missing or incomplete, or was written by an earlier owner of the lock. */

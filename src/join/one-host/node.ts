@@ -6,6 +6,7 @@ import type { NodeEvent } from "../../server/index.ts";
 import { toDiskError } from "../../storage/index.ts";
 import { startEmbeddedNode, startOnThisThread } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
+import { withoutGateway } from "../gateway.ts";
 import type { Shape } from "../node-interface.ts";
 import { hostingOf, NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
@@ -53,7 +54,9 @@ export const nodeStarter =
   async (report, { secret, onOffer }) => {
     const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
-    const { oneHost: _, onEvent: log = warnOfFailures, ...rest } = given;
+    // The node has a secret of its own. Only gateways check the clients of the program.
+    const { oneHost: _, insecure: _insecure, authenticate: _authenticate, ...own } = withoutGateway(given);
+    const { onEvent: log = warnOfFailures, ...rest } = own;
     let onListening: (url: string) => void;
     const listening = new Promise<string>((resolve) => (onListening = resolve));
     const onEvent = (event: NodeEvent): void => {

@@ -24,7 +24,7 @@ export function createClient(
   return new Client({ ...own, ...options }, { ...environment, network: takeover.network }, parts);
 }
 
-interface Followed extends Pick<ClientParts, "outbox"> {
+interface Followed extends Pick<ClientParts, "outbox" | "getTokenSecurity"> {
   readonly lock: NodeLock;
   readonly environment: Environment;
   /** Returns false until a program has created the folder or the tables. */
@@ -33,13 +33,13 @@ interface Followed extends Pick<ClientParts, "outbox"> {
 
 /** Returns a client that never runs the node itself. Closing the client also closes the lock. */
 export async function followNode(
-  { lock, environment, exists, outbox }: Followed,
+  { lock, environment, exists, ...parts }: Followed,
   options: ConnectOptions,
 ): Promise<Client> {
   const takeover = new Takeover({ environment, lock, exists, start: null, onFailure: () => {} });
   try {
     const close: ClientParts["close"] = (closeClient) => closeClient().then(() => takeover.close());
-    return createClient(takeover, environment, options, { outbox, close });
+    return createClient(takeover, environment, options, { ...parts, close });
   } catch (error) {
     await takeover.close();
     throw error;

@@ -105,7 +105,9 @@ export const configSchema = object({
   ),
   allowedOrigins: v.pipe(
     v.optional(v.array(v.string()), []),
-    v.description("Origins of web pages that may connect, for example https://example.org. None by default."),
+    v.description(
+      "Origins of other sites whose pages can connect, for example https://example.org. With a secret, a page from the host that it connects to needs no entry.",
+    ),
   ),
   limits: v.pipe(
     v.optional(limits, {}),

@@ -6,8 +6,8 @@ import type { Page } from "../../platform/runtime/environment.ts";
 export interface PageSources {
   /** Returns why the process is not ready to serve, or null if it is. Default: it is ready. */
   readonly whyNotReady?: () => string | null;
-  /** Returns the metrics as text for Prometheus. Default: there are none. */
-  readonly getMetrics?: () => string;
+  /** Returns the metrics as text for Prometheus. With null, the process has no such page. Default: an empty page. */
+  readonly getMetrics?: (() => string) | null;
   readonly ui?: UiSources;
 }
 
@@ -38,10 +38,12 @@ export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", u
         return reason === null ? { body: "ok\n" } : { status: 503, body: `not ready: ${reason}\n` };
       },
     },
-    "/metrics": {
-      right: "read",
-      answer: () => ({ headers: { "content-type": METRICS_CONTENT_TYPE }, body: getMetrics() }),
-    },
+    ...(getMetrics !== null && {
+      "/metrics": {
+        right: "read",
+        answer: () => ({ headers: { "content-type": METRICS_CONTENT_TYPE }, body: getMetrics() }),
+      },
+    }),
     ...(ui === undefined ? {} : createUiPages(ui)),
   }) satisfies Record<string, Page>;
 

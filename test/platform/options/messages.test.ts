@@ -1,5 +1,6 @@
 /** The errors for wrong options name the option, and say what to do. */
 
+import { createServer } from "node:http";
 import * as assert from "uvu/assert";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
@@ -43,9 +44,16 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [joinWith({ peers: undefined, config, cluster: "b" }), 'The option "cluster" has no effect beside "config".'],
   [joinWith({ peers: undefined, config: Promise.resolve(config) }), "string or object, not Promise."],
   [
-    joinWith({ server: { on: () => {} }, host: "127.0.0.1" }),
-    'The option "host" of join has no effect beside "server".',
+    joinWith({ server: createServer(), url: "ws://127.0.0.1:1/a", host: "127.0.0.1" }),
+    'The option "host" of join has no effect, because the URL of this node leads to "server".',
   ],
+  [
+    joinWith({ server: createServer(), url: "ws://127.0.0.1:1/a", path: "/b" }),
+    'The option "path" of join has no effect, because the URL of this node leads to "server".',
+  ],
+  [joinWith({ server: createServer(), path: "conclave" }), 'The option "path" of join must look like "/conclave"'],
+  [joinWith({ path: "/conclave" }), 'The option "path" of join has no effect without "server".'],
+  [joinWith({ server: { on: () => {}, listen: () => {} } }), "With Express, pass the result of `app.listen`."],
   [joinWith({ port: 1 }), 'Unknown option "port" of join. The known names are oneHost, id,'],
   [() => Reflect.apply(createSecret, null, [{ right: "read" }]), "createSecret has no options."],
   [(client) => Reflect.apply(client.counter, client, ["a", { ttlMs: 1 }]), "counter has no options."],

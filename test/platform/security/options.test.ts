@@ -122,7 +122,9 @@ test("options of a node that would have no effect are errors", async () => {
     [{ secret: [undefined as never] }, "INVALID_ARGUMENT", /"secret"/],
     [{ secret: [SECRET, "none"], host: "0.0.0.0" }, "SECRET_REQUIRED", /Remove "none"/],
     [{ secret: ["none"], host: "0.0.0.0" }, "SECRET_REQUIRED", /Set CONCLAVE_SECRET/],
-    [{ secret: [secretFor({ right: "read" })], server }, "LISTEN_FAILED", /secret of a client/],
+    [{ secret: [secretFor({ right: "read" })], server }, "SECRET_REQUIRED", /secret of a client/],
+    [{ secret: [SECRET, "none"], server }, "SECRET_REQUIRED", /"server" needs the secret/],
+    [{ server }, "SECRET_REQUIRED", /"server" needs the secret/],
     [{ secret: [SECRET, secretFor({ right: "read" })], insecure: true }, "LISTEN_FAILED", /secret of a client/],
   ];
   for (const [options, code, text] of cases) await rejects(start(options), code, text);
@@ -219,7 +221,7 @@ else {
     const tls = { cert, key, ca };
     await rejects(start({ insecure: true, tls: { ...tls, requestCertificates: true } }), ...UNUSED_MUTUAL);
     await rejects(
-      start({ secret: SECRET, tls, server: createServer() }),
+      start({ secret: SECRET, tls, server: createServer(), url: `${URL_OF_NODE}/conclave` }),
       "INVALID_ARGUMENT",
       /`tls.cert` has no effect/,
     );

@@ -9,9 +9,11 @@ import { admit, type Channel } from "../../security/admission.ts";
 import type { ServerCertificate } from "../../security/encryption.ts";
 import { TLS_DEFAULTS } from "../../security/own-fields.ts";
 import type { AcceptedSocket, ListenOptions } from "../environment.ts";
+import { warn } from "../process/warning.ts";
 import { channelOf } from "./exposure.ts";
 import { findHostDenial } from "./host-header.ts";
 import { limitInput } from "./input-limits.ts";
+import { isAllowedOrigin, warnOfOrigin } from "./origins.ts";
 import { REJECTION_STATUS } from "./pages.ts";
 import {
   admitRequest,
@@ -21,6 +23,7 @@ import {
   rejectUpgrade,
   upgraded,
   upgradeOf,
+  warnOfFailedRequest,
 } from "./requests.ts";
 import { Strangers } from "./strangers.ts";
 import { acceptTls, NO_CERTIFICATE, TLS_PROTOCOL } from "./tls-upgrade.ts";
@@ -53,11 +56,24 @@ export class Acceptor {
     this.#withinTls.on("upgrade", this.onUpgrade);
   }
 
+  /** Never throws, because the exception would end the program. */
   readonly onUpgrade: UpgradeListener = (request, stream, head) => {
     stream.on("error", ignore);
+    try {
+      this.#upgrade(request, stream, head);
+    } catch (error) {
+      stream.destroy();
+      warnOfFailedRequest(error);
+    }
+  };
+
+  #upgrade(request: IncomingMessage, stream: Duplex, head: Buffer): void {
     if (!admitRequest(request)) return;
     // A client has to wait for the response (RFC 6455, section 4.1).
-    if (head.byteLength > 0) return breakConnection(request);
+    if (head.byteLength > 0) {
+      breakConnection(request);
+      return;
+    }
     const connection = request.socket;
     this.strangers.add(connection);
     const channel = this.#channels.get(connection) ?? channelOf(request);
@@ -65,7 +81,7 @@ export class Acceptor {
     if (rejection !== null) rejectUpgrade(stream, ...rejection);
     else if (upgradeOf(request) === TLS_PROTOCOL && channel.tls === "none") this.#startTls(connection, channel);
     else this.#server.handleUpgrade(request, stream, head, (socket) => this.#open(socket, connection, channel));
-  };
+  }
 
   /** Starts the closing handshake on every WebSocket. */
   closeSockets(code: number, reason: string): void {
@@ -84,12 +100,17 @@ export class Acceptor {
   }
 
   #findRejection(request: IncomingMessage, channel: Channel): readonly [status: number, reason: string] | null {
-    const { security, allowedOrigins, maxConnections } = this.#options;
+    const { security, maxConnections } = this.#options;
     const origin = headerOf(request, "origin");
     if (request.method !== "GET") return [405, "use GET"];
-    if (origin !== null && !allowedOrigins.includes(origin)) return [403, "origin not allowed"];
+    if (origin !== null && !isAllowedOrigin(origin, request, this.#options)) {
+      warnOfOrigin(origin, request, this.#options);
+      return [403, "origin not allowed"];
+    }
     if (this.#authenticatedCount >= maxConnections) return [503, "too many connections"];
     const admission = admit(security, channel);
+    // A browser tells the page no reason, so only this warning shows it.
+    if (admission.type === "plain-text" && origin !== null) warn("page-without-tls", describePlainText(channel));
     if (admission.type !== "admitted") return [REJECTION_STATUS[admission.type], admission.reason];
     // With `insecure`, skip the check of `Host` for programs, which can use any name, such as that of a service.
     // Browsers are recognized by the header `Origin`.
@@ -132,6 +153,11 @@ export class Acceptor {
     );
   }
 }
+
+const describePlainText = ({ address }: Channel): string =>
+  `A page was rejected, because its connection from ${address ?? "a Unix socket"} is not encrypted. If that is a proxy ` +
+  "that decrypts connections, pass its IP address in the option `proxies` of join. Otherwise use an HTTPS server, or " +
+  "pass `insecure: true` if the network is secure by other means.";
 
 /** `close` follows each error. Without a listener, an error would end the process. */
 const ignore = (): void => {};

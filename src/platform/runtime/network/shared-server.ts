@@ -1,6 +1,6 @@
 /**
- * The network of a node that shares the HTTP server of a program. The server belongs to the program, so this file only
- * listens for its documented events, and reads its documented properties.
+ * The network of a gateway or node that shares the HTTP server of a program. The server belongs to the program, so this
+ * file only listens for its documented events, and reads its documented properties.
  */
 
 import cluster from "node:cluster";
@@ -28,11 +28,11 @@ export interface SharedNetwork extends Network {
 }
 
 /**
- * Returns the network of a node that accepts WebSockets at `path`, and has its pages below that path.
+ * Returns a network that accepts WebSockets at `path`, and has its pages below that path.
  *
  * @param onClose called when the program has closed the server. The connections stay open until its promise has resolved
  */
-export function networkOn(server: Server, path: string, onClose = async (): Promise<void> => {}): SharedNetwork {
+export function acceptOn(server: Server, path: string, onClose = async (): Promise<void> => {}): SharedNetwork {
   let router: Router | null = null;
   return {
     connect,
@@ -44,7 +44,7 @@ export function networkOn(server: Server, path: string, onClose = async (): Prom
     },
     listen: async (given, accept) => {
       const options = ownFields(given);
-      const obstacle = findObstacle(server, path, options) ?? findExposureOf(server, options);
+      const obstacle = findObstacle(server, path, options);
       if (obstacle !== null) throw obstacle;
       const closing = watchClosing(server, () => {
         void onClose().then(() => sockets.closeSockets(GOING_AWAY, "the server is closing"));
@@ -54,18 +54,10 @@ export function networkOn(server: Server, path: string, onClose = async (): Prom
       // A node at the path "/" has no pages, because they would hide the pages of the program.
       if (path !== "/") router = new Router(path, Object.fromEntries(pages));
       const stopUpgrades = listenForUpgrades(server, path, sockets.onUpgrade);
-      // The program might listen later, or again at another address.
-      const warnIfExposed = (): void => {
-        const exposure = findExposureOf(server, options);
-        if (exposure === null) return;
-        warn("node-exposed", `The node at ${path} rejects connections from other hosts. ${exposure.message}`);
-      };
-      server.on("listening", warnIfExposed);
       return {
         port: addressOf(server).port ?? options.port,
         close: () => {
           router = null;
-          server.off("listening", warnIfExposed);
           stopUpgrades();
           closing.stop();
           return sockets.close();
@@ -75,11 +67,37 @@ export function networkOn(server: Server, path: string, onClose = async (): Prom
   };
 }
 
+/** Like `acceptOn`, for a node that other nodes reach through the server. It also checks that they are able to. */
+export function networkOn(server: Server, path: string, onClose?: () => Promise<void>): SharedNetwork {
+  const network = acceptOn(server, path, onClose);
+  const listen: Network["listen"] = async (given, accept) => {
+    const options = ownFields(given);
+    if (cluster.isWorker) throw new ConclaveError("ADDRESS_IN_USE", SERVER_IS_SHARED);
+    const obstacle = findObstacle(server, path, options) ?? findExposureOf(server, options);
+    if (obstacle !== null) throw obstacle;
+    const { port, close } = await network.listen(options, accept);
+    // The program might listen later, or again at another address.
+    const warnIfExposed = (): void => {
+      const exposure = findExposureOf(server, options);
+      if (exposure === null) return;
+      warn("node-exposed", `The node at ${path} rejects connections from other hosts. ${exposure.message}`);
+    };
+    server.on("listening", warnIfExposed);
+    return {
+      port,
+      close: () => {
+        server.off("listening", warnIfExposed);
+        return close();
+      },
+    };
+  };
+  return { ...network, listen };
+}
+
 function findObstacle(server: Server, path: string, { security }: ListenOptions): ConclaveError | null {
-  if (cluster.isWorker) return new ConclaveError("ADDRESS_IN_USE", SERVER_IS_SHARED);
   if (security?.encryption?.requestsCertificates) return new ConclaveError("LISTEN_FAILED", NEEDS_OWN_PORT);
   if (!listUpgradePaths(server).includes(withoutSlash(path))) return null;
-  const remedy = "Close the node that uses it, or change the path in this node's URL.";
+  const remedy = "Close the node that uses it, or choose another path.";
   return new ConclaveError("ADDRESS_IN_USE", `Path ${path} of this server is in use. ${remedy}`);
 }
 
@@ -116,7 +134,7 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
         if (stream.writable && request.socket.bytesWritten === bytesWritten) return accept(request, stream, head);
         stream.destroy();
         if (!listUpgradePaths(server).includes(undefined)) return;
-        warn("upgrade-taken", `The node at ${path} can't accept connections. ${UPGRADE_IS_TAKEN}`);
+        warn("upgrade-taken", `Conclave can't accept connections at ${path}. ${UPGRADE_IS_TAKEN}`);
       });
     } else if (stream.writable && listUpgradePaths(server).every((one) => one !== undefined && one !== requested)) {
       // The server has given the connection up, and no other listener would close it.
@@ -157,7 +175,7 @@ const NEEDS_OWN_PORT =
 
 const SERVER_IS_SHARED =
   "All workers of a cluster (node:cluster, pm2 in cluster mode) share the port of this server, so connections to this " +
-  "node would reach any of them. Leave out `server`, and give the node a URL with a port of its own.";
+  "node would reach any of them. Give each node a URL with a port of its own, and without a path.";
 
 const H2C_IS_REJECTED =
   'A request that offers HTTP/2 with "Upgrade: h2c" was rejected, because a server that accepts WebSockets can\'t ignore ' +

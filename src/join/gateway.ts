@@ -1,0 +1,77 @@
+/**
+ * The gateway on the HTTP server of a program. It authenticates pages and other clients, and relays them to the node of
+ * this process, or to the process that runs a shared node. The node therefore keeps its own port and its thread.
+ */
+
+import type { Client } from "../client.ts";
+import type { Config } from "../platform/config/index.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import { deriveLimits } from "../platform/limits.ts";
+import type { Environment } from "../platform/runtime/environment.ts";
+import { acceptOn, type SharedNetwork } from "../platform/runtime/network/shared-server.ts";
+import { ownFields } from "../platform/security/own-fields.ts";
+import type { Security } from "../platform/security/security.ts";
+import type { RelayRoute } from "../transport/link/index.ts";
+import { ActorSystem } from "../transport/mailbox/index.ts";
+import { checkProxies, securityOf } from "./environment.ts";
+import type { JoinOptions } from "./options.ts";
+
+export const DEFAULT_PATH = "/conclave";
+
+export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
+  close(): Promise<void>;
+}
+
+export interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent"> {
+  readonly server: NonNullable<JoinOptions["server"]>;
+  readonly config: Config;
+  readonly environment: Environment;
+  /** Checks the clients. On one host, it is not the secret with which the gateway reaches the node. */
+  readonly security: Security;
+  /** The client of this process. The gateway is ready while this client knows a leader. */
+  readonly client: Pick<Client, "leader">;
+  findRoute(): Promise<Omit<RelayRoute, "target">>;
+}
+
+/** Returns the options for a node that has a gateway beside it. */
+export function withoutGateway<Options extends Pick<JoinOptions, "server" | "path" | "proxies">>(
+  options: Options,
+): Omit<Options, "server" | "path" | "proxies"> {
+  const { server: _server, path: _path, proxies: _proxies, ...rest } = options;
+  return rest;
+}
+
+/** @throws ConclaveError `SECRET_REQUIRED`, `SECRET_INVALID`, `INVALID_ARGUMENT` */
+export function gatewaySecurityOf(...[options, read]: Parameters<typeof securityOf>): Security {
+  checkProxies(options);
+  const security = securityOf(options, read);
+  // A client without a secret would get all rights, and the node would take the gateway's word for them.
+  if (security?.verifier !== undefined && !security.allowsNoSecret) return security;
+  throw new ConclaveError("SECRET_REQUIRED", NEEDS_SECRET);
+}
+
+const NEEDS_SECRET =
+  'The option "server" needs the secret of the cluster, with which it checks the tokens of pages. Set CONCLAVE_SECRET ' +
+  'in all processes to the output of "npx --no-install conclave secret", and not to "none" or the secret of a client.';
+
+/** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
+export async function startGateway(options: GatewayOptions): Promise<Gateway> {
+  const { server, path = DEFAULT_PATH, config, environment, security, client, findRoute, onEvent } = ownFields(options);
+  const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
+  const network = acceptOn(server, path);
+  const system = new ActorSystem({
+    // Without the name of the process, because strangers get the hello.
+    environment: { clock: environment.clock, random: environment.random, network, security },
+    cluster: config.cluster,
+    name: "gateway",
+    linkLimits: { maxMessageBytes, maxSendBufferBytes },
+    findRelay: async (target) => ({ ...(await findRoute()), target }),
+    onEvent: (event) => {
+      if (event.type === "link-rejected" || event.type === "protocol-error") onEvent?.(event);
+    },
+  });
+  const whyNotReady = (): string | null => (client.leader === null ? "this process knows no leader" : null);
+  const { allowedOrigins } = config;
+  await system.listen({ host: "", port: 0, allowedOrigins, maxConnections, whyNotReady, getMetrics: null });
+  return { handleRequest: network.handleRequest, close: () => system.close() };
+}
