@@ -5,6 +5,8 @@
 
 import { ConclaveError, convertArgument, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { toDate } from "../../platform/runtime/clock.ts";
+import { isName, NAME_RULE } from "../shared/checks.ts";
+import { inTimeZone, SEARCH_YEARS } from "./time-zone.ts";
 
 let croner: typeof import("croner") | null = null;
 
@@ -26,16 +28,28 @@ export async function loadCroner(): Promise<typeof import("croner")> {
  * @throws ConclaveError `INVALID_ARGUMENT`, also from the returned function; `NOT_SUPPORTED`
  */
 export async function parseCron(expression: string, timeZone: string): Promise<(afterMs: number) => number> {
-  const { Cron } = await loadCroner();
+  const { CronDate, CronPattern } = await loadCroner();
+  // The cluster has the same limit, but parsing comes first, and takes long for a long text.
+  if (!isName(expression) || !isName(timeZone))
+    throw invalidArgument(`\`cron\` and \`timeZone\` must be ${NAME_RULE}.`);
   const invalid = `The cron expression "${expression}" in the time zone "${timeZone}" is invalid: `;
+  if (/^\d{4}-/.test(expression))
+    throw invalidArgument(`${invalid}it is a date. Use \`delayMs\` of \`push\` for a single job.`);
   // Accepts steps such as "0/10", and treats "0 2,3 * * *" like "0 2 * * *" when the clocks change.
   const options = { mode: "5-or-6-parts", sloppyRanges: true, fixedTimeRule: "no-wildcard" } as const;
-  const cron = convertArgument(invalid, () => new Cron(expression, { ...options, timezone: timeZone }));
-  if (cron.getOnce() !== null)
-    throw invalidArgument(`${invalid}it is a date. Use \`delayMs\` of \`push\` for a single job.`);
+  const pattern = convertArgument(invalid, () => new CronPattern(expression, undefined, options));
+  const nextLocal = (afterMs: number): number | null => {
+    const date = new CronDate(toDate(afterMs), 0);
+    // Without a last year, `croner` searches 400 years for a date that never comes.
+    pattern.starYear = false;
+    pattern.year.fill(1).fill(0, date.year + SEARCH_YEARS);
+    return date.increment(pattern, {}, false)?.getTime() ?? null;
+  };
+  const next = convertArgument(invalid, () => inTimeZone({ next: nextLocal, isFixed: pattern.isFixedTime }, timeZone));
   return (afterMs) => {
-    const next = convertArgument(invalid, () => cron.nextRun(toDate(afterMs)));
-    if (next === null) throw invalidArgument(`${invalid}it never matches a date.`);
-    return next.getTime();
+    const timeMs = convertArgument(invalid, () => next(afterMs));
+    if (timeMs === null)
+      throw invalidArgument(`${invalid}it never matches a date, or only times that the clocks skip.`);
+    return timeMs;
   };
 }

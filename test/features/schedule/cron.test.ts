@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { parseCron } from "../../../src/features/schedule/cron.ts";
 import { hasCode, messageOf } from "../../../src/platform/errors.ts";
-import { suite } from "../../support/suite.ts";
+import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("schedule: cron");
 
@@ -58,6 +58,36 @@ test("a time of day that a clock change skips is moved, and one that it repeats 
   assert.equal(await day("30 * * * *", "2026-03-29T00:15:00Z", 2), ["2026-03-29T00:30", "2026-03-29T01:30"]);
 });
 
+test("times keep their meaning in zones whose clocks change at midnight, by half an hour, or by a day", async () => {
+  const first = async (expression: string, zone: string, after: string) =>
+    (await timesOf(expression, zone, after, 1))[0];
+  assert.is(await first("30 23 * * *", "America/Nuuk", "2027-03-27T12:00:00Z"), "2027-03-28T01:00");
+  assert.is(await first("0 0 * * *", "America/Havana", "2027-03-13T12:00:00Z"), "2027-03-14T05:00");
+  assert.is(await first("*/15 2 * * *", "Australia/Lord_Howe", "2027-10-02T00:00:00Z"), "2027-10-02T15:30");
+  assert.is(await first("* * 30 12 *", "Pacific/Apia", "2011-12-01T00:00:00Z"), "2012-12-29T10:00");
+  assert.is(await first("0 0 4 3 *", "Pacific/Apia", "2011-05-01T00:00:00Z"), "2012-03-03T10:00");
+  assert.is(await first("0 12 * * *", "Africa/Monrovia", "1971-01-01T00:00:00Z"), "1971-01-01T12:44:30.000Z");
+  assert.is(await first("0 0 * 2 1#5", "Europe/Berlin", "2072-03-01T00:00:00Z"), "2112-02-28T23:00");
+});
+
+test("the search for a time does not visit each second of a skipped or repeated hour, nor each of 400 years", async () => {
+  // Counts the steps by `Date.UTC`, which `croner` calls for each time that it converts, and each weekday that it tests.
+  const { UTC } = Date;
+  afterTest(() => Object.assign(Date, { UTC }));
+  const search = (expression: string, after: string, maxSteps: number): Promise<string> => {
+    let steps = 0;
+    Date.UTC = (...args: Parameters<typeof UTC>) => {
+      if (++steps > maxSteps) throw new Error("too many steps");
+      return UTC(...args);
+    };
+    return timesOf(expression, "Europe/Berlin", after, 1).then(String, messageOf);
+  };
+  assert.match(await search("* * 2 * 3 0L", "2027-01-01T00:00:00Z", 50_000), /only times that the clocks skip/);
+  assert.is(await search("* * 2 24-31 3 +0", "2027-01-01T00:00:00Z", 5_000), "2030-03-24T01:00");
+  assert.is(await search("0-59 0-59 2 * * *", "2026-10-25T01:00:00Z", 100), "2026-10-26T01:00");
+  assert.match(await search("0 0 1W,2W,3W * +0,6", "2027-01-01T00:00:00Z", 300_000), /never matches a date/);
+});
+
 test("an invalid expression or time zone is rejected, with the reason", async () => {
   const check = async (expression: string, why: RegExp, timeZone = "UTC"): Promise<void> => {
     const error = await timesOf(expression, timeZone, "2026-01-01T00:00:00Z", 1).catch((thrown: unknown) => thrown);
@@ -69,7 +99,8 @@ test("an invalid expression or time zone is rejected, with the reason", async ()
   await check("60 * * * *", /minute: 60/);
   await check("0 0 31 2 *", /never matches a date/);
   await check("2030-01-01T00:00:00", /is a date/);
-  await check("* * * * *", /Invalid timezone 'Mars'/, "Mars");
+  await check("* * * * *", /"Mars" is invalid: .*time ?zone/i, "Mars");
+  await check(`0 0 * * ${"mon-sun,".repeat(100)}1`, /1 to 512 characters/);
 });
 
 test.run();
