@@ -21,6 +21,7 @@ import {
   ScheduledJob,
   type ScheduledRun,
 } from "../features/schedule/client.ts";
+import { DAY_MS, inTimeZone } from "../features/schedule/time-zone.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
 import { toDate } from "../platform/runtime/clock.ts";
@@ -64,8 +65,8 @@ const METHODS = ["currentRun", "isRunning", "nextRun", "previousRuns", "schedule
  *
  * @param run gets the arguments that `croner` passes, and the run
  * @returns the job
- * @throws ConclaveError `INVALID_ARGUMENT` if the job has no name, or an `interval` together with `missed` or `repeat`;
- * `NOT_SUPPORTED` for a version of `croner` before 10
+ * @throws ConclaveError `INVALID_ARGUMENT` if the job has no name, has an `interval` together with `missed` or `repeat`,
+ * or has only times that the clocks skip; `NOT_SUPPORTED` for a version of `croner` before 10
  */
 export function runInOneProcess<Job extends CronerJob>(
   client: Client | EtcdClient,
@@ -90,6 +91,9 @@ export function runInOneProcess<Job extends CronerJob>(
     mayOverlap: protect === undefined || protect === false,
     ...options,
   });
+  if (hasOnlySkippedTimes(job, scheduled.timeMs)) {
+    throw invalidArgument(`The job "${name}" never runs, because the clocks skip all its times. Choose another hour.`);
+  }
   const runNow = async (nowMs: number): Promise<void> => {
     await run(job, context, { scheduledAt: nowMs, signal: new AbortController().signal });
   };
@@ -123,4 +127,30 @@ export function runInOneProcess<Job extends CronerJob>(
     (timeMs) => triggerFor("due", timeMs),
   );
   return job;
+}
+
+/** The further parts of a job that `hasOnlySkippedTimes` uses. `_states` is not in the types of `croner`. */
+interface JobWithPattern {
+  readonly constructor: new (pattern: string, options: object) => CronerJob;
+  readonly options: { readonly timezone?: string; readonly utcOffset?: number };
+  readonly _states?: { readonly pattern?: { readonly isFixedTime?: boolean } };
+  getPattern(): string | undefined;
+}
+
+/**
+ * Whether all times of a job are in hours that the clocks skip. `croner` 11 blocks the process for a minute or more to
+ * find that out. Earlier versions have no `isFixedTime`, and are not checked.
+ */
+function hasOnlySkippedTimes(given: CronerJob, nowMs: number): boolean {
+  const job = given as unknown as JobWithPattern;
+  if (job._states?.pattern?.isFixedTime !== false || job.options.utcOffset !== undefined) return false;
+  const pattern = job.getPattern();
+  if (pattern === undefined) return false;
+  const unlimited = { name: undefined, startAt: undefined, stopAt: undefined, interval: undefined };
+  const inUtc = new job.constructor(pattern, { ...job.options, ...unlimited, timezone: undefined, utcOffset: 0 });
+  const next = (afterMs: number): number | null => inUtc.nextRun(toDate(afterMs))?.getTime() ?? null;
+  // Starts at the first local time, because a pattern can name a distant year.
+  const firstMs = next(nowMs - DAY_MS);
+  if (firstMs === null) return false;
+  return inTimeZone({ next, isFixed: false }, job.options.timezone)(Math.max(nowMs, firstMs - DAY_MS)) === null;
 }

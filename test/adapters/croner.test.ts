@@ -50,6 +50,15 @@ for (const [missed, count] of [
     }));
 }
 
+test("a job is rejected if the clocks skip all its times, but not if its times are moved, rare or distant", () =>
+  withClients(async ([client]) => {
+    const schedule = (pattern: string, timezone = "Europe/Berlin"): void =>
+      runInOneProcess(client, createJob(pattern, { timezone }), () => {}).stop();
+    assert.throws(() => schedule("0 */30 2 * 3 0L"), /"report" never runs, because the clocks skip all its times/);
+    schedule("0 */30 2 * 3 0L", "Asia/Tokyo");
+    for (const pattern of ["0 30 2 * 3 0L", "0 */30 2 24-31 3 +0", "0 * * * * * 2200"]) schedule(pattern);
+  }));
+
 test("a job with a minimum interval keeps it in the whole cluster", () =>
   withClients(async (clients) => {
     const runs: number[] = [];
