@@ -23,8 +23,11 @@ export const warn: Warn = limitWarnings(standardClock, (text, detail) => warning
 
 /** The thread of a node sends its warnings to the program instead, because each thread has its own `process`. */
 export const warningOutput = {
-  emit: (text: string, detail: string): void =>
-    globalThis.process?.emitWarning?.(text, { type: "ConclaveWarning", detail }),
+  emit(text: string, detail: string): void {
+    // A browser has no process warnings.
+    if (globalThis.process?.emitWarning === undefined) console.warn(`ConclaveWarning: ${text}\n${detail}`.trimEnd());
+    else globalThis.process.emitWarning(text, { type: "ConclaveWarning", detail });
+  },
 };
 
 /** Returns a function that limits, shortens and escapes warnings, and passes them to `emit`. */
