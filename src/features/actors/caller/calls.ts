@@ -39,6 +39,7 @@ import {
 import type { Placement } from "../placement.ts";
 import { isStreamItems, type StreamRequest } from "../stream-messages.ts";
 import { Lanes } from "./lanes.ts";
+import { describeMissingHost, MissingHosts } from "./missing-hosts.ts";
 import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
 import { holdBack, Sequences } from "./sequences.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";
@@ -76,6 +77,7 @@ export class ActorCalls implements CallOwner {
   readonly #open = new Map<string, Call>();
   readonly #alarm: Alarm;
   readonly #lanes: Lanes;
+  readonly #missingHosts: MissingHosts;
   readonly #sequences = new Sequences();
   /**
    * The methods, such as `room/read`, that a host has reported as interleaving although the caller's definition does
@@ -103,6 +105,7 @@ export class ActorCalls implements CallOwner {
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
     this.#lanes = new Lanes(environment, machine);
+    this.#missingHosts = new MissingHosts(options, (type) => this.#waitsForOtherHost(type));
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
   }
 
@@ -168,7 +171,9 @@ export class ActorCalls implements CallOwner {
   remove(call: Call): void {
     this.#open.delete(call.id);
     this.#removeFromSequence(call);
-    if (this.#open.size > 0 || this.#preparations.size === 0) return;
+    if (this.#open.size > 0) return;
+    this.#missingHosts.endChecks();
+    if (this.#preparations.size === 0) return;
     for (const controller of this.#preparations.values()) controller.abort();
     this.#preparations.clear();
   }
@@ -187,16 +192,24 @@ export class ActorCalls implements CallOwner {
     }
   }
 
+  /** Whether a call waits for actors of a type that this process does not run. */
+  #waitsForOtherHost(type: string): boolean {
+    if (this.#options.getHost()?.runs(type) === true) return false;
+    return [...this.#open.values()].some((call) => !call.hasEnded && splitName(call.fields.name)[0] === type);
+  }
+
   timeoutError({ fields: { name }, timeoutMs }: Call): ConclaveError {
     const [type] = splitName(name);
-    const { placement } = this.#options;
+    const { placement, getHost } = this.#options;
     const error = placement.errorOf(type);
     // `MACHINE_INACTIVE` is not passed on, because it only means that no process has run actors so far.
     if (error instanceof ConclaveError && error.code !== "MACHINE_INACTIVE" && error.code !== "TIMEOUT") return error;
-    let reason = `No process runs actors of the type "${type}": pass it to \`join\` or \`connect\` in \`actors\``;
-    if (placement.find(name)?.owner != null) reason = `"${name}" could not be reached`;
-    else if (error !== undefined) reason = `The cluster has not said which process runs "${name}"`;
-    return new ConclaveError("TIMEOUT", `${reason}, within ${Math.round(timeoutMs)} ms.`);
+    const time = `${Math.round(timeoutMs)} ms`;
+    let message = `${describeMissingHost(type)} The call has waited for ${time}, and was not sent.`;
+    if (placement.find(name)?.owner != null) message = `"${name}" could not be reached, within ${time}.`;
+    else if (error !== undefined || getHost()?.runs(type) === true)
+      message = `The cluster has not said which process runs "${name}", within ${time}.`;
+    return new ConclaveError("TIMEOUT", message);
   }
 
   /** Sends a call, and then the later calls of its sequence that have waited for it to be sent. */
@@ -221,6 +234,7 @@ export class ActorCalls implements CallOwner {
     call.deadHost = null;
     call.repeatMs = Number.POSITIVE_INFINITY;
     call.isHeldBack = false;
+    if (owner === null && !call.hasEnded) this.#missingHosts.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
     // As long as no attempt can have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#lanes.sinceMs;
@@ -410,9 +424,11 @@ export class ActorCalls implements CallOwner {
 
   /** Sends each open call again whose actor has a new owner. */
   #ownersChanged(isAfterCrash: boolean): void {
+    this.#missingHosts.forget((type) => this.#options.placement.find(`${type}/`)?.owner != null);
     for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
+      if (present?.owner == null && !call.hasEnded) this.#missingHosts.check(call.fields.name);
       if (call.receivedBy !== null && call.receivedBy !== present?.token) {
         call.receivedBy = null;
         if (isAfterCrash && !call.countCrash()) continue;

@@ -105,6 +105,10 @@ export class ActorHost {
     this.#start();
   }
 
+  runs(type: string): boolean {
+    return this.#options.definitions.some(({ name }) => name === type);
+  }
+
   /** Waits for the running calls, and hands the actors over to other processes. */
   async close(): Promise<void> {
     this.#isClosed = true;

@@ -298,11 +298,17 @@ export const actors = defineMachine({
   queries: {
     /**
      * Returns the owners of the slots of a type, such as `room/`. The list is empty if no process has run the type. To
-     * follow later changes, subscribe after `revision`.
+     * follow later changes, subscribe after `revision`. `hasHost` is true if a process runs the type, even if that
+     * process owns no slots yet.
      */
-    placement(state, { name }: Pick<SaveRequest, "name">, { revision }): SlotChange & { readonly revision: number } {
+    placement(
+      state,
+      { name }: Pick<SaveRequest, "name">,
+      { revision },
+    ): SlotChange & { readonly revision: number; readonly hasHost: boolean } {
       const [type] = splitName(name);
-      return { ...encodeSlots([...state.slots.valuesOf(type), ...state.kept.valuesOf(type)]), revision };
+      const hasHost = [...state.hosts.valuesOf(NO_NAME)].some(({ types }) => types.some((one) => one.name === type));
+      return { ...encodeSlots([...state.slots.valuesOf(type), ...state.kept.valuesOf(type)]), revision, hasHost };
     },
 
     /** Returns the most recent save of an actor. If it has saved nothing, `actor` is null. */
