@@ -104,6 +104,28 @@ export async function findIdentity(disk: Disk, folder: string): Promise<NodeIden
   return hasData ? readIdentity(disk, folder) : null;
 }
 
+/**
+ * Returns the name of the cluster in an identity file, for a process that has no lock on the data. Returns null if the
+ * file is missing or damaged, which the start of the node then handles.
+ */
+export async function peekClusterName(read: (file: string) => Promise<Uint8Array | null>): Promise<string | null> {
+  const bytes = await read(FILE);
+  try {
+    return bytes === null ? null : decode(bytes).cluster;
+  } catch {
+    return null;
+  }
+}
+
+/** Returns the error for a process whose cluster name differs from the name in its data. */
+export const otherNameError = (place: string, kind: string, stored: string, given: string): ConclaveError =>
+  new ConclaveError(
+    "DATA_FOREIGN",
+    `${place} holds the data of the cluster "${stored}", but this process has the cluster name "${given}". To use this ` +
+      `data, set \`cluster\` to "${stored}" in the options of join or in the configuration. To rename the cluster, save a ` +
+      `backup under the old name, and restore it with the new name and an empty ${kind}.`,
+  );
+
 /** Whether a folder holds data of a node, intact or not. */
 export async function isNodeFolder(disk: Disk, folder: string): Promise<boolean> {
   const names = await disk.list(folder);
@@ -163,7 +185,7 @@ export class IdentityFile implements SegmentRecord {
    *   first start stores them: with other members at a later start, majorities might not overlap
    * @param url where other members reach this node from now on
    *
-   * @throws ConclaveError `DATA_FOREIGN` if the folder belongs to another node, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FULL`,
+   * @throws ConclaveError `DATA_FOREIGN` if the folder belongs to another node or cluster, `DATA_CORRUPT`, `DATA_TOO_NEW`, `DISK_FULL`,
    * `DISK_FAILED`
    */
   static async open(
@@ -195,7 +217,10 @@ export class IdentityFile implements SegmentRecord {
       identity.#isNew = true;
       return identity;
     }
-    if (stored.cluster !== cluster || stored.node !== node) {
+    if (stored.cluster !== cluster && stored.node === node) {
+      throw otherNameError(folder, "data directory", stored.cluster, cluster);
+    }
+    if (stored.node !== node) {
       throw new ConclaveError(
         "DATA_FOREIGN",
         `${folder} holds the data of node ${stored.node} of cluster ${stored.cluster}, not of node ${node} of cluster ` +

@@ -41,6 +41,8 @@ export {
   type InitialMember,
   isNodeFolder,
   type NodeFailure,
+  otherNameError,
+  peekClusterName,
   readIdentity,
 } from "./identity.ts";
 export { type Inspection, inspect, type Range, type SnapshotReport } from "./inspect.ts";

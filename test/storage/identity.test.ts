@@ -63,6 +63,14 @@ test("the data directory of another node or cluster is rejected and not changed"
   assert.equal(disk.bytesOf(FILE), before);
 });
 
+test("a changed cluster name is rejected with the old name, the new name and the remedy", async () => {
+  const disk = new MemoryDisk([FOLDER]);
+  await open(disk, "shop");
+  const message = await open(disk, "store").then(String, (error: Error) => error.message);
+  assert.match(message, /the cluster "shop", but .* name "store"\. To use this data, set `cluster` to "shop"/);
+  await open(disk, "shop");
+});
+
 test("a damaged identity file is rejected", async () => {
   const disk = new MemoryDisk([FOLDER]);
   await open(disk);
