@@ -27,6 +27,7 @@ import { decodeError } from "../../platform/runtime/thread/bridge.ts";
 import { loadSecurityFiles } from "../../platform/security/create-security.ts";
 import { isWildcard, withHost } from "../../server/discovery/search.ts";
 import type { NodeEvent } from "../../server/index.ts";
+import { otherNameError, peekClusterName } from "../../storage/index.ts";
 import { DEFAULT_SCHEMA } from "./default-schema.ts";
 import { openDriver } from "./driver.ts";
 import { type HolderOptions, shapeOf } from "./holder.ts";
@@ -52,12 +53,13 @@ export async function joinPostgres(
   const direct = findDirectPort(options, environment);
   const tables = await openTables(database, schema, options.environment);
   if (options.thread) await requireThread(shapeOf(tables), options);
-  await closeIfFails(tables, async () => {
+  const cluster = await closeIfFails(tables, async () => {
     if (!(await tables.exist())) {
       if (options.command !== undefined) throw noDataError(`schema ${tables.schema}`);
       await tables.create();
     }
     await tables.checkRights();
+    return chooseClusterName(tables, config.cluster, options);
   });
   const { resolver = realResolver } = environment;
   const lock = new DatabaseLock(tables, environment, resolver.getHostName() ?? "a replica");
@@ -68,10 +70,22 @@ export async function joinPostgres(
     environment: { ...environment, network: lock.network },
     clientOptions: { ttlMs, zone, maxKeyBytes, maxValueBytes, maxMessageBytes, maxRedialMs: MAX_REDIAL_MS },
     outbox: new OutboxTable(tables),
-    starterOf: () => nodeStarter({ tables, options, config, environment, readSecret, direct }),
+    starterOf: () => nodeStarter({ tables, options, config: { ...config, cluster }, environment, readSecret, direct }),
   });
   lock.getSeenIndex = () => Client.getLastSeenIndex(participant.client);
   return participant.join(given, security);
+}
+
+/**
+ * Returns the name with which this process runs the node. A `conclave` command has no name of its own, so it takes the
+ * name in the data. A program with another name fails now, because it could never take over the node.
+ *
+ * @throws ConclaveError `DATA_FOREIGN`
+ */
+async function chooseClusterName(tables: Tables, given: string, { command }: CommandOptions): Promise<string> {
+  const stored = (await peekClusterName((file) => tables.peekFile(file))) ?? given;
+  if (stored === given || command !== undefined) return stored;
+  throw otherNameError(`The schema ${tables.schema}`, "schema", stored, given);
 }
 
 /**

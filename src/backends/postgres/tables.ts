@@ -274,6 +274,16 @@ export class Tables {
     );
   }
 
+  /** Reads a small file without holding the lock. Returns null if there is no such file. */
+  async peekFile(name: string): Promise<Uint8Array | null> {
+    const s = this.schema;
+    const text = `
+      SELECT encode(string_agg(bytes, '' ORDER BY start), 'base64') AS bytes FROM ${s}.blocks
+      WHERE file = (SELECT max(id) FROM ${s}.files WHERE name = $1)`;
+    const [row] = await this.connection.run(null, (query) => query(text, [name]));
+    return typeof row?.["bytes"] === "string" ? decodeBase64(row["bytes"]) : null;
+  }
+
   /** Returns the bytes of each of one or more ranges; null if another process has taken over. */
   async read(fence: Fence, ranges: readonly FileRange[], signal: AbortSignal): Promise<Uint8Array[] | null> {
     const s = this.schema;

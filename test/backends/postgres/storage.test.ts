@@ -267,6 +267,37 @@ test.slow("a process whose tables are replaced stops, and leaves the new ones al
   assert.is(await fresh.client.counter("calls").add(), 1);
 });
 
+test.slow("a replica with a changed cluster name fails at its start, also while another runs the node", async () => {
+  const { start, schema } = await createStore();
+  const expected = (name: string): string =>
+    `DATA_FOREIGN The schema "${schema}" holds the data of the cluster "shop", but this process has the cluster name "${name}"`;
+  const errorWith = (options: Options) => errorOf(start(options).then((node) => node.close()));
+  {
+    await using holder = await start({ cluster: "shop" });
+    await holder.client.counter("calls").add();
+    assert.match(await errorWith({ cluster: "store" }), expected("store"));
+  }
+  assert.match(await errorWith({}), expected("conclave"));
+  await using again = await start({ cluster: "shop" });
+  assert.is(await again.client.counter("calls").add(), 2);
+});
+
+test.slow("a command runs the node of a cluster that has a name, and a restore changes that name", async () => {
+  const [old, renamed] = [await createStore(), await createStore()];
+  const file = path.join(folder, "renamed.backup");
+  {
+    await using node = await old.start({ cluster: "shop" });
+    await node.client.counter("calls").add();
+  }
+  {
+    const storage = postgres(old.server.url, { schema: old.schema });
+    await using command = await storage.join({ storage, command: true, thread: false });
+    assert.is((await saveBackup(command.client, file)).cluster, "shop");
+  }
+  await using node = await renamed.start({ cluster: "store", restore: file });
+  assert.is(await node.client.counter("calls").add(), 2);
+});
+
 test.slow("a backup moves all state to the database and back, with rising tokens", async () => {
   const { start } = await createStore();
   const [there, back] = [path.join(folder, "there"), path.join(folder, "back")];
