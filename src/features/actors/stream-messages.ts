@@ -42,13 +42,14 @@ export const requestSchema = v.object({
   received: COUNT,
   consumed: COUNT,
 });
+const REQUEST_FIELDS = Object.keys(requestSchema.entries);
 
 const itemsSchema = v.object({ stream: v.string(), start: COUNT, items: v.array(BYTES), end: v.nullable(ANSWER) });
 
 /** Returns null if the body is not a valid request. */
 export function readStreamRequest({ body }: Forwarded): StreamRequest | null {
   try {
-    return v.parse(requestSchema, decodeFromUser(body), { abortEarly: true });
+    return v.parse(requestSchema, decodeFromUser(body, REQUEST_FIELDS), { abortEarly: true });
   } catch {
     return null;
   }

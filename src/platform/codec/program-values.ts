@@ -1,8 +1,9 @@
 /** Encodes the values that a program passes to a feature. The guide "Values" says what is accepted. */
 
 import { invalidArgument, messageOf } from "../errors.ts";
+import { MIN_REJECTED_BYTES } from "./key-limits.ts";
 import { isArray, isPlainObject, MAX_DEPTH, NotPlain, type PlainObject } from "./plain-value.ts";
-import { decodeUntrusted, encodeValue, MIN_REJECTED_BYTES } from "./value-codec.ts";
+import { decodeUntrusted, encodeValue } from "./value-codec.ts";
 
 /** Returns the message for an error of the codec. @param name names the value, such as "message" */
 export function describeInvalidValue(name: string, error: unknown): string {

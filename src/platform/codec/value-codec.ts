@@ -21,6 +21,7 @@
  */
 
 import { asNodeBuffer, asPlainBytes, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "./bytes.ts";
+import { type KeyLimit, KnownFields, limitProgramKeys, limitUserKeys } from "./key-limits.ts";
 import { type Hole, type MissingPayload, PayloadHandle } from "./payload.ts";
 import {
   bytesOf,
@@ -140,13 +141,21 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
 /**
  * Like `decodeUntrusted`, for a value that can come from a user with an access token. Stricter limits ensure that no
  * value takes long to decode. Also rejects the keys `__proto__` and `constructor.prototype`.
+ *
+ * @param fields the names of the properties to keep, at any depth. Required unless the time of decoding counts toward
+ * the rate of the user
  */
-export const decodeFromUser = (bytes: Uint8Array): unknown => decodeAndMeasure(bytes).value;
+export const decodeFromUser = (bytes: Uint8Array, fields?: readonly string[]): unknown =>
+  decodeAndMeasure(bytes, fields).value;
 
 /** Like `decodeFromUser`. Also estimates the memory of the value, which can be a hundred times its encoded size. */
-export function decodeAndMeasure(bytes: Uint8Array): { readonly value: unknown; readonly memoryBytes: number } {
+export function decodeAndMeasure(
+  bytes: Uint8Array,
+  fields?: readonly string[],
+): { readonly value: unknown; readonly memoryBytes: number } {
   const reader = new ByteReader(bytes);
-  const state = { keys: null, objects: NO_LIMIT, numericKeys: MAX_USER_NUMERIC_KEYS, parts: MAX_USER_PARTS };
+  const keyLimit = fields === undefined ? limitUserKeys(reader) : new KnownFields(fields);
+  const state = { keys: null, objects: NO_LIMIT, parts: MAX_USER_PARTS, keyLimit };
   const value = read(reader, state, 0);
   reader.end();
   rejectPrototypeKeys(value);
@@ -330,10 +339,9 @@ interface DecodingState {
   readonly keys: string[] | null;
   /** Containers, dates and byte arrays. Each takes up to 300 bytes of memory, but as few as two bytes in a message. */
   objects: number;
-  /** Numeric Map keys and Set members. A bigint counts as `KEYS_PER_BIGINT`. */
-  numericKeys: number;
   /** Objects of all types, and their properties, elements and entries. */
   parts: number;
+  readonly keyLimit: KeyLimit | null;
   /** The handles that the value can refer to, in their order. Only snapshots have some. */
   readonly payloads?: PayloadHandle[] | undefined;
 }
@@ -344,24 +352,12 @@ const NO_LIMIT = 2 ** 30;
 const MIN_OBJECTS = 100_000;
 const BYTES_PER_OBJECT = 16;
 /**
- * The maximum number of numeric keys in the Maps and Sets of a message. Engines hash numbers without a seed, so a
- * sender can choose numbers that all collide. Filling a Map then takes quadratic time, about a second at this limit.
- * Hashes of text are seeded.
- */
-const MAX_NUMERIC_KEYS = 16_384;
-/** Replaces `MAX_NUMERIC_KEYS` for clients with an access token. Colliding keys then cost only a few milliseconds. */
-const MAX_USER_NUMERIC_KEYS = 1_024;
-/**
  * The maximum of `DecodingState.parts` for a value from a client with an access token. Each part takes up to 2 µs to
  * decode, and as long again in a method.
  */
 const MAX_USER_PARTS = 32_768;
 /** The most memory that a part takes, approximately. */
 const PART_BYTES = 128;
-/** A bigint counts as this many numeric keys, because colliding bigints take several times as long as numbers. */
-const KEYS_PER_BIGINT = 16;
-/** No value of at most this size exceeds the limits of `decodeUntrusted`. */
-export const MIN_REJECTED_BYTES = MAX_NUMERIC_KEYS / KEYS_PER_BIGINT;
 
 /**
  * Reads a value. It does not share memory with the bytes.
@@ -369,7 +365,7 @@ export const MIN_REJECTED_BYTES = MAX_NUMERIC_KEYS / KEYS_PER_BIGINT;
  * @throws RangeError, TypeError if the bytes are not an encoded value
  */
 export function readValue(reader: ByteReader): unknown {
-  return read(reader, { keys: null, objects: maxObjects(reader), numericKeys: NO_LIMIT, parts: NO_LIMIT }, 0);
+  return read(reader, { keys: null, objects: maxObjects(reader), parts: NO_LIMIT, keyLimit: null }, 0);
 }
 
 /**
@@ -379,7 +375,7 @@ export function readValue(reader: ByteReader): unknown {
  * @param payloads the handles that `onPayload` has received. Those of this value are removed from the front
  */
 export function readState(reader: ByteReader, keys: string[] | null = null, payloads?: PayloadHandle[]): unknown {
-  return read(reader, { keys, objects: NO_LIMIT, numericKeys: NO_LIMIT, parts: NO_LIMIT, payloads }, 0);
+  return read(reader, { keys, objects: NO_LIMIT, parts: NO_LIMIT, keyLimit: null, payloads }, 0);
 }
 
 /** Removes the next handle of a snapshot. @throws RangeError if there is none */
@@ -389,10 +385,9 @@ export function nextPayload(payloads: PayloadHandle[] | undefined): PayloadHandl
   return payload;
 }
 
-/** Like `readValue`, for untrusted input: also limits numeric keys. @throws RangeError, TypeError like `readValue` */
-export function readUntrusted(reader: ByteReader): unknown {
-  const limits = { objects: maxObjects(reader), numericKeys: MAX_NUMERIC_KEYS, parts: NO_LIMIT };
-  return read(reader, { keys: null, ...limits }, 0);
+/** Like `readValue`, for untrusted input: also limits the keys. @throws RangeError, TypeError like `readValue` */
+export function readUntrusted(reader: ByteReader, keyLimit = limitProgramKeys(reader)): unknown {
+  return read(reader, { keys: null, objects: maxObjects(reader), parts: NO_LIMIT, keyLimit }, 0);
 }
 
 const maxObjects = ({ remaining }: ByteReader): number => MIN_OBJECTS + Math.floor(remaining / BYTES_PER_OBJECT);
@@ -432,15 +427,11 @@ function read(reader: ByteReader, state: DecodingState, depth: number): unknown 
   }
 }
 
-/** Returns a Map key or Set member. @throws RangeError if the value has too many numeric ones */
-function checkKey(key: unknown, state: DecodingState): unknown {
-  if (typeof key === "number") state.numericKeys--;
-  else if (typeof key === "bigint") state.numericKeys -= KEYS_PER_BIGINT;
-  if (state.numericKeys >= 0) return key;
-  const limits = `${MAX_NUMERIC_KEYS} numbers as keys, or ${MAX_USER_NUMERIC_KEYS} with an access token`;
-  throw new RangeError(
-    `Maps and Sets in a message can have at most ${limits}, and a bigint counts as ${KEYS_PER_BIGINT}: use text as keys, or an array`,
-  );
+/** Reads the key of a Map, or the member of a Set. @throws RangeError if the value has too many keys */
+function readKey(reader: ByteReader, state: DecodingState, depth: number): unknown {
+  const key = read(reader, state, depth);
+  state.keyLimit?.addKey(key);
+  return key;
 }
 
 /** Returns the number of items in a container. @throws RangeError if the value has too many parts */
@@ -477,19 +468,20 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
       const object: PlainObject = {};
       for (let left = readCount(reader, state); left > 0; left--) {
         const key = state.keys === null ? reader.knownText() : readNumberedKey(reader, state.keys);
-        setProperty(object, key, read(reader, state, depth));
+        const value = read(reader, state, depth);
+        if (state.keyLimit?.addProperty(key) !== false) setProperty(object, key, value);
       }
       return object;
     }
     case Tag.map: {
       const map = new Map<unknown, unknown>();
       for (let left = readCount(reader, state); left > 0; left--)
-        map.set(checkKey(read(reader, state, depth), state), read(reader, state, depth));
+        map.set(readKey(reader, state, depth), read(reader, state, depth));
       return map;
     }
     case Tag.set: {
       const set = new Set<unknown>();
-      for (let left = readCount(reader, state); left > 0; left--) set.add(checkKey(read(reader, state, depth), state));
+      for (let left = readCount(reader, state); left > 0; left--) set.add(readKey(reader, state, depth));
       return set;
     }
     default:

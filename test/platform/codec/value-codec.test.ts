@@ -335,6 +335,48 @@ test("untrusted Maps and Sets can have 16,384 numbers or 1,024 bigints as keys, 
   assert.is((decodeValue(encodeValue(setOf(50_000, Number))) as Set<unknown>).size, 50_000, "decodeValue has no limit");
 });
 
+const listOf = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i));
+const TOO_MANY_KEYS = /at most 1024 keys of up to 1024 characters/;
+const KEYS: Record<string, (i: number) => unknown> = {
+  numbers: (i: number) => i / 2,
+  digits: (i: number) => `${1e9 + i * 2 ** 16}`,
+  texts: (i: number) => `é${i}`,
+};
+const COLLECTIONS: Record<string, (keys: readonly unknown[]) => unknown> = {
+  "a Set": (keys) => new Set(keys),
+  "a Map": (keys) => new Map(keys.map((key) => [key, 0])),
+  "an object": (keys) => Object.fromEntries(keys.map((key) => [key, 0])),
+  "many objects": (keys) => keys.map((key) => ({ [String(key)]: 0 })),
+  "nested collections": ([first, second, ...rest]) => ({ [String(first)]: new Map([[second, new Set(rest)]]) }),
+};
+
+for (const [name, collect] of Object.entries(COLLECTIONS)) {
+  test(`a value from a user can have 1,024 keys of any type in ${name}, and a value from a program can have more`, () => {
+    for (const key of Object.values(KEYS)) {
+      const [most, tooMany] = [encodeValue(collect(listOf(1_024, key))), encodeValue(collect(listOf(1_025, key)))];
+      assert.equal(encodeValue(decodeFromUser(most)), most);
+      assert.throws(() => decodeFromUser(tooMany), TOO_MANY_KEYS);
+      assert.equal(encodeValue(decodeUntrusted(tooMany)), tooMany);
+    }
+  });
+}
+
+test("in a value from a user, the name of a property counts once, and a member counts in each Set", () => {
+  const texts = listOf(1_024, (i) => `key ${(i * 389) % 1_024}`);
+  decodeFromUser(encodeValue(listOf(3, () => Object.fromEntries(texts.map((text) => [text, 0])))));
+  assert.throws(() => decodeFromUser(encodeValue(listOf(2, () => new Set(texts.slice(0, 513))))), TOO_MANY_KEYS);
+});
+
+test("a value from a user can't have a key of more than 1,024 characters, or more than 64 large bigints as keys", () => {
+  for (const collect of Object.values(COLLECTIONS)) {
+    decodeFromUser(encodeValue(collect(["a", "b", "é".repeat(1_024)])));
+    assert.throws(() => decodeFromUser(encodeValue(collect(["a", "b", "x".repeat(1_025)]))), TOO_MANY_KEYS);
+  }
+  const bigints = (count: number) => encodeValue(new Set(listOf(count, (i) => BigInt(i) << 256n)));
+  decodeFromUser(bigints(64));
+  assert.throws(() => decodeFromUser(bigints(65)), TOO_MANY_KEYS);
+});
+
 test("the keys __proto__ and constructor.prototype are rejected at any depth, but only in a value from a user", () => {
   for (const bytes of POLLUTING_VALUES.map((value) => encodeValue(value))) {
     assert.throws(() => decodeFromUser(bytes), /must not have the keys/);
@@ -346,6 +388,12 @@ test("a value from a user can have the keys constructor and prototype apart, and
   for (const bytes of HARMLESS_VALUES.map((value) => encodeValue(value))) {
     assert.equal(encodeValue(decodeFromUser(bytes)), bytes);
   }
+});
+
+test("a message from a user keeps only its known fields at any depth, and has no Sets", () => {
+  const bytes = encodeValue({ known: [{ known: 1, other: 2 }], other: { known: 3 } });
+  assert.equal(decodeFromUser(bytes, ["known"]), { known: [{ known: 1 }] });
+  assert.throws(() => decodeFromUser(encodeValue({ other: new Set(["1"]) }), ["known"]), /a Map or a Set/);
 });
 
 test("dates and buffers count as objects in a value from a user", () => {

@@ -14,7 +14,7 @@ import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../..
 import { isTraceparent } from "../../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
-import { CALLING_TIMER } from "../machine/arguments.ts";
+import { CALLING_TIMER, TIMER_FIELDS } from "../machine/arguments.ts";
 import { GENERATION_MS, laneOf } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
@@ -52,11 +52,12 @@ export const callSchema = v.object({
   chain: list(text(512), MAX_CHAIN),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
 });
+const CALL_FIELDS = Object.keys({ ...callSchema.entries, ...TIMER_FIELDS });
 
 /** Returns null if the body is not a valid call. */
 export function readCall({ body }: Forwarded): CallMessage | null {
   try {
-    return v.parse(callSchema, decodeFromUser(body), { abortEarly: true });
+    return v.parse(callSchema, decodeFromUser(body, CALL_FIELDS), { abortEarly: true });
   } catch {
     return null;
   }

@@ -46,11 +46,12 @@ const RELEASED_SLOT = fields({
 });
 const TIME = number(0, MAX_TIME_MS);
 
+export const TIMER_FIELDS = { name: ACTOR, id: NAME, failures: COUNT };
 /**
  * The process that runs an actor also checks this schema before it runs a call, because an invalid value would fail a
  * save that includes other calls.
  */
-export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
+export const CALLING_TIMER = v.nullable(fields(TIMER_FIELDS));
 
 const CALL = fields({
   lane: text(MAX_LANE_LENGTH),
