@@ -12,6 +12,7 @@ import { ownFields } from "./own-fields.ts";
 import { type Grant, type Identity, NOT_FOR_TOKENS } from "./rights.ts";
 import { deriveBytes, isAccessSecret, MAX_GRANTS, parseSecret, type Secret } from "./secret.ts";
 import { REVOKED } from "./security.ts";
+import { parseSmallJson } from "./small-json.ts";
 
 export interface SecretAuthenticatorOptions {
   /**
@@ -212,7 +213,7 @@ const encode = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value)
  */
 function decode<T extends object>(schema: v.GenericSchema<unknown, T>, bytes: Uint8Array): T | null {
   try {
-    return ownFields(v.parse(schema, ownFields(JSON.parse(Buffer.from(bytes).toString()))));
+    return ownFields(v.parse(schema, ownFields(parseSmallJson(Buffer.from(bytes).toString()) as object)));
   } catch {
     return null;
   }

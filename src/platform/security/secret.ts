@@ -15,6 +15,7 @@ import { MAX_SECRET_LENGTH } from "./authenticator.ts";
 import { derivePrivateKey } from "./certificate.ts";
 import { checkGrant, parseGrant, parseGrants } from "./grant.ts";
 import type { Grant, SecretGrant } from "./rights.ts";
+import { parseSmallJson } from "./small-json.ts";
 
 const SECRET_BYTES = 32;
 const CLUSTER_PREFIX = "conclave-secret-";
@@ -124,7 +125,7 @@ interface AccessSecretText {
 
 function parseAccessSecret(text: string): Secret | string {
   try {
-    const json: AccessSecretText = JSON.parse(Buffer.from(text, "base64url").toString());
+    const json = parseSmallJson(Buffer.from(text, "base64url").toString()) as AccessSecretText;
     const publicKey = createPublicKey({ key: Buffer.from(json.authority, "base64url"), format: "der", type: "spki" });
     const bytes = Buffer.from(json.bytes, "base64url");
     // The grants are not parsed here, because a node must first check that they are not forged.

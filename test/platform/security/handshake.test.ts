@@ -202,4 +202,15 @@ test("invalid bytes are rejected with WRONG_SECRET, and never throw anything els
   }
 });
 
+test("a proof with hundreds of texts is rejected, because a stranger could choose texts with equal hashes", async () => {
+  const shakeWith = (count: number): Promise<Identity> => {
+    const padding = Array.from({ length: count }, (_, i) => `${i}`);
+    const proof = (bytes: Uint8Array) =>
+      Buffer.from(JSON.stringify({ ...JSON.parse(Buffer.from(bytes).toString()), padding }));
+    return shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { proof });
+  };
+  await shakeWith(3);
+  assert.ok(hasCode(await shakeWith(300).catch((error: unknown) => error), "WRONG_SECRET"));
+});
+
 test.run();

@@ -2,6 +2,7 @@ import { inspect } from "node:util";
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { parseGrant } from "../../../src/platform/security/grant.ts";
 import type { Grant } from "../../../src/platform/security/rights.ts";
 import { createSecret, deriveBytes, deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { suite } from "../../support/suite.ts";
@@ -95,6 +96,19 @@ test("a grant with a misspelled field or an unknown right is rejected, because i
       (error: unknown) => error instanceof ConclaveError && error.code === "INVALID_ARGUMENT",
     );
   }
+});
+
+test("a token can allow hundreds of names, but a secret with hundreds of other texts is rejected", () => {
+  const padding = Array.from({ length: 300 }, (_, i) => `${i}":\\`);
+  const token = deriveSecret(parseSecret(createSecret()), { allow: { topics: padding } });
+  assert.equal(parseGrant(parseSecret(token).grants[0] ?? "").names?.subscribeToTopic, padding);
+
+  const encoded = /eyJ.*/.exec(token)?.[0] ?? "";
+  const padded = JSON.stringify({ ...JSON.parse(Buffer.from(encoded, "base64url").toString()), padding });
+  assert.throws(
+    () => parseSecret(token.replace(encoded, Buffer.from(padded).toString("base64url"))),
+    /not a valid secret/,
+  );
 });
 
 test.run();
