@@ -217,6 +217,8 @@ const PURE_IMPORTS = [
 /** Further imports of single files. None of them can influence the state. */
 const MACHINE_EXCEPTIONS: Readonly<Record<string, string>> = {
   "machine/digest.ts": "node:crypto",
+  "machine/deadlines.ts": "platform/runtime/collections/seeded-map.ts",
+  "machine/typed/tables.ts": "platform/runtime/collections/seeded-map.ts",
   "machine/command-runner.ts": "platform/runtime/process/tracing.ts",
   "features/key-value/checks.ts": "client/options.ts",
 };

@@ -9,6 +9,7 @@
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
 import { readState, type WriteOptions, writeValue } from "../../platform/codec/value-codec.ts";
+import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import { packPieces } from "../pieces.ts";
 import type { Growth, Share } from "../quota.ts";
 import { sizeOf, sizeOfText } from "../size.ts";
@@ -50,7 +51,7 @@ export interface TableOptions<R> {
  */
 interface Part<R> {
   readonly name: string;
-  readonly rows: Map<string, R | undefined>;
+  readonly rows: TextMap<R | undefined>;
   count: number;
   bytes: number;
   payloadBytes: number;
@@ -65,6 +66,8 @@ interface RowChange<R extends Row = Row> {
   readonly growth: number;
   readonly payloadGrowth: number;
 }
+
+type TextMap<Value> = Map<string, Value> | SeededMap<Value>;
 
 /** The changes of the running command. */
 interface Journal<R extends Row = Row> {
@@ -86,12 +89,15 @@ export const NO_NAME = "";
 /** Rows by a name, such as that of a queue, and by their id. */
 export class Table<R extends Row> {
   readonly options: TableOptions<R>;
-  readonly #parts = new Map<string, Part<R>>();
+  readonly #newMap: <Value>() => TextMap<Value>;
+  readonly #parts: TextMap<Part<R>>;
   readonly #journal: Journal<R>;
 
   /** Use `Tables.addTable`. */
-  constructor(options: TableOptions<R>, journal: Journal<R>) {
+  constructor(options: TableOptions<R>, journal: Journal<R>, hasKeysOfUsers: boolean) {
     this.options = options;
+    this.#newMap = hasKeysOfUsers ? () => new SeededMap() : () => new Map();
+    this.#parts = this.#newMap();
     this.#journal = journal;
   }
 
@@ -142,7 +148,7 @@ export class Table<R extends Row> {
   write(name: string, id: string, after: R | undefined): RowChange<R> {
     let part = this.#parts.get(name);
     if (part === undefined) {
-      part = { name, rows: new Map(), count: 0, bytes: 0, payloadBytes: 0 };
+      part = { name, rows: this.#newMap(), count: 0, bytes: 0, payloadBytes: 0 };
       this.#parts.set(name, part);
     }
     const { sizeOf = sizeOfRow, payloadBytesOf, onChange } = this.options;
@@ -207,9 +213,15 @@ export class Tables {
   #payloadBytes = 0;
   #canHavePayloads = false;
   #chargedName: string | null = null;
+  readonly #hasKeysOfUsers: boolean;
+
+  /** @param options `hasKeysOfUsers` is required if users with an access token can choose names or ids of rows */
+  constructor({ hasKeysOfUsers = false } = {}) {
+    this.#hasKeysOfUsers = hasKeysOfUsers;
+  }
 
   addTable<R extends Row>(options: TableOptions<NoInfer<R>> = {}): Table<R> {
-    const table = new Table(options, this.#journal as unknown as Journal<R>);
+    const table = new Table(options, this.#journal as unknown as Journal<R>, this.#hasKeysOfUsers);
     this.#tables.push(table as unknown as Table<Row>);
     this.#canHavePayloads ||= options.payloadBytesOf !== undefined;
     return table;

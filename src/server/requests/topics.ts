@@ -12,6 +12,7 @@ import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/
 import type { Limits } from "../../platform/limits.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import {
   type ActorContext,
@@ -123,7 +124,7 @@ export class Topics {
   #byAddress = new Map<string, Subscriber>();
   #lastAddress = 0;
   /** The topics with subscribers or members, by `idOf`. */
-  #topics = new Map<string, Topic>();
+  #topics = new SeededMap<Topic>();
   /** The number of subscriptions and members of all clients. */
   #entries = 0;
   #term: number | null = null;
@@ -403,7 +404,7 @@ export class Topics {
     this.#term = term;
     this.#subscribers = new Map();
     this.#byAddress = new Map();
-    this.#topics = new Map();
+    this.#topics = new SeededMap();
     this.#entries = 0;
     this.#slow.clear();
     const steppedDown = encode("stepped-down");

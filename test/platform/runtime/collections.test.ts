@@ -1,7 +1,8 @@
-/** Tests of the collections for short-lived items, against a `Set` and a `Map`. */
+/** Tests of the collections, against a `Set` and a `Map`. */
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { MAX_UNSEEDED_KEYS, SeededMap } from "../../../src/platform/runtime/collections/seeded-map.ts";
 import { List, type ListNode, ShortLivedMap } from "../../../src/platform/runtime/collections/short-lived.ts";
 import { suite } from "../../support/suite.ts";
 
@@ -62,6 +63,37 @@ test("a map behaves like a Map, also after it has copied itself", () => {
   assert.equal([...map.values()].sort(), [...model.values()].sort());
   map.clear();
   assert.equal([map.size, map.get(random[0] ?? 0)], [0, undefined]);
+});
+
+test("a seeded map has the entries of a Map, in the same order, while it grows and shrinks", () =>
+  fc.assert(
+    fc.property(
+      fc.array(fc.tuple(fc.boolean(), fc.nat(3 * MAX_UNSEEDED_KEYS), fc.nat(2 * MAX_UNSEEDED_KEYS))),
+      (steps) => {
+        const [map, model] = [new SeededMap<number>(), new Map<string, number>()];
+        for (const [isSet, start, count] of steps) {
+          for (let i = start; i < start + count; i++) {
+            const key = `${["", "/", "//", "a"][i % 4]}${i >> 2}`;
+            assert.ok(map.get(key) === model.get(key) && map.has(key) === model.has(key), key);
+            if (isSet) for (const one of [map, model]) one.set(key, count);
+            else assert.is(map.delete(key), model.delete(key));
+          }
+          assert.is([map.size, ...map, ...map.values()].join(), [model.size, ...model, ...model.values()].join());
+        }
+      },
+    ),
+    { numRuns: 20 },
+  ));
+
+test("a seeded map keeps keys with equal hashes apart", () => {
+  // About 19 pairs of these keys have the same hash of 30 bits.
+  const keys = Array.from({ length: 200_000 }, (_, i) => `key ${i}`);
+  const map = new SeededMap<number>();
+  for (const [i, key] of keys.entries()) map.set(key, i);
+  assert.ok(keys.every((key, i) => map.get(key) === i));
+  assert.ok(keys.every((key, i) => i % 2 === 1 || map.delete(key)));
+  assert.ok(keys.every((key, i) => map.get(key) === (i % 2 === 1 ? i : undefined)));
+  assert.is(map.size, keys.length / 2);
 });
 
 test.run();

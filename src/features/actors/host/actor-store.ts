@@ -15,6 +15,7 @@ import { copyOfPlain } from "../../../platform/codec/plain-value.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { checkSize, hasCode } from "../../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../../platform/retry.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import { translateRejection } from "../../shared/rejections.ts";
 import { describeChange } from "../machine/changes.ts";
 import { packRows, sortChanges } from "../machine/pages.ts";
@@ -100,7 +101,7 @@ export class ActorStore {
   /** The most recently saved rows, which methods that interleave read. */
   savedRows = RowSet.EMPTY;
   /** The rows that calls have written since the previous save began. */
-  readonly #writtenRows = new Map<string, Uint8Array>();
+  readonly #writtenRows = new SeededMap<Uint8Array>();
   /** True if a call has destroyed the actor since the previous save began. The next save then replaces the whole actor. */
   #isReplaced = false;
   #revision = 0;

@@ -8,6 +8,7 @@
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { decodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import type { actors } from "../machine/machine.ts";
 import { type CallStatus, GENERATION_MS, isCausedByUser } from "../machine/saved-calls.ts";
@@ -51,7 +52,7 @@ export const MAX_REPEATED = 10_000;
 export class Attempts {
   readonly #options: AttemptsOptions;
   /** Calls in progress, by id. */
-  readonly #running = new Map<string, OpenAttempt>();
+  readonly #running = new SeededMap<OpenAttempt>();
   #sweepTimer: Timer | null = null;
   #hasStopped = false;
   readonly #recentAnswers: RecentAnswers;
@@ -59,7 +60,7 @@ export class Attempts {
    * The `sinceMs` of each call for which a repeated attempt has arrived, by id, oldest first. If the first attempt of
    * such a call arrives late, the call might already have run, so the host asks the cluster for its status first.
    */
-  readonly #repeated = new Map<string, number>();
+  readonly #repeated = new SeededMap<number>();
   /**
    * The highest `sinceMs` that was evicted from `#repeated`. A call that is not newer is treated as if it were listed
    * there.

@@ -10,6 +10,7 @@
 
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { shorten } from "../../../platform/errors.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
@@ -102,7 +103,7 @@ export class AcceptedCalls {
 export class CallOrder {
   readonly #clock: Clock;
   /** The series of accepted calls, each by the id of its most recent call. */
-  readonly #accepted = new Map<string, AcceptedCalls>();
+  readonly #accepted = new SeededMap<AcceptedCalls>();
   #sweptMs = 0;
 
   constructor(clock: Clock) {

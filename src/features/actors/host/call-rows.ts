@@ -4,7 +4,8 @@ import { isSameBytes } from "../../../platform/codec/bytes.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
 import { checkOptions, type OptionTypes } from "../../../platform/options.ts";
-import { bytesOfRow, DELETED, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/pages.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
+import { bytesOfRow, DELETED, type EncodedRow, MAX_ROW_KEY_LENGTH, MAX_WRITTEN_BYTES } from "../machine/pages.ts";
 import type { CallUsage } from "../messages.ts";
 import type { ListRowsOptions, Rows } from "../rows.ts";
 import { encode } from "./encode.ts";
@@ -15,7 +16,7 @@ export interface RowChanges {
   /** All rows after the call. */
   readonly rows: RowSet;
   /** The new encoded value of each row that the call has written, or `DELETED`. */
-  readonly written: ReadonlyMap<string, Uint8Array>;
+  readonly written: Iterable<EncodedRow>;
   /** The size of `written` in a save. */
   readonly bytes: number;
 }
@@ -35,8 +36,8 @@ export class CallRows {
   /** Returns the rows without the changes in `#unmerged`. */
   #getBase: () => RowSet;
   /** The most recent changes. They are merged into the pages together, so that each page is written once. */
-  readonly #unmerged = new Map<string, Uint8Array>();
-  #written = new Map<string, Uint8Array>();
+  readonly #unmerged = new SeededMap<Uint8Array>();
+  #written = new SeededMap<Uint8Array>();
   #writtenBytes = 0;
   /** The growth of the number of rows by the changes in `#unmerged`. */
   #addedRows = 0;
@@ -68,7 +69,7 @@ export class CallRows {
     if (this.#written.size === 0) return null;
     this.#merge();
     const changes = { rows: this.#getBase(), written: this.#written, bytes: this.#writtenBytes };
-    this.#written = new Map();
+    this.#written = new SeededMap();
     this.#writtenBytes = 0;
     return changes;
   }

@@ -5,6 +5,7 @@
  */
 
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import { type ActorAnswer, type ActorCall, MAX_REPEAT_MS } from "../messages.ts";
 
@@ -40,7 +41,7 @@ export class RecentAnswers {
    * The most recent answer of each lane (see `saved-calls.ts`), oldest first. Older answers are never requested again,
    * because a caller reuses a lane only after it has the answer.
    */
-  readonly #answers = new Map<string, RecentAnswer>();
+  readonly #answers = new SeededMap<RecentAnswer>();
   #bytes = 0;
   #timer: Timer | null = null;
   #hasStopped = false;

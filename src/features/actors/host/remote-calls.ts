@@ -7,6 +7,7 @@
 import * as v from "valibot";
 import { decodeFromUser } from "../../../platform/codec/value-codec.ts";
 import { ERROR_CODES, isErrorCode } from "../../../platform/errors.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { NOT_FOR_TOKENS } from "../../../platform/security/rights.ts";
@@ -68,9 +69,9 @@ class Period {
   readonly endMs: number;
   readonly #actors = new TokenLimit(TOKEN_LIMITS.actors);
   readonly #resultBytes: TokenLimit;
-  readonly #names = new Set<string>();
+  readonly #names = new SeededMap<true>();
   /** The size of the largest result in each lane of each type. The cluster keeps one result for each. */
-  readonly #lanes = new Map<string, number>();
+  readonly #lanes = new SeededMap<number>();
 
   constructor(endMs: number, quotaBytes: number) {
     this.endMs = endMs;
@@ -83,7 +84,7 @@ class Period {
 
   addActor({ user, name }: ActorCall): void {
     if (!this.#names.has(name)) this.#actors.add(user, 1);
-    this.#names.add(name);
+    this.#names.set(name, true);
   }
 
   /**
@@ -130,7 +131,7 @@ export class RemoteCalls {
    * The open attempts of each call, by its id. They are counted together, because the host keeps a call's first attempt
    * in memory even after a later attempt has arrived.
    */
-  readonly #attempts = new Map<string, OpenAttempts>();
+  readonly #attempts = new SeededMap<OpenAttempts>();
   #period = new Period(Number.NEGATIVE_INFINITY, 0);
 
   /** @param run never rejects */

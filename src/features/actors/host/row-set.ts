@@ -46,7 +46,7 @@ export class RowSet {
   }
 
   /** Returns the rows after some changes. The value `DELETED` deletes a row. */
-  with(changes: ReadonlyMap<string, Uint8Array>): RowSet {
+  with(changes: Iterable<EncodedRow> & { readonly size: number }): RowSet {
     if (changes.size === 0) return this;
     const pages = this.#pages.clone();
     const addedRows = changeRows(pages, sortChanges(changes), (firstKey, page) =>

@@ -9,6 +9,7 @@
 import { type LeaseHandle, waitAtMost } from "../../../client/lease.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
@@ -28,7 +29,7 @@ export interface RunningSlotsOptions {
 
 export interface RunningSlot extends OwnedSlot {
   /** The awake actors, by id. */
-  readonly actors: Map<string, AwakeActor>;
+  readonly actors: SeededMap<AwakeActor>;
   /** A promise for each call whose answer is not sent yet, with the id of the call's actor. */
   readonly replies: Map<Promise<unknown>, string>;
   /** In a `moving` slot, no further actor is loaded. A `drained` slot has no actors left. */
@@ -134,7 +135,7 @@ export class RunningSlots {
   }
 
   #add(owned: OwnedSlot, phase: RunningSlot["phase"]): RunningSlot {
-    const slot = { ...owned, actors: new Map(), replies: new Map(), phase };
+    const slot = { ...owned, actors: new SeededMap<AwakeActor>(), replies: new Map(), phase };
     this.#slots.set(`${slot.type}/${slot.slot}`, slot);
     return slot;
   }

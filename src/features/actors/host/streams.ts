@@ -6,6 +6,7 @@
 import { ConclaveError, hasCode } from "../../../platform/errors.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
@@ -41,7 +42,7 @@ const SILENT_MS = 10 * REPEAT_MS;
 export class Streams {
   readonly #options: StreamsOptions;
   /** The open streams, by the id of their call. */
-  readonly #open = new Map<string, Stream>();
+  readonly #open = new SeededMap<Stream>();
   readonly #ofUsers = new TokenLimit(TOKEN_LIMITS.streams);
   readonly #memory = new TokenLimit(TOKEN_LIMITS.streamBytes);
 

@@ -41,7 +41,7 @@ const writeRow = (writer: ByteWriter, [key, value]: EncodedRow): ByteWriter =>
   writer.shortText(key).count(value.length).raw(value);
 
 /** Returns the changes of a save or a call in the order of their keys. */
-export const sortChanges = (changes: ReadonlyMap<string, Uint8Array>): EncodedRow[] =>
+export const sortChanges = (changes: Iterable<EncodedRow>): EncodedRow[] =>
   [...changes].sort(([one], [other]) => (one < other ? -1 : 1));
 
 export const packRows = (rows: readonly EncodedRow[]): Uint8Array => rows.reduce(writeRow, new ByteWriter(64)).finish();

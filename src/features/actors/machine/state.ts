@@ -219,6 +219,10 @@ export class State extends Tables {
   /** The calls that are set aside, by id, oldest first. A scheduled call also stays among the timers of its actor. */
   readonly setAside = this.addTable<DueCall & { readonly setAsideAt: number }>(EXEMPT);
 
+  constructor() {
+    super({ hasKeysOfUsers: true });
+  }
+
   get generations(): Generations {
     return this.#generations.get(NO_NAME, "") ?? FIRST_GENERATIONS;
   }

@@ -1,0 +1,139 @@
+/**
+ * Users choose many names and ids, which could all have the same hash. No Map or Set of the runtime gets many of them,
+ * so the time stays linear however the runtime hashes.
+ */
+
+// @own-process: it replaces methods of Map and Set.
+
+import * as assert from "uvu/assert";
+import { readCall } from "../../../src/features/actors/host/remote-calls.ts";
+import { actors } from "../../../src/features/actors/machine/machine.ts";
+import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
+import type { CallMessage } from "../../../src/features/actors/messages.ts";
+import { type Client, defineActor } from "../../../src/index.ts";
+import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
+import { MAX_UNSEEDED_KEYS, SeededMap } from "../../../src/platform/runtime/collections/seeded-map.ts";
+import { decodeCall, encodeCall } from "../../../src/transport/protocol/machine-calls.ts";
+import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("security: keys that users choose");
+
+const MARK = "chosen";
+const NAMES = Array.from({ length: MAX_UNSEEDED_KEYS + 300 }, (_, i) => `${MARK}-${i}`);
+
+const room = defineActor({
+  name: "room",
+  state: () => ({ count: 0 }),
+  methods: {
+    read: ({ state }) => state.count,
+    add({ state, schedule }): void {
+      state.count++;
+      schedule({ delayMs: 3_600_000 }, "read");
+    },
+    store({ rows }, keys: string[]) {
+      for (const key of keys) rows.set(key, 0);
+      return rows.size;
+    },
+  },
+});
+
+const CALL: CallMessage = {
+  ...{ kind: "call", lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
+  ...{ method: "add", args: encodeValue([]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
+};
+
+/** Replaces a method that adds a key. Returns a function that restores the method. */
+function spy(prototype: object, method: string, onLarge: () => void): () => void {
+  const original = Reflect.get(prototype, method);
+  Reflect.set(prototype, method, function (this: Set<unknown>, ...args: unknown[]) {
+    const isChosen = (key: unknown): boolean => typeof key === "string" && key.includes(MARK);
+    // The margin is for keys whose seeded hashes are equal.
+    const max = MAX_UNSEEDED_KEYS + 10;
+    if (isChosen(args[0]) && this.size > max && [...this.keys()].filter(isChosen).length > max) onLarge();
+    return original.apply(this, args);
+  });
+  return () => Reflect.set(prototype, method, original);
+}
+
+/** Fails with the stack of the first place that puts too many of `NAMES` into a Map or Set. */
+const withUsers = (body: (server: Client, connectUser: (subject: string) => Promise<Client>) => Promise<void>) => () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    const { client: server } = await start("n1", { actors: [room] });
+    await server.actor(room, "first").read();
+    let stack: string | undefined;
+    const onLarge = (): void => {
+      stack ??= new Error("A Map or Set has too many keys of a user.").stack;
+    };
+    const restores = [spy(Map.prototype, "set", onLarge), spy(Set.prototype, "add", onLarge)];
+    try {
+      await body(server, (subject) => connect({ accessToken: tokenFor(subject, { actors: [""], topics: [""] }) }));
+    } finally {
+      for (const restore of restores) restore();
+    }
+    assert.ok(stack === undefined, stack);
+  });
+
+for (const method of ["add", "read"]) {
+  test(
+    `no Map or Set gets many ids of actors or lanes from a user who calls the method ${method}`,
+    withUsers(async (server, connectUser) => {
+      const eve = await connectUser("eve");
+      const slots = decodeSlots(await server.machine(actors).placement({ name: "room/" }));
+      const { owner, token } = slots[0] ?? {};
+      let id = "";
+      for (const lane of NAMES) {
+        // All actors are in one slot, because a host has a map for each slot.
+        for (let i = 0; i === 0 || slotOf(id) !== 0; i++) id = `${lane}-${i}`;
+        const call = { ...CALL, method, lane, token, attempt: 2, place: [1, 0, null] };
+        await eve.messenger.send({ type: "call", topic: `room/${id}`, id: owner ?? "" }, call);
+      }
+      await sleep(100);
+      assert.is(await server.actor(room, id).read(), Number(method === "add"));
+    }),
+  );
+}
+
+test(
+  "no Map or Set gets many keys of rows from a user",
+  withUsers(async (_, connectUser) => {
+    assert.is(await (await connectUser("eve")).actor(room, "eve").store(NAMES), NAMES.length);
+  }),
+);
+
+test(
+  "no Map or Set gets many names of topics from users",
+  withUsers(async (_, connectUser) => {
+    const [eve, mallory] = [await connectUser("eve"), await connectUser("mallory")];
+    for (const [i, name] of NAMES.entries()) await (i % 2 === 0 ? eve : mallory).subscribe(name, () => {});
+  }),
+);
+
+test("a small seeded map passes no array index to the runtime, because Deno keeps each key that it looks up", async () => {
+  const original = Map.prototype.get;
+  const keys: unknown[] = [];
+  Map.prototype.get = (key) => void keys.push(key);
+  try {
+    for (const key of ["7", "4294967294"]) new SeededMap().get(key);
+  } finally {
+    Map.prototype.get = original;
+  }
+  assert.equal(keys.map(Number), [Number.NaN, Number.NaN]);
+});
+
+test("the arguments of a query have the limit of keys for users, because tokens allow some queries", async () => {
+  const args = { name: "room/eve", padding: new Set(NAMES) };
+  const decodeAs = (type: "command" | "query") =>
+    decodeCall(encodeCall(actors, { type, name: "generation", args }), actors);
+  assert.throws(() => decodeAs("query"), /at most 1024 keys/);
+  assert.is(decodeAs("command").type, "command");
+});
+
+test("a host reads all fields of a call, and creates no property for any other name", async () => {
+  const call = { ...CALL, root: "a.1", timer: { name: "room/1", id: "1", failures: 0 } };
+  const padding = Object.fromEntries(NAMES.map((name) => [name, 0]));
+  assert.equal(readCall({ body: encodeValue({ ...call, ...padding }) } as never), call);
+});
+
+test.run();
