@@ -65,7 +65,8 @@ export function isRejectedForGood(all: readonly Source[], secret: SecretState): 
   if (code === undefined) return false;
   // One report of a revocation is proof. An expiry is certain only if all sources report it, because a single node
   // might have a wrong clock.
-  const isCertain = all.some(reportsRevocation) || all.every((source) => hasRejected(source, code));
+  const isCertain =
+    code !== "SECRET_EXPIRED" || all.some(reportsRevocation) || all.every((source) => hasRejected(source, code));
   // A client that was accepted before keeps trying after a "wrong secret", because any process can answer that, such as
   // a node that was started with the wrong secret. Only the real cluster can report an expired secret.
   return isCertain && !secret.canChange && (code === "SECRET_EXPIRED" || !secret.wasAccepted);
@@ -103,11 +104,14 @@ const hasRejected = ({ linkedTo, failure }: Source, code: RejectionCode): boolea
 const reportsRevocation = (source: Source): boolean =>
   hasRejected(source, "SECRET_EXPIRED") && source.failure?.reason === REVOKED;
 
-function findRejection(all: readonly Source[], { canChange }: SecretState): RejectionCode | undefined {
+function findRejection(all: readonly Source[], { canChange, wasAccepted }: SecretState): RejectionCode | undefined {
   // One report of a revocation is enough, because directories (name servers) and cut-off nodes do not know of
   // revocations.
   if (!canChange && all.some(reportsRevocation)) return "SECRET_EXPIRED";
   const isAccepted = all.some(({ isDirectory, linkedTo }) => !isDirectory && linkedTo !== null);
   if (!isAccepted && all.some((source) => hasRejected(source, "SECRET_EXPIRED"))) return "SECRET_EXPIRED";
+  // A node that is down can't report a missing secret, but it would need that secret too.
+  const isMissing = !wasAccepted && all.some((source) => hasRejected(source, "SECRET_REQUIRED"));
+  if (isMissing && all.every(({ failure }) => failure !== null)) return "SECRET_REQUIRED";
   return CODES.find((code) => all.every((source) => hasRejected(source, code)));
 }

@@ -15,8 +15,9 @@ export interface ConnectOptions {
    */
   readonly directories?: readonly string[];
   /**
-   * The URLs of nodes. If there are `directories`, these nodes are asked only while the directories know no leader that
-   * answers.
+   * The URLs of nodes, or of a load balancer or a tunnel that leads to them. One URL that answers is enough, and a page
+   * dials no other URLs. If there are `directories`, these nodes are asked only while the directories know no leader
+   * that answers.
    */
   readonly nodes?: readonly string[];
   /** @internal The URL of the node in this process. */

@@ -2,7 +2,7 @@
 
 import type { ClientOf } from "../../client/machine-client.ts";
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";
-import { Backoff } from "../../platform/retry.ts";
+import { Backoff, isRetryable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { watchState } from "../shared/watch-state.ts";
 import type { actors } from "./machine/machine.ts";
@@ -22,8 +22,8 @@ export interface PlacementOptions {
   readonly machine: () => ClientOf<typeof actors>;
   readonly signal: AbortSignal;
   /**
-   * Called each time the client's secret does not allow watching a type. The watch is retried, because a renewed token
-   * might allow it.
+   * Called each time the client's secret does not allow watching a type, or is rejected for good. The watch is retried,
+   * because a renewed token might allow it.
    */
   onForbidden(type: string, error: ConclaveError): void;
 }
@@ -92,7 +92,8 @@ export class Placement {
         }
       } catch (error) {
         this.#errors.set(type, error);
-        if (hasCode(error, "FORBIDDEN")) this.#options.onForbidden(type, error);
+        const isRejected = hasCode(error, "FORBIDDEN", "SECRET_REQUIRED", "WRONG_SECRET", "SECRET_EXPIRED");
+        if (isRejected && !isRetryable(error)) this.#options.onForbidden(type, error);
         await backoff.wait(error, signal);
       }
     }

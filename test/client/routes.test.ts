@@ -1,0 +1,239 @@
+/** Clients that reach only one URL of the cluster: pages behind a load balancer, and programs behind a tunnel. */
+
+import * as assert from "uvu/assert";
+import { type Client, type ConclaveError, type ConnectOptions, connect, defineActor } from "../../src/index.ts";
+import { type Network, NO_SOCKET } from "../../src/platform/runtime/environment.ts";
+import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
+import { type Hosts, peersOf, urlOf, withHosts } from "../server/hosts.ts";
+import { codeOf, eventually } from "../support/network.ts";
+import { SECRET } from "../support/secure-cluster.ts";
+import { afterTest, virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+
+const test = virtualSuite("client: routes");
+
+const PUBLIC_URL = "ws://balancer/conclave";
+const IDS = ["a", "b", "c"];
+const KINDS = ["page", "program"] as const;
+
+interface Outsider {
+  readonly client: Client;
+  /** The URLs that the client has dialed. */
+  readonly dialed: readonly string[];
+}
+
+/**
+ * Connects a client for which all URLs but `PUBLIC_URL` answer nothing.
+ *
+ * @param choose returns the host for the next connection to `PUBLIC_URL`
+ */
+async function connectFromOutside(
+  hosts: Hosts,
+  kind: (typeof KINDS)[number],
+  choose: () => string,
+  options: ConnectOptions = {},
+): Promise<Outsider> {
+  const inside = hosts.network.at("balancer");
+  const dialed: string[] = [];
+  const network: Network = {
+    isOfPage: kind === "page",
+    listen: inside.listen,
+    connect: (url, socketOptions, handlers) => {
+      dialed.push(url);
+      if (url === PUBLIC_URL) return inside.connect(urlOf(choose()), socketOptions, handlers);
+      return { ...NO_SOCKET, terminate: () => realEnvironment.clock.defer(() => handlers.onClose(1006, "")) };
+    },
+  };
+  const client = await connect({ nodes: [PUBLIC_URL], environment: { ...realEnvironment, network }, ...options });
+  afterTest(() => void client.close());
+  return { client, dialed };
+}
+
+function roundRobin(ids: readonly string[]): () => string {
+  let turn = 0;
+  return () => ids[turn++ % ids.length] ?? "";
+}
+
+const errorOf = (call: Promise<unknown>): Promise<ConclaveError> =>
+  call.then(
+    () => assert.unreachable("the call succeeds") as never,
+    (error) => error,
+  );
+
+for (const kind of KINDS) {
+  test(
+    `a ${kind} that reaches any one node writes, reads from each node, and gets the status of all nodes`,
+    withHosts(async (hosts) => {
+      await hosts.found(IDS);
+      for (const id of IDS) {
+        const { client, dialed } = await connectFromOutside(hosts, kind, () => id);
+        await client.put("through", id, { timeoutMs: 1_000 });
+        for (const _ of ["with new links", "with the links of the first call"]) {
+          const reports = await client.cluster.status();
+          assert.equal(
+            reports.map((report) => ("error" in report ? report.error.message : report.id)),
+            IDS,
+          );
+        }
+        for (const node of IDS) assert.is((await client.get("through", { node }))?.value, id);
+        if (kind === "page") assert.equal([...new Set(dialed)], [PUBLIC_URL]);
+        await client.close();
+      }
+    }),
+  );
+
+  for (const balancing of ["round-robin", "sticky"]) {
+    test(
+      `each call of a ${kind} takes effect once while the nodes behind a ${balancing} balancer restart`,
+      withHosts(async (hosts) => {
+        await hosts.found(IDS);
+        let stopped = "";
+        const next = roundRobin(IDS);
+        const choose = balancing === "sticky" ? () => (stopped === "a" ? "b" : "a") : next;
+        const { client } = await connectFromOutside(hosts, kind, choose, { timeoutMs: 20_000 });
+        const values: number[] = [];
+        let isDone = false;
+        const calling = (async () => {
+          for (; !isDone; await sleep(20)) values.push((await client.increment("count", 1)).value);
+        })();
+        for (stopped of [...IDS, ...IDS]) {
+          const count = values.length;
+          await hosts.stop(stopped);
+          await eventually("more calls", () => values.length > count + 3);
+          await hosts.start(stopped);
+          await hosts.untilVoter(stopped);
+        }
+        isDone = true;
+        await calling;
+        assert.equal(
+          values,
+          values.map((_, i) => i + 1),
+        );
+      }),
+    );
+  }
+
+  test(
+    `a ${kind} dials the balancer again if its node is cut off from the cluster`,
+    withHosts(async (hosts) => {
+      await hosts.found(IDS);
+      const [leader, follower, other] = await hosts.byRole();
+      for (const id of [leader, other]) hosts.network.cut(follower, id);
+      await eventually("the loss of the leader", () => hosts.node(follower).status().leader === null);
+      const { client } = await connectFromOutside(hosts, kind, roundRobin([follower, other, other]));
+      await client.put("a", "1");
+    }),
+  );
+
+  test(
+    `a ${kind} that can't reach a running leader gets TIMEOUT, and is not told to start nodes`,
+    withHosts(async (hosts) => {
+      await hosts.found(IDS);
+      const [leader, follower] = await hosts.byRole();
+      // The first connection stays open, and the balancer has no server for the others.
+      const { client } = await connectFromOutside(hosts, kind, roundRobin([follower, ...Array(99).fill("nowhere")]));
+      const { code, message } = await errorOf(client.get("a", { timeoutMs: 280 }));
+      assert.is(code, "TIMEOUT");
+      assert.match(message, `The leader is ${leader}, but this client has not reached it within 280 ms.`);
+      assert.not.match(message, /knows no leader|Start the nodes/);
+    }),
+  );
+}
+
+test(
+  "a page has one connection if the balancer leads it to the leader, otherwise two, and an idle page dials no more",
+  withHosts(async (hosts) => {
+    await hosts.found(IDS);
+    const [leader, follower] = await hosts.byRole();
+    const pages = await Promise.all([leader, follower].map((id) => connectFromOutside(hosts, "page", () => id)));
+    for (const { client } of pages) await client.get("a");
+    await sleep(60_000);
+    for (const { client } of pages) await client.get("a");
+    assert.equal(
+      pages.map(({ dialed }) => dialed.length),
+      [1, 2],
+    );
+  }),
+);
+
+test(
+  "a program that is cut off from the leader alone reaches it through another node",
+  withHosts(async (hosts) => {
+    await hosts.found(IDS);
+    const [leader] = await hosts.byRole();
+    hosts.network.cut("host", leader);
+    await using client = await connect({ nodes: IDS.map(urlOf) });
+    await client.put("a", "1");
+    assert.is(client.leader?.id, leader);
+  }),
+);
+
+test(
+  "a program that can dial the leader uses no gateway, also when the leader stops",
+  withHosts(async (hosts) => {
+    await hosts.found(IDS);
+    const [leader, follower] = await hosts.byRole();
+    const dialed: string[] = [];
+    const { network } = realEnvironment;
+    const counting: Network = {
+      listen: network.listen,
+      connect: (url, ...rest) => {
+        dialed.push(url);
+        return network.connect(url, ...rest);
+      },
+    };
+    await using client = await connect({
+      nodes: [urlOf(follower)],
+      environment: { ...realEnvironment, network: counting },
+    });
+    await client.put("a", "1");
+    await hosts.stop(leader);
+    await client.put("a", "2");
+    assert.is(dialed.filter((url) => url === urlOf(follower)).length, 1);
+  }),
+);
+
+test(
+  "a page that knows only a directory reaches the leader through that directory",
+  withHosts(async (hosts) => {
+    const nodes = IDS.map((id) => ({ id, url: urlOf(id) }));
+    const config = { cluster: "test", nodes, directories: [{ url: urlOf("directory"), node: "a" }] };
+    await hosts.found(IDS, { config });
+    const { client, dialed } = await connectFromOutside(hosts, "page", () => "directory", {
+      nodes: [],
+      directories: [PUBLIC_URL],
+    });
+    await client.put("a", "1");
+    assert.equal([...new Set(dialed)], [PUBLIC_URL]);
+  }),
+);
+
+const room = defineActor({ name: "room", state: () => ({}), methods: { say: () => {} } });
+const CALLS: Readonly<Record<string, (client: Client) => Promise<unknown>>> = {
+  "a read": (client) => client.get("a", { timeoutMs: 60_000 }),
+  "a write": (client) => client.put("a", "1", { timeoutMs: 60_000 }),
+  "a lock": (client) => client.lock("a"),
+  "a job": (client) => client.queue("a").push(1, { timeoutMs: 60_000 }),
+  "a watch": (client) => client.watch("a").next(),
+  "a subscription": (client) => client.subscribe("a", () => {}),
+  "a call of an actor": (client) => client.actor(room, "a").say(),
+  "a backup": (client) => client.cluster.backup()[Symbol.asyncIterator]().next(),
+};
+
+test(
+  "no kind of call waits for its timeout once the running nodes have said that the secret is missing",
+  withHosts(async (hosts) => {
+    const environment = { ...realEnvironment, security: undefined };
+    await hosts.found(["a"], { peers: peersOf("a"), secret: SECRET });
+    for (const [name, call] of Object.entries(CALLS)) {
+      await using client = await connect({ nodes: [urlOf("a"), urlOf("down")], environment });
+      for (const time of ["first", "second"]) {
+        const startMs = performance.now();
+        assert.is(await codeOf(call(client)), "SECRET_REQUIRED", name);
+        assert.ok(performance.now() - startMs < 3_000, `${name} waits at the ${time} time`);
+      }
+    }
+  }),
+);
+
+test.run();
