@@ -2,6 +2,7 @@
 
 import { once } from "node:events";
 import { createServer, type Server, ServerResponse } from "node:http";
+import * as http2 from "node:http2";
 import * as https from "node:https";
 import * as net from "node:net";
 import * as tls from "node:tls";
@@ -333,6 +334,37 @@ test("the client of a node reaches another node on the same server", async () =>
   await node.listener.close();
   await listener.close();
   await closed(end);
+});
+
+test("on an HTTP/2 server, the path of the WebSocket and the pages are answered, and nothing throws", async () => {
+  const server = http2.createServer();
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const pages = { "/livez": { right: "none", answer: () => ({ body: "ok" }) } } as const;
+  const { listener, handleRequest } = await attach(server as never, "/conclave", pages);
+  server.on("request", (request, response) => handleRequest(request as never, response as never));
+  const session = http2.connect(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`);
+  const statusOf = async (path: string): Promise<unknown> =>
+    (await once(session.request({ ":path": path }).end().resume(), "response"))[0][":status"];
+  const errors = await uncaught(async () => {
+    assert.equal([await statusOf("/conclave"), await statusOf("/conclave/livez")], [426, 200]);
+  });
+  assert.equal(errors, []);
+  session.destroy();
+  await listener.close();
+  server.close();
+});
+
+test("an exception in the answer to a request closes its connection, and does not reach the program", async () => {
+  const server = createServer();
+  const port = await listening(server);
+  const pages = { "/bad": { right: "none", answer: () => ({ headers: { "no name": "" }, body: "" }) } } as const;
+  const { listener, handleRequest } = await attach(server, "/conclave", pages);
+  server.on("request", handleRequest);
+  const errors = await uncaught(async () => {
+    assert.is(await fetch(`http://127.0.0.1:${port}/conclave/bad`).catch(() => "closed"), "closed");
+  });
+  assert.equal(errors, []);
+  await listener.close();
 });
 
 test.run();

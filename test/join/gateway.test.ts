@@ -1,0 +1,201 @@
+/** The option `server` of `join`, with pages that have real sockets. test/deployments has a browser and a proxy. */
+
+// @own-process: it replaces the global WebSocket, and sets CONCLAVE_SECRET.
+
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { createServer, type Server } from "node:http";
+import type { AddressInfo } from "node:net";
+import * as os from "node:os";
+import * as path from "node:path";
+import * as assert from "uvu/assert";
+import { WebSocket } from "#ws";
+import { freePorts } from "../../scripts/bench/ports.ts";
+import { postgres } from "../../src/backends/postgres/index.ts";
+import { type Client, type ClusterNode, connect, defineActor, join } from "../../src/index.ts";
+import { createClientEnvironment } from "../../src/platform/runtime/browser-environment.ts";
+import { codeOf, eventually } from "../support/network.ts";
+import { sharedPostgres } from "../support/postgres.ts";
+import { SECRET } from "../support/secure-cluster.ts";
+import { afterTest, suite } from "../support/suite.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
+
+const test = suite("join: gateway");
+const getPostgres = sharedPostgres(test);
+const root = mkdtempSync(path.join(os.tmpdir(), "conclave-gateway-"));
+test.after(() => rmSync(root, { recursive: true, force: true }));
+const createFolder = (): string => mkdtempSync(path.join(root, "d"));
+
+const counter = defineActor({
+  name: "counter",
+  state: () => ({ count: 0 }),
+  methods: { add: ({ state }) => ++state.count },
+});
+const GRANT = { subject: "ann", id: "ann", allow: { actors: ["counter/ann"] }, expiresInMs: 600_000 };
+
+/** The URLs that pages have dialed. */
+const dialed: string[] = [];
+/** Sends the origin of a page from the host that it connects to, as browsers do. */
+class PageWebSocket extends WebSocket {
+  constructor(url: string) {
+    super(url, { origin: new URL(url.replace("ws:", "http:")).origin });
+    this.on("error", () => {}); // Browsers do not throw it.
+    dialed.push(url);
+  }
+}
+Object.assign(globalThis, { WebSocket: PageWebSocket });
+
+async function openPage(url: string, accessToken?: string): Promise<Client> {
+  const environment = await createClientEnvironment({ accessToken });
+  const page = await connect({ nodes: [url], environment, timeoutMs: 60_000 });
+  afterTest(() => void page.close());
+  return page;
+}
+
+interface WebServer {
+  readonly node: ClusterNode;
+  readonly server: Server;
+  readonly url: string;
+  readonly port: number;
+}
+
+/** Each call acts like a process of its own. The server listens on all addresses, as after `app.listen(3000)`. */
+async function startServer(options: object, server = createServer()): Promise<WebServer> {
+  await once(server.listen(0), "listening");
+  afterTest(() => server.close().closeAllConnections());
+  Reflect.deleteProperty(globalThis, Symbol.for("conclave.oneHost"));
+  const node = await join({ server, actors: [counter], ...options });
+  afterTest(() => void node.close());
+  server.on("request", (request, response) => node.handleRequest(request, response) || response.writeHead(404).end());
+  const { port } = server.address() as AddressInfo;
+  return { node, server, port, url: `ws://127.0.0.1:${port}/conclave` };
+}
+
+/** Returns the options of three processes. */
+const DEPLOYMENTS: Readonly<Record<string, () => Promise<object[]>>> = {
+  "on one host": async () => Array(3).fill({ oneHost: true, dataDir: createFolder() }),
+  "on fixed hosts": async () => {
+    const peers = Object.fromEntries((await freePorts(3)).map((port, i) => [`n${i}`, `ws://127.0.0.1:${port}`]));
+    return Object.keys(peers).map((id) => ({ id, peers, dataDir: createFolder(), secret: SECRET }));
+  },
+  "on PostgreSQL": async () => {
+    const [{ url }, schema] = [await getPostgres(), `s${Math.floor(Math.random() * 1e9)}`];
+    return Array.from({ length: 3 }, () => ({ storage: postgres(url, { schema }), secret: SECRET }));
+  },
+};
+
+for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
+  for (const thread of [false, true]) {
+    const add = thread || where === "on PostgreSQL" ? test.slow : test;
+    add(
+      `${where}, a page at any server has the rights of its token, and outlasts the leader${thread ? "'s thread" : ""}`,
+      async () => {
+        const servers = await Promise.all(
+          (await createOptions()).map((options) => startServer({ ...options, thread })),
+        );
+        await servers[0]?.node.client.put("private", "1", { timeoutMs: 60_000 });
+        const leader = servers.find(({ node }) => node.isLeader);
+        const own = servers.find((one) => one !== leader);
+        assert.ok(leader !== undefined && own !== undefined);
+        const token = leader.node.client.accessToken(GRANT);
+        for (const [i, { url }] of servers.entries()) {
+          const visitor = await openPage(url, token);
+          assert.is(await visitor.actor(counter, "ann").add(), i + 1);
+          await visitor.close();
+        }
+        dialed.length = 0;
+        const page = await openPage(own.url, token);
+        assert.is(await codeOf(page.get("private")), "FORBIDDEN");
+        assert.is(await codeOf((await openPage(own.url)).get("private")), "SECRET_REQUIRED");
+        await leader.node.close();
+        assert.is(await page.actor(counter, "ann").add(), 4);
+        await own.node.client.cluster.revokeSecret("ann", { timeoutMs: 60_000 });
+        assert.is(await codeOf((await openPage(own.url, token)).get("private")), "SECRET_EXPIRED");
+        assert.equal([...new Set(dialed)], [own.url]);
+        await Promise.all(servers.map(({ node }) => node.close()));
+      },
+    );
+  }
+}
+
+test("on one host, tokens outlast all processes if CONCLAVE_SECRET is set, whichever process has created them", async () => {
+  process.env["CONCLAVE_SECRET"] = SECRET;
+  afterTest(() => delete process.env["CONCLAVE_SECRET"]);
+  const options = { oneHost: true, dataDir: createFolder() };
+  const worker = await join(options);
+  const script = await connect({ dataDir: options.dataDir });
+  const tokens = [worker.client, script].map((client) => client.accessToken(GRANT));
+  await Promise.all([script.close(), worker.close()]);
+  const { node, url } = await startServer(options);
+  for (const [i, token] of tokens.entries())
+    assert.is(await (await openPage(url, token)).actor(counter, "ann").add(), i + 1);
+  await node.close();
+});
+
+test("on one host, `authenticate` checks the tokens of pages at the chosen path", async () => {
+  const authenticate = async (token: string) => (token === "session" ? { subject: "ann", allow: GRANT.allow } : null);
+  const { node, url } = await startServer({ oneHost: true, dataDir: createFolder(), authenticate, path: "/app/live" });
+  const own = url.replace("/conclave", "/app/live");
+  assert.is(await (await openPage(own, "session")).actor(counter, "ann").add(), 1);
+  assert.is(await codeOf((await openPage(own, "forged")).get("a")), "WRONG_SECRET");
+  await node.close();
+});
+
+test("calls of join with the same server share a gateway, which ends with the last of them", async () => {
+  const options = { oneHost: true, dataDir: createFolder() };
+  const { node, server, url } = await startServer(options);
+  const [second, withoutServer] = [await join({ ...options, server }), await join(options)];
+  await node.close();
+  assert.is(await (await openPage(url, second.client.accessToken(GRANT))).actor(counter, "ann").add(), 1);
+  await second.close();
+  assert.is(server.listenerCount("upgrade"), 0);
+  await withoutServer.close();
+});
+
+test("a gateway answers health checks, is not ready without a leader, and leaves other requests to the program", async () => {
+  const [first = {}, ...others] = await (DEPLOYMENTS["on fixed hosts"]?.() ?? []);
+  const { node, port } = await startServer(first);
+  const statusOf = async (name: string): Promise<number> => {
+    const response = await fetch(`http://127.0.0.1:${port}/conclave/${name}`);
+    await response.text();
+    return response.status;
+  };
+  assert.equal(await Promise.all(["livez", "readyz", "metrics", "ui"].map(statusOf)), [200, 503, 404, 404]);
+  const servers = await Promise.all(others.map((options) => startServer(options)));
+  await eventually("the readiness", async () => (await statusOf("readyz")) === 200);
+  await Promise.all([node, ...servers.map((one) => one.node)].map((one) => one.close()));
+});
+
+test("a page of the same host or of a listed origin can connect, and the server warns about other origins", async () => {
+  const warnings = collectWarningsStartingWith("A page of the origin");
+  const allowedOrigins = ["http://localhost:5173"];
+  const { node, url } = await startServer({ oneHost: true, dataDir: createFolder(), allowedOrigins });
+  const canConnect = (origin: string, headers: Record<string, string>): Promise<boolean> =>
+    new Promise((resolve) => {
+      const socket = new WebSocket(url, { origin, headers });
+      socket
+        .on("error", () => resolve(false))
+        .once("open", () => {
+          resolve(true);
+          socket.terminate();
+        });
+    });
+  for (const [origin, headers, isAllowed] of [
+    ["https://shop.test", { host: "shop.test" }, true],
+    ["https://shop.test", { host: "SHOP.test:443" }, true],
+    ["https://shop.test:8443", { host: "shop.test" }, true],
+    ["http://[::1]:3000", { host: "[::1]:3000" }, true],
+    ["https://shop.test", { host: "upstream", "x-forwarded-host": "shop.test, inner.test" }, true],
+    ["http://localhost:5173", { host: "localhost:3000" }, true],
+    ["http://localhost:5174", { host: "localhost:3000" }, false],
+    ["https://shop.test.evil.test", { host: "shop.test" }, false],
+    ["null", { host: "null" }, false],
+  ] as const) {
+    assert.is(await canConnect(origin, headers), isAllowed, origin);
+  }
+  assert.is(warnings.length, 3);
+  assert.match(warnings[0] ?? "", /http:\/\/localhost:5174 was rejected at the host localhost:3000.*`allowedOrigins`/);
+  await node.close();
+});
+
+test.run();

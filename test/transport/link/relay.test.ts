@@ -1,0 +1,188 @@
+/** A client, a gateway and a node, as three actor systems. */
+
+import * as assert from "uvu/assert";
+import { createSecret } from "../../../src/index.ts";
+import type { Network, Socket } from "../../../src/platform/runtime/environment.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { SECURITY_DEFAULTS, type Security } from "../../../src/platform/security/security.ts";
+import { TokenAuthenticator } from "../../../src/platform/security/token-authenticator.ts";
+import { LinkKind, linkFrame } from "../../../src/transport/link/frame.ts";
+import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
+import { ActorSystem, type Peer, routeTo } from "../../../src/transport/mailbox/index.ts";
+import { eventually } from "../../support/network.ts";
+import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
+import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
+import { afterTest, virtualSuite } from "../../support/suite.ts";
+import { ASK, echo, protocol, testActor } from "../../support/systems.ts";
+import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
+
+const test = virtualSuite("link: relay");
+
+const [GATEWAY, NODE] = ["ws://gateway:1", "ws://node:1"];
+const MANY_ROOMS = Array.from({ length: 5_000 }, (_, i) => `room/${i}\ud800`);
+
+const withToken = (token: string): Security => ({ ...SECURITY_DEFAULTS, authenticator: new TokenAuthenticator(token) });
+
+async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (socket: Socket) => socket) {
+  const start = async (name: string, security: Security | undefined, own: Network, isGateway: boolean) => {
+    const environment = { ...realEnvironment, network: own, security };
+    const findRelay = (target?: string) => routeTo(environment, isGateway && target === NODE ? NODE : null);
+    const system = new ActorSystem({ environment, cluster: "test", name, url: `ws://${name}:1`, findRelay });
+    afterTest(() => void system.close());
+    await system.listen({ host: name, port: 1 });
+    return system;
+  };
+  /** The sockets that the gateway has dialed, and that are not closed. */
+  const dialed = { count: 0, open: 0 };
+  const ofGateway = network.at("gateway");
+  const counting: Network = {
+    listen: ofGateway.listen,
+    connect: (url, options, handlers) => {
+      dialed.count++;
+      dialed.open++;
+      const onClose = (code: number, reason: string): void => {
+        dialed.open--;
+        handlers.onClose(code, reason);
+      };
+      return wrap(ofGateway.connect(url, options, { ...handlers, onClose }));
+    },
+  };
+  const authenticate = async () => ({ subject: "ann", allow: { actors: MANY_ROOMS } });
+  await start("gateway", createSecurity({ secret: SECRET, authenticate }), counting, true);
+  const node = await start("node", createSecurity({ secret: nodeSecret }), network.at("node"), false);
+  const peers: Peer[] = [];
+  node.spawn("open", { ...protocol, rightOf: () => "none" }, () => (batch) => {
+    for (const delivery of batch) {
+      if (delivery.type !== "message" || delivery.sender.peer === null) continue;
+      peers.push(delivery.sender.peer);
+      delivery.answer?.ok(0);
+    }
+  });
+  testActor(node);
+
+  /** Returns a client that dials the gateway for each URL, or that dials the node itself. */
+  const connect = (security: Security | undefined, url = GATEWAY): ActorSystem => {
+    const environment = { ...realEnvironment, network: network.at("client"), security };
+    const routes = { getFirst: () => url, findFallback: () => null };
+    const system = new ActorSystem({ environment, cluster: "test", name: "client", routes });
+    afterTest(() => void system.close());
+    return system;
+  };
+  const dial = (security: Security | undefined, hello: Partial<Hello> = { target: NODE }, url = GATEWAY): LinkEnd => {
+    const end = linkEnd("client", { limits: DEFAULT_LINK_LIMITS, hello: { cluster: "test", ...hello } });
+    Link.dial({ ...end.owner, security }, network.at("client"), url);
+    return end;
+  };
+  const getPeer = async (client: ActorSystem): Promise<Peer | undefined> => {
+    await client.ref(`${NODE}/open`, protocol).ask(echo(0), ASK);
+    return peers.at(-1);
+  };
+  return { node, dialed, connect, dial, getPeer };
+}
+
+test("a node sees the same identity and name of a client through a gateway as over a direct link", async (host) => {
+  const { connect, getPeer } = await setUp(host);
+  const token = tokenFor("ann", { keys: ["a/"], actors: { read: ["room/7"] } }, { expiresAt: Date.now() + 60_000 });
+  const secrets = [SECRET, secretFor({ right: "read", subject: "reports" })];
+  for (const security of [withToken(token), ...secrets.map((secret) => createSecurity({ secret }))]) {
+    const [direct, relayed] = [await getPeer(connect(security, NODE)), await getPeer(connect(security))];
+    const describe = (peer?: Peer) => [peer?.identity, peer?.hello.name, peer?.hello.url, peer?.usage === null];
+    assert.equal(describe(relayed), describe(direct));
+  }
+});
+
+test("a token that allows thousands of names keeps exactly these names through a gateway", async (host) => {
+  const { connect, getPeer } = await setUp(host);
+  assert.equal((await getPeer(connect(withToken("session"))))?.identity.token?.names.callActor, MANY_ROOMS);
+});
+
+test("a relayed client gets the hello of the node, and its messages arrive in both directions", async (host) => {
+  const { connect, dial } = await setUp(host);
+  const security = createSecurity({ secret: secretFor({ right: "write" }) });
+  assert.is((await opened(dial(security))).remote?.name, "node");
+  const actor = connect(security).ref(`${NODE}/actor`, protocol);
+  // These answers exceed the window of the flow control, so acknowledgements have to pass too.
+  const answers = await Promise.all(Array.from({ length: 8 }, () => actor.ask({ do: "large", value: 1e6 }, ASK)));
+  assert.equal(new Set(answers.map((answer) => String(answer).length)), new Set([1e6]));
+});
+
+test("a client without the right of a node can't delegate", async (host) => {
+  const { dial } = await setUp(host);
+  for (const security of [withToken(tokenFor("eve", {})), createSecurity({ secret: secretFor({ right: "admin" }) })]) {
+    assert.is((await closing(dial(security, { isDelegated: true }, NODE))).code, CloseCode.wrongIdentity);
+  }
+});
+
+test("a gateway dials nothing for a stranger, or for a target that it does not know", async (host) => {
+  const { dial, dialed } = await setUp(host);
+  assert.is((await closing(dial(undefined))).code, CloseCode.secretRequired);
+  assert.is((await closing(dial(withToken(tokenFor("eve", {}).slice(0, -9))))).code, CloseCode.wrongSecret);
+  const { reason } = await closing(dial(withToken(tokenFor("eve", {})), { target: "ws://database:5432" }));
+  assert.equal([reason, dialed.count], ["the gateway has no link to a member with this URL", 0]);
+});
+
+test("a client does not take the wrong secret of its gateway for its own", async (host) => {
+  const { dial } = await setUp(host, createSecret());
+  const { code, reason } = await closing(dial(withToken(tokenFor("ann", {}))));
+  assert.equal(
+    [code, reason],
+    [CloseCode.goingAway, "the gateway can't reach the node: it has the secret of another cluster"],
+  );
+});
+
+test("a revocation at the node ends a relayed link, and the gateway then dials no more for that token", async (host) => {
+  const { node, dial, dialed } = await setUp(host);
+  const security = withToken(tokenFor("eve", {}));
+  const end = dial(security);
+  await opened(end);
+  node.rejectSecrets(new Set(["eve"]));
+  for (const one of [end, null, null]) assert.is((await closing(one ?? dial(security))).code, CloseCode.secretExpired);
+  await opened(dial(withToken(tokenFor("ann", {}))));
+  assert.is(dialed.count, 2);
+});
+
+test("a relayed link ends when its token expires, and asks for a new token", async (host) => {
+  const { dial } = await setUp(host);
+  const end = dial(withToken(tokenFor("ann", {}, { expiresAt: Date.now() + 30_000 })));
+  assert.is((await closing(end)).code, CloseCode.renewSecret);
+});
+
+test("a client notices a silent node behind a gateway, and the gateway ends a relay whose two sides are gone", async (host) => {
+  const { dial, dialed } = await setUp(host);
+  const security = withToken(tokenFor("ann", {}));
+  const end = dial(security);
+  await opened(end);
+  await sleep(60_000);
+  assert.is(dialed.open, 1, "an idle relay stays open");
+  host.network.cut("gateway", "node");
+  const cutMs = performance.now();
+  await closing(end);
+  assert.ok(performance.now() - cutMs <= DEFAULT_LINK_LIMITS.silenceMaxMs + 10);
+  host.network.heal();
+  await opened(dial(security));
+  for (const other of ["client", "node"]) host.network.cut("gateway", other);
+  await eventually("the end of the relay", () => dialed.open === 0);
+});
+
+test("a gateway closes a relay whose tiny messages pile up, long before their bytes reach the limit", async (host) => {
+  let queuedCount = 0;
+  let isStuck = false;
+  const stuck = (socket: Socket): Socket => ({
+    ...socket,
+    send: (message) => (isStuck ? void queuedCount++ : socket.send(message)),
+    get bufferedBytes() {
+      return queuedCount * 10;
+    },
+  });
+  const { dial } = await setUp(host, SECRET, stuck);
+  const end = dial(createSecurity({ secret: secretFor({ right: "read" }) }));
+  const socket = (await opened(end)).divert(() => {});
+  isStuck = true;
+  const ping = linkFrame(LinkKind.ping);
+  for (let i = 0; i < 200_000; i++) socket.send(ping);
+  await closing(end);
+  assert.ok(queuedCount < 150_000, `${queuedCount} messages wait`);
+});
+
+test.run();
