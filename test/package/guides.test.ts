@@ -14,6 +14,7 @@ import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import type { TlsFiles } from "../../src/platform/security/encryption.ts";
 import { PROJECT, Running } from "../end-to-end/cluster.ts";
+import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
 import { ENDING_PROGRAM } from "./from-sources.ts";
@@ -42,7 +43,7 @@ const countVisits = async (url: string): Promise<void> => {
 
 /** Checks that a program passes requests and WebSockets to its node. */
 async function reachSharedNode(url: string): Promise<void> {
-  assert.match(await (await fetch(`${url}/conclave/metrics`)).text(), "conclave_");
+  assert.is(await (await fetch(`${url}/conclave/livez`)).text(), "ok\n");
   const socket = new WebSocket(`${url.replace("http", "ws")}/conclave`);
   await once(socket, "open");
   socket.close();
@@ -56,6 +57,20 @@ async function useChatBesideNode(url: string): Promise<void> {
   socket.close();
   assert.is(data, "hello");
   await reachSharedNode(url);
+}
+
+async function clickInBrowser(url: string): Promise<void> {
+  assert.match(await (await fetch(url)).text(), "<button>");
+  if (NO_BROWSER !== null) return;
+  await withBrowser(async (browser) => {
+    const pages = [await browser.newPage(), await browser.newPage()];
+    for (const page of pages) {
+      await page.goto(url.replace("127.0.0.1", "localhost"));
+      await page.waitForFunction('document.querySelector("button").onclick !== null');
+    }
+    await pages[0]?.click("button");
+    for (const page of pages) await page.getByText("1 clicks").waitFor();
+  });
 }
 
 /** Sends a message to a room until it arrives: messages are lost until the server has subscribed. */
@@ -154,6 +169,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     { begin: 'import Fastify from "fastify"', check: useSharedServer },
     { begin: 'import { createServer } from "node:http"', after: UNTIL_LISTENING, check: useChatBesideNode },
   ],
+  "src/guides/how-to/connect-a-browser.md": [{ begin: "// server.mjs", after: UNTIL_LISTENING, check: clickInBrowser }],
   "src/guides/how-to/run-on-one-host.md": [
     { begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' },
     {
@@ -213,15 +229,14 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       begin: "// On the server",
       before: `
         import express from "express";
-        import { connect, createSecret, join } from "conclave";
+        import { connect, join } from "conclave";
         const app = express();
         app.use((request, response, next) => {
           request.user = { id: "ann", rooms: ["lobby"] };
           next();
         });
         const server = app.listen(3000, "127.0.0.1");
-        const peers = { a: "ws://127.0.0.1:3000/conclave" };
-        const node = await join({ id: "a", peers, dataDir: "data", server, secret: [createSecret()] });
+        const node = await join({ oneHost: true, server });
         await node.client.put("news/1", "hello");`,
       after: `
         console.log((await client.get("news/1")).value);
@@ -284,7 +299,7 @@ if (SKIP_REASON === null) {
         test.skip(`the program in ${guide} that begins with ${begin} runs`, NO_ETCD);
         continue;
       }
-      const add = /postgres|pg-boss/.test(guide) ? test.slow : test;
+      const add = /postgres|pg-boss|browser/.test(guide) ? test.slow : test;
       add(
         `the program in ${guide} that begins with \`${begin.split("\n").at(-1)}\` runs, and stops without an error`,
         async () => {
@@ -294,6 +309,8 @@ if (SKIP_REASON === null) {
           const cwd = mkdtempSync(path.join(await build(), "..", "program-"));
           const [port] = await freePorts(1);
           if (code.includes("cert.pem")) createCertificate(cwd);
+          const [page] = codeBlocksOf(readFileSync(path.join(PROJECT, guide), "utf8"), "html");
+          if (page !== undefined) writeFileSync(path.join(cwd, "index.html"), page);
           const etcd = code.includes(":2379") ? await startEtcd(code, cwd) : null;
           const program = `${before}\n${code}\n${after}\nconsole.log("ready");`
             .replaceAll(/\b(?:3000|7101)\b/g, `${port}`)

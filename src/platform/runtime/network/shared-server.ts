@@ -179,7 +179,7 @@ const SERVER_IS_SHARED =
 
 const H2C_IS_REJECTED =
   'A request that offers HTTP/2 with "Upgrade: h2c" was rejected, because a server that accepts WebSockets can\'t ignore ' +
-  "such an offer. If your clients send it, leave out `server`, and give the node a URL with a port of its own.";
+  "such an offer. If your clients send it, pass a second server with a port of its own as `server`.";
 
 const UPGRADE_IS_TAKEN =
   'Another listener for the event "upgrade" of the server answers or closes them. Let that listener ignore this path. ' +
