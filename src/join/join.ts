@@ -161,7 +161,11 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     if (listeners?.isEnding()) await new Promise(() => {});
     client = await connectTo(node, options, config, environment);
     if (server !== undefined && security !== null) {
-      const findRoute = async () => ({ url: node.url, network: node.network, security: environment.security });
+      const findRoute = async () => {
+        // A node that has failed, or has left the cluster, knows no leader. The client of this process might know one.
+        const url = (node.status().leader === null && client?.leader?.url) || node.url;
+        return { url, network: node.network, security: environment.security };
+      };
       gateway = await startGateway({ ...given, server, config, environment, security, client, findRoute });
     }
   } catch (error) {

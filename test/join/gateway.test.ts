@@ -166,6 +166,20 @@ test("a gateway answers health checks, is not ready without a leader, and leaves
   await Promise.all([node, ...servers.map((one) => one.node)].map((one) => one.close()));
 });
 
+test.slow("a page reaches the cluster through a process whose own node has failed", async () => {
+  const all = await (DEPLOYMENTS["on fixed hosts"]?.() ?? []);
+  const servers = await Promise.all(all.map((options) => startServer({ ...options, onEvent: () => {} })));
+  const [own, other] = servers;
+  assert.ok(own !== undefined && other !== undefined);
+  await eventually("three voters", () => servers.every(({ node }) => /leader|follower/.test(node.status().role)));
+  rmSync(Reflect.get(all[0] ?? {}, "dataDir"), { recursive: true });
+  await other.node.client.put("a", "1", { timeoutMs: 60_000 });
+  await own.node.stopped;
+  const page = await openPage(own.url, other.node.client.accessToken({ ...GRANT, allow: { keys: ["a"] } }));
+  assert.is((await page.get("a"))?.value, "1");
+  await Promise.all(servers.map(({ node }) => node.close()));
+});
+
 test("a page of the same host or of a listed origin can connect, and the server warns about other origins", async () => {
   const warnings = collectWarningsStartingWith("A page of the origin");
   const allowedOrigins = ["http://localhost:5173"];
