@@ -274,7 +274,9 @@ class End implements AcceptedSocket {
     this.#clock.defer(() => this.#handlers?.onClose(code, reason));
   }
 
+  /** Also drops the messages that an earlier `close` has left to send. */
   terminate(): void {
+    [this.#waiting, this.bufferedBytes] = [[], 0];
     this.close(ABNORMAL, "");
   }
 
