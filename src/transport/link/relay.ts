@@ -8,6 +8,7 @@
 import type { Network, Socket, Timer } from "../../platform/runtime/environment.ts";
 import type { Security } from "../../platform/security/security.ts";
 import { CloseCode, type Closing } from "./close.ts";
+import { MalformedFrame } from "./frame.ts";
 import type { Hello } from "./hello.ts";
 import { Link, type LinkOwner, type LinkUsage } from "./link.ts";
 
@@ -101,6 +102,8 @@ export class Relay {
   #open(node: Link, usage: LinkUsage | null): void {
     const client = this.#client;
     const fromClient = (message: Uint8Array): void => {
+      // The limits for buffers would not notice empty messages that wait for a slow node.
+      if (message.byteLength === 0) throw new MalformedFrame("the message is empty");
       // Counts one frame for each message, because the gateway does not read the frames.
       const excess = usage?.handleReceived(message.byteLength, 1) ?? null;
       if (excess === null) this.#copy(message, toNode, usage);

@@ -1,10 +1,18 @@
 import * as assert from "uvu/assert";
 import type { MessageTable } from "../../../src/backends/postgres/messages.ts";
 import { Relay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
+import type { Network, Socket } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { CloseCode } from "../../../src/transport/link/index.ts";
+import { createSecurity } from "../../../src/platform/security/create-security.ts";
+import { SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
+import { TokenAuthenticator } from "../../../src/platform/security/token-authenticator.ts";
+import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
+import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { connect } from "../../support/network.ts";
-import { suite } from "../../support/suite.ts";
+import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
+import { SECRET, tokenFor } from "../../support/secure-cluster.ts";
+import { afterTest, suite } from "../../support/suite.ts";
+import type { VirtualHost } from "../../support/virtual-time.ts";
 
 const test = suite("security: gateway");
 
@@ -17,6 +25,52 @@ test.virtual("a link through a slow database drops its messages if it is termina
   assert.is(socket.bufferedBytes, 1_000);
   socket.terminate();
   assert.is(socket.bufferedBytes, 0);
+});
+
+const NODE = "ws://node:1";
+
+interface Dialed extends LinkEnd {
+  /** Sends a message without the checks of a link. */
+  send(message: Uint8Array): void;
+}
+
+function dialOver(network: Network, url: string, token: string | null, hello: Partial<Hello>): Dialed {
+  const end = linkEnd("page", { limits: DEFAULT_LINK_LIMITS, hello });
+  const security = token === null ? undefined : { ...SECURITY_DEFAULTS, authenticator: new TokenAuthenticator(token) };
+  let socket: Socket;
+  Link.dial({ ...end.owner, security }, { ...network, connect: (...args) => (socket = network.connect(...args)) }, url);
+  afterTest(() => socket.terminate());
+  return { ...end, send: (message) => socket.send(message) };
+}
+
+/** Starts a node, and a gateway that counts its links to that node. */
+async function setUp({ network }: VirtualHost, gatewaySecrets = [SECRET], nodeSecrets = [SECRET]) {
+  const dials = { count: 0 };
+  const start = async (name: string, secret: readonly string[]): Promise<ActorSystem> => {
+    const environment = { ...realEnvironment, network: network.at(name), security: createSecurity({ secret }) };
+    const findRelay = () => {
+      if (name === "node") return null;
+      dials.count++;
+      return routeTo(environment, NODE);
+    };
+    const system = new ActorSystem({ environment, cluster: "test", name, url: `ws://${name}:1`, findRelay });
+    afterTest(() => void system.close());
+    await system.listen({ host: name, port: 1 });
+    return system;
+  };
+  await start("gateway", gatewaySecrets);
+  const node = await start("node", nodeSecrets);
+  const dial = (token: string | null): Dialed =>
+    dialOver(network.at("page"), "ws://gateway:1", token, { target: NODE });
+  return { node, dials, dial };
+}
+
+test.virtual("a gateway rejects an empty message itself, because no limit for buffers would count it", async (host) => {
+  const page = (await setUp(host)).dial(tokenFor("eve", {}));
+  await opened(page);
+  host.network.cut("gateway", "node");
+  page.send(new Uint8Array(0));
+  assert.is((await closing(page)).code, CloseCode.protocolError);
 });
 
 test.run();
