@@ -319,7 +319,12 @@ export class Link {
 
   /** Handles a message. An exception closes this link and nothing else. */
   #receive(message: Uint8Array): void {
-    if (this.#state === "closed" || (this.#state === "closing" && !this.#isReplaced)) return;
+    if (this.#state === "closed") return;
+    if (this.#state === "closing" && !this.#isReplaced) {
+      // Reading takes time even now, so a user who floods the link can't use the whole wait for the close frame.
+      if (this.#usage?.handleReceived(message.byteLength, 1)) this.#socket.terminate();
+      return;
+    }
     this.#lastReceivedMs = this.#owner.clock.nowMs();
     this.#pingSentMs = null;
     try {

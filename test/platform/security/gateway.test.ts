@@ -1,3 +1,7 @@
+/** Clients that attack a gateway, or the node and the database behind it. */
+
+// @own-process: it changes Object.prototype.
+
 import * as assert from "uvu/assert";
 import type { MessageTable } from "../../../src/backends/postgres/messages.ts";
 import { Relay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
@@ -8,6 +12,7 @@ import { SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
 import { TokenAuthenticator } from "../../../src/platform/security/token-authenticator.ts";
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
 import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
+import { FLOODING } from "../../../src/transport/mailbox/token-usage.ts";
 import { connect } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
 import { SECRET, tokenFor } from "../../support/secure-cluster.ts";
@@ -72,5 +77,19 @@ test.virtual("a gateway rejects an empty message itself, because no limit for bu
   page.send(new Uint8Array(0));
   assert.is((await closing(page)).code, CloseCode.protocolError);
 });
+
+test.virtual(
+  "a user who keeps sending after the close of the link loses the connection, and has to wait",
+  async (host) => {
+    const { dial } = await setUp(host);
+    const page = dial(tokenFor("eve", {}));
+    await opened(page);
+    page.send(new Uint8Array(0));
+    const large = new Uint8Array(4_000_000);
+    for (let i = 0; i < 100; i++) page.send(large);
+    assert.is((await closing(page)).code, CloseCode.abnormal);
+    assert.is((await closing(dial(tokenFor("eve", {})))).reason, FLOODING);
+  },
+);
 
 test.run();
