@@ -26,6 +26,13 @@ const FLOODING_MS = 5_000;
 /** A buffer up to this size is not counted, and a request up to this size is cheap to send again. */
 const SMALL_BYTES = 16 * 1024;
 const RETRY_MS = 100;
+/**
+ * The estimated time of all processes for a new connection. Through a gateway, that includes a second handshake, which
+ * might use a database. With this time, a subject can connect 10 times a second.
+ */
+const CONNECTION_MS = 12.5;
+/** A subject can't connect if it has to wait for this long. After a pause, that allows 200 connections at once. */
+const MAX_CONNECTING_MS = 18_000;
 
 export const FLOODING = "this user has sent too many requests";
 
@@ -42,6 +49,8 @@ export class TokenPool {
   readonly work: TokenRate;
   /** Separate from `work`, because otherwise the retries of rejected requests would leave no time for any request. */
   readonly receiving: TokenRate;
+  /** Separate from `receiving`, so that new connections of a subject do not end its open connections. */
+  readonly connecting: TokenRate;
   /** The most recently reported `bufferedBytes` of each link that buffers more than `SMALL_BYTES`. */
   readonly #buffers = new Map<TokenUsage, number>();
   #bufferedBytes = 0;
@@ -51,6 +60,7 @@ export class TokenPool {
     this.settings = settings;
     this.work = new TokenRate(clock);
     this.receiving = new TokenRate(clock);
+    this.connecting = new TokenRate(clock);
     this.limits = {
       connections: new TokenLimit(TOKEN_LIMITS.connections(settings.maxConnections)),
       watches: new TokenLimit(TOKEN_LIMITS.watches(settings.maxWatches)),
@@ -63,6 +73,7 @@ export class TokenPool {
   /** Returns why a subject can't get a connection, or null if there is room for it. */
   findShortage(subject: string): string | null {
     if (this.isFlooding(subject)) return FLOODING;
+    if (this.connecting.ownWaitMs(subject) >= MAX_CONNECTING_MS) return "this user has connected too often";
     return this.limits.connections.hasRoom(subject)
       ? null
       : "this user, or all users together, have too many connections";
@@ -119,6 +130,7 @@ export class TokenUsage implements LinkUsage {
     this.#subject = subject;
     this.#link = link;
     this.add("connections", 1);
+    pool.connecting.add(subject, CONNECTION_MS);
   }
 
   get isClosed(): boolean {

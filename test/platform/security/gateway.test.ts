@@ -1,7 +1,3 @@
-/** Clients that attack a gateway, or the node and the database behind it. */
-
-// @own-process: it changes Object.prototype.
-
 import * as assert from "uvu/assert";
 import type { MessageTable } from "../../../src/backends/postgres/messages.ts";
 import { Relay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
@@ -17,7 +13,7 @@ import { connect } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
 import { SECRET, tokenFor } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
-import type { VirtualHost } from "../../support/virtual-time.ts";
+import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 
 const test = suite("security: gateway");
 
@@ -91,5 +87,27 @@ test.virtual(
     assert.is((await closing(dial(tokenFor("eve", {})))).reason, FLOODING);
   },
 );
+
+test.virtual("a user who connects again and again causes 200 links to the node, and then 10 a second", async (host) => {
+  const { dial, dials } = await setUp(host);
+  const token = tokenFor("eve", {});
+  const countLinks = async (attempts: number): Promise<number> => {
+    dials.count = 0;
+    for (let i = 0; i < attempts; i++) {
+      const page = dial(token);
+      const event = await page.events.when("the answer");
+      if (event.type === "open") event.link.close(CloseCode.normal, "");
+      await closing(page);
+    }
+    return dials.count;
+  };
+  // Virtual time passes during the attempts, too.
+  const first = await countLinks(250);
+  assert.ok(first >= 200 && first <= 205, `${first} links`);
+  await opened(dial(tokenFor("ann", {})));
+  await sleep(1_000);
+  const later = await countLinks(20);
+  assert.ok(later >= 10 && later <= 11, `${later} links`);
+});
 
 test.run();
