@@ -3,6 +3,7 @@
 import * as v from "valibot";
 import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
 import { type Identity, RIGHTS } from "../../platform/security/rights.ts";
+import { REVOKED } from "../../platform/security/security.ts";
 import { MalformedFrame } from "./frame.ts";
 
 export interface Delegation {
@@ -25,6 +26,12 @@ const schema = v.object({
     token: v.nullable(v.object({ subject: v.string(), names })),
   }),
 });
+
+/**
+ * Returns the reason with which a node closes a delegated link because the id at this index of `secretIds` is revoked.
+ * The id itself might be too long for a close frame.
+ */
+export const describeRevocation = (index: number): string => `${REVOKED}: id ${index}`;
 
 /** Uses JSON, because JSON keeps lone surrogates. UTF-8 would replace them, and the token would allow other names. */
 export const encodeDelegation = (delegation: Delegation): Uint8Array => encodeText(JSON.stringify(delegation));

@@ -1,6 +1,7 @@
 /** One persistent WebSocket between two processes. */
 
 export { CloseCode, type Closing, isRejection, type LinkRejection, reasonOf } from "./close.ts";
+export { describeRevocation } from "./delegation.ts";
 export { DEFAULT_BACKOFF, Dialer, type RedialDelays, type Routes } from "./dialer.ts";
 export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, isKeepAlive, TrafficClass } from "./frame.ts";
 export {

@@ -8,6 +8,7 @@
 import type { Network, Socket, Timer } from "../../platform/runtime/environment.ts";
 import type { Security } from "../../platform/security/security.ts";
 import { CloseCode, type Closing } from "./close.ts";
+import { describeRevocation } from "./delegation.ts";
 import { MalformedFrame } from "./frame.ts";
 import type { Hello } from "./hello.ts";
 import { Link, type LinkOwner, type LinkUsage } from "./link.ts";
@@ -20,6 +21,11 @@ export interface RelayRoute {
   readonly security: Security | undefined;
   /** Asks the node to relay the client again. A node never sets this itself, so relays can't form a loop. */
   readonly target?: string | undefined;
+}
+
+interface RelayOwner extends Pick<LinkOwner, "clock" | "limits"> {
+  /** Called if the node says that this id of the client's secret is revoked. The owner has to close the client's link. */
+  onRevoked(id: string): void;
 }
 
 /** A buffered message costs about this much memory besides its bytes. */
@@ -45,14 +51,14 @@ interface Output {
 
 export class Relay {
   readonly #client: Link;
-  readonly #owner: Pick<LinkOwner, "clock" | "limits">;
+  readonly #owner: RelayOwner;
   #node: Link | null = null;
   #outputs: readonly Output[] = [];
   #timer: Timer | null = null;
   #isClosed = false;
 
   /** @param client an accepted link that is authenticated, and not open yet */
-  constructor(client: Link, owner: Pick<LinkOwner, "clock" | "limits">) {
+  constructor(client: Link, owner: RelayOwner) {
     this.#client = client;
     this.#owner = owner;
   }
@@ -147,7 +153,9 @@ export class Relay {
   #handleNodeLost(node: Link, { code, reason, byUs }: Closing): void {
     const hasOpened = node.remote !== null;
     const isForClient = !byUs && (CLIENT_CODES.includes(code) || (hasOpened && code === CloseCode.renewSecret));
-    if (isForClient) this.#client.close(code, reason);
+    const revokedId = this.#client.identity.secretIds.find((_, index) => reason === describeRevocation(index));
+    if (isForClient && code === CloseCode.secretExpired && revokedId !== undefined) this.#owner.onRevoked(revokedId);
+    else if (isForClient) this.#client.close(code, reason);
     else {
       const problem = hasOpened ? "the gateway has lost the node" : "the gateway can't reach the node";
       this.#client.close(CloseCode.goingAway, reason === "" ? problem : `${problem}: ${reason}`);

@@ -4,11 +4,12 @@ import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
-import { hasRight, type Identity } from "../../platform/security/rights.ts";
+import { hasRight } from "../../platform/security/rights.ts";
 import { REVOKED } from "../../platform/security/security.ts";
 import {
   CloseCode,
   type Closing,
+  describeRevocation,
   type Frame,
   type Hello,
   isRejection,
@@ -106,8 +107,6 @@ const MAX_REJECTIONS = 256;
  */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
-/** How many secrets a gateway remembers as revoked. It asks the node again about a secret that it has forgotten. */
-const MAX_REPORTED_REVOCATIONS = 10_000;
 const NO_ROUTE: LinkAdmission = {
   type: "rejected",
   code: CloseCode.goingAway,
@@ -127,10 +126,11 @@ export class Links {
   /** The accepted links that count for `maxConnections`. */
   readonly #admitted = new Map<Link, TokenUsage | null>();
   readonly #relays = new Map<Link, Relay>();
-  /** The ids of revoked secrets. A process without a secret needs them too, because gateways delegate to it. */
+  /**
+   * The ids of revoked secrets. A process without a secret needs them too, because gateways delegate to it. A gateway
+   * learns an id when a node rejects a client for it, so that further attempts cause no link to the node.
+   */
   readonly #revokedIds = new Set<string>();
-  /** The `secretIds`, as JSON, of the relayed clients that a node has rejected as revoked. */
-  readonly #reportedRevocations = new Set<string>();
   /** The reason of the most recent rejection, by the URL or the name of the peer. */
   readonly #rejections = new Map<string, string>();
   /** The count for `MAX_STRANGERS_REPORTED`, in the minute that began at `sinceMs`. */
@@ -241,12 +241,16 @@ export class Links {
   revoke(ids: ReadonlySet<string>): void {
     for (const id of ids) this.#revokedIds.add(id);
     for (const link of this.#links.keys()) {
-      if (this.#isRevoked(link.identity)) link.close(CloseCode.secretExpired, REVOKED);
+      const revocation = this.#findRevocation(link);
+      if (revocation !== null) link.close(revocation.code, revocation.reason);
     }
   }
 
-  #isRevoked({ secretIds }: Identity): boolean {
-    return secretIds.some((id) => this.#revokedIds.has(id)) || this.#reportedRevocations.has(JSON.stringify(secretIds));
+  #findRevocation({ identity, claimed }: Link): LinkRejection | null {
+    const index = identity.secretIds.findIndex((id) => this.#revokedIds.has(id));
+    if (index === -1) return null;
+    const isGateway = claimed !== null && ownField(claimed, "isDelegated");
+    return { code: CloseCode.secretExpired, reason: isGateway ? describeRevocation(index) : REVOKED };
   }
 
   /** Closes links, also those in their handshake. Links that are still needed are opened again. */
@@ -319,12 +323,14 @@ export class Links {
   #admit(link: Link, remote: Hello): LinkAdmission {
     const { environment, findRelay, link: settings } = this.#options;
     const { identity } = link;
-    const rejection = this.#findRejection(identity);
+    const rejection = this.#findRevocation(link) ?? this.#findShortage(link);
     if (rejection !== null) return { type: "rejected", ...rejection };
     const target = ownField(remote, "target");
     const route = findRelay?.(target) ?? null;
     if (route === null && target !== undefined && target !== settings.hello.url) return NO_ROUTE;
-    const relay = route && new Relay(link, { clock: environment.clock, limits: settings.limits });
+    // The links of a known id are closed already.
+    const onRevoked = (id: string): void => (this.#revokedIds.has(id) ? undefined : this.revoke(new Set([id])));
+    const relay = route && new Relay(link, { clock: environment.clock, limits: settings.limits, onRevoked });
     const usage = identity.token && new TokenUsage(this.#tokens, identity.token.subject, relay ?? link);
     this.#admitted.set(link, usage);
     if (relay === null) return { type: "admitted", usage };
@@ -333,8 +339,7 @@ export class Links {
     return { type: "relayed", usage };
   }
 
-  #findRejection(identity: Identity): LinkRejection | null {
-    if (this.#isRevoked(identity)) return { code: CloseCode.secretExpired, reason: REVOKED };
+  #findShortage({ identity }: Link): LinkRejection | null {
     const isFull = this.#admitted.size >= this.#tokens.settings.maxConnections * (1 - RESERVED_SHARE);
     const reason =
       isFull && !hasRight(identity, "admin")
@@ -388,7 +393,8 @@ export class Links {
     this.#links.delete(link);
     this.#admitted.get(link)?.close();
     this.#admitted.delete(link);
-    this.#closeRelay(link, closing);
+    this.#relays.get(link)?.close();
+    this.#relays.delete(link);
     const endpoint = this.#openLinks.get(link)?.endpoint ?? null;
     const peer = link.claimed?.name ?? dialedFor?.url ?? "an unknown process";
     const { code } = closing;
@@ -407,17 +413,6 @@ export class Links {
       if (left?.isIdle && this.#endpoints.get(left.url) === left) this.#endpoints.delete(left.url);
     }
     if (this.#isClosed && this.#links.size === 0) this.#onEmpty();
-  }
-
-  /** Also remembers a revocation, so that the next attempts of that client cause no link to the node. */
-  #closeRelay(link: Link, { reason, byUs }: Closing): void {
-    const relay = this.#relays.get(link);
-    if (relay === undefined) return;
-    this.#relays.delete(link);
-    relay.close();
-    if (!byUs || reason !== REVOKED) return;
-    if (this.#reportedRevocations.size === MAX_REPORTED_REVOCATIONS) this.#reportedRevocations.clear();
-    this.#reportedRevocations.add(JSON.stringify(link.identity.secretIds));
   }
 
   #reportLoss(link: Link, { code, reason, byUs }: Closing, peer: string, endpoint: Endpoint | null): void {

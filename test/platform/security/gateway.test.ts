@@ -4,14 +4,15 @@ import { Relay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts"
 import type { Network, Socket } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
+import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
+import { REVOKED, SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
 import { TokenAuthenticator } from "../../../src/platform/security/token-authenticator.ts";
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
 import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { FLOODING } from "../../../src/transport/mailbox/token-usage.ts";
 import { connect } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
-import { SECRET, tokenFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 
@@ -108,6 +109,20 @@ test.virtual("a user who connects again and again causes 200 links to the node, 
   await sleep(1_000);
   const later = await countLinks(20);
   assert.ok(later >= 10 && later <= 11, `${later} links`);
+});
+
+test.virtual("tokens that are derived from a revoked secret cause one link to the node in all", async (host) => {
+  const { node, dial, dials } = await setUp(host);
+  const derive = (parent: string, id: string): string =>
+    deriveSecret(parseSecret(secretFor({ right: "write", id: parent })), { id });
+  node.rejectSecrets(new Set(["stolen", "eve"]));
+  for (const token of [derive("stolen", "a"), derive("stolen", "b"), derive("stolen", "c")]) {
+    assert.equal(await closing(dial(token)), { code: CloseCode.secretExpired, reason: REVOKED, byUs: false });
+  }
+  assert.is(dials.count, 1);
+  // A revoked token must not affect the secret from which it was derived.
+  assert.is((await closing(dial(derive("web", "eve")))).reason, REVOKED);
+  await opened(dial(derive("web", "a")));
 });
 
 test.run();
