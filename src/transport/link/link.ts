@@ -132,6 +132,7 @@ export class Link {
   /** The authentication data in the acceptor's hello. */
   #answer: Uint8Array = NOTHING;
   #identity: Identity = UNRESTRICTED;
+  #hasProof = false;
   #remoteAddress: string | null = null;
   #usage: LinkUsage | null = null;
   /** Receives all messages in place of this link. See `divert`. */
@@ -222,6 +223,11 @@ export class Link {
   /** The rights of the other side. Known once it is authenticated. */
   get identity(): Identity {
     return this.#identity;
+  }
+
+  /** Whether the side that has dialed has shown a secret or token. Only the side that has accepted knows that. */
+  get hasProof(): boolean {
+    return this.#hasProof;
   }
 
   /** The IP address of the other side, or of the client behind a gateway; null if this side has dialed. */
@@ -417,6 +423,7 @@ export class Link {
   #receiveProof(proof: Uint8Array): void {
     const [remote, verifier] = [this.#claimed, this.#verifier];
     if (remote === null || verifier === null) return;
+    this.#hasProof = proof.byteLength > 0;
     this.#verify(async () => {
       const identity = await verifier.identify(proof, this.#answer, this.#exchange);
       if (!ownField(remote, "isDelegated")) return this.#admit(remote, identity);

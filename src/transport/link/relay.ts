@@ -6,6 +6,7 @@
  */
 
 import type { Network, Socket, Timer } from "../../platform/runtime/environment.ts";
+import { WITHOUT_SECRETS } from "../../platform/security/authenticator.ts";
 import type { Security } from "../../platform/security/security.ts";
 import { CloseCode, type Closing } from "./close.ts";
 import { describeRevocation } from "./delegation.ts";
@@ -79,7 +80,8 @@ export class Relay {
     const owner: LinkOwner = {
       clock,
       limits,
-      security,
+      // The node decides itself whether it accepts a client without a secret.
+      security: security && !this.#client.hasProof ? { ...security, authenticator: WITHOUT_SECRETS } : security,
       hello: { ...hello, url: null, target, isDelegated: true },
       delegation: { identity: this.#client.identity, address: this.#client.remoteAddress },
       verify: async () => null, // The client verifies the node.

@@ -125,4 +125,15 @@ test.virtual("tokens that are derived from a revoked secret cause one link to th
   await opened(dial(derive("web", "a")));
 });
 
+test.virtual("a client without a secret does not get the secret of its gateway", async (host) => {
+  const { dial } = await setUp(host, [SECRET, "none"]);
+  const event = await dial(null).events.when("the answer");
+  assert.match(event.type === "close" ? event.closing.reason : event.type, "this cluster requires a secret");
+  await opened(dial(tokenFor("ann", {})));
+});
+
+test.virtual("a client without a secret passes a gateway if the node needs no secret either", async (host) => {
+  await opened((await setUp(host, [SECRET, "none"], [SECRET, "none"])).dial(null));
+});
+
 test.run();
