@@ -21,7 +21,7 @@ export interface RelayRoute {
   /** The secret with which the gateway proves that it is allowed to delegate. */
   readonly security: Security | undefined;
   /** Asks the node to relay the client again. A node never sets this itself, so relays can't form a loop. */
-  readonly target?: string | undefined;
+  readonly target: string | undefined;
 }
 
 interface RelayOwner extends Pick<LinkOwner, "clock" | "limits"> {

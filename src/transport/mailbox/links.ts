@@ -48,7 +48,7 @@ export type FindRelay = (target: string | undefined) => Promise<RelayRoute> | nu
 
 /** Returns the route to a URL, with the network and the secret of this process. */
 export const routeTo = ({ network, security }: ClientEnvironment, url: string | null): ReturnType<FindRelay> =>
-  url === null ? null : Promise.resolve({ url, network, security });
+  url === null ? null : Promise.resolve({ url, network, security, target: undefined });
 
 export interface LinksOptions {
   readonly environment: ClientEnvironment;

@@ -136,4 +136,11 @@ test.virtual("a client without a secret passes a gateway if the node needs no se
   await opened((await setUp(host, [SECRET, "none"], [SECRET, "none"])).dial(null));
 });
 
+test.virtual("a field of Object.prototype does not make a node relay a client again", async (host) => {
+  const { dial } = await setUp(host);
+  Object.defineProperty(Object.prototype, "target", { value: "ws://gateway:1", writable: true, configurable: true });
+  afterTest(() => void Reflect.deleteProperty(Object.prototype, "target"));
+  assert.is((await dial(tokenFor("ann", {})).events.when("the answer")).type, "open");
+});
+
 test.run();
