@@ -1,7 +1,17 @@
+/** Clients that attack a gateway, or the node and the database behind it. */
+
+// @own-process: it changes Object.prototype.
+
+import { once } from "node:events";
+import { createServer, type Server } from "node:http";
 import * as assert from "uvu/assert";
 import type { MessageTable } from "../../../src/backends/postgres/messages.ts";
 import { Relay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
+import { Participant } from "../../../src/join/takeover/participant.ts";
+import type { NodeLock } from "../../../src/join/takeover/takeover.ts";
+import { onAbort } from "../../../src/platform/runtime/async/abort.ts";
 import type { Network, Socket } from "../../../src/platform/runtime/environment.ts";
+import { addressOf, network as realNetwork } from "../../../src/platform/runtime/network/network.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
@@ -10,11 +20,12 @@ import { TokenAuthenticator } from "../../../src/platform/security/token-authent
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
 import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { FLOODING } from "../../../src/transport/mailbox/token-usage.ts";
-import { connect } from "../../support/network.ts";
+import { connect, eventually, ManualClock } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
 import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../../support/warnings.ts";
 
 const test = suite("security: gateway");
 
@@ -141,6 +152,49 @@ test.virtual("a field of Object.prototype does not make a node relay a client ag
   Object.defineProperty(Object.prototype, "target", { value: "ws://gateway:1", writable: true, configurable: true });
   afterTest(() => void Reflect.deleteProperty(Object.prototype, "target"));
   assert.is((await dial(tokenFor("ann", {})).events.when("the answer")).type, "open");
+});
+
+/** Returns a process with an HTTP server, for which no node is reachable, and whose clock stands still. */
+async function setUpTakeover() {
+  const server = createServer();
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  afterTest(() => void server.close());
+  const waitForChange = (signal: AbortSignal) => new Promise<void>((resolve) => onAbort(signal, resolve));
+  const lock: NodeLock = {
+    place: "a folder",
+    findHolder: async () => ({ name: "a paused process", url: null, waitForChange }),
+    tryAcquire: async () => null,
+  };
+  const clock = new ManualClock();
+  collectWarningsStartingWith("Calls wait for the node.");
+  const participant = new Participant<{ readonly server?: Server }>({
+    lock,
+    environment: { ...realEnvironment, clock },
+    clientOptions: {},
+    starterOf: () => assert.unreachable() as never,
+  });
+  /** Lets the clock run until a promise is settled. */
+  const finish = async (promise: Promise<unknown>): Promise<void> => {
+    let isSettled = false;
+    const settled = promise.finally(() => (isSettled = true));
+    await eventually("the end of a call", () => {
+      clock.advance(1_000);
+      return isSettled;
+    });
+    await settled;
+  };
+  const url = `ws://127.0.0.1:${addressOf(server).port}/conclave`;
+  const dial = (token: string | null): Dialed => dialOver(realNetwork, url, token, { cluster: "conclave" });
+  return { server, clock, participant, finish, dial };
+}
+
+test("a gateway requires a secret although a concurrent call of join allows clients without one", async () => {
+  const { server, participant, finish, dial } = await setUpTakeover();
+  const strict = participant.join({ server }, createSecurity({ secret: SECRET }));
+  await finish(Promise.all([strict, participant.join({}, createSecurity({ secret: [SECRET, "none"] }))]));
+  const { code } = await closing(dial(null));
+  await finish(participant.client.close());
+  assert.is(code, CloseCode.secretRequired);
 });
 
 test.run();
