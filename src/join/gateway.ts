@@ -30,7 +30,8 @@ export interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent"> {
   readonly security: Security;
   /** The client of this process. The gateway is ready while this client knows a leader. */
   readonly client: Pick<Client, "leader">;
-  findRoute(): Promise<Omit<RelayRoute, "target">>;
+  /** @param signal aborted when the client has left */
+  findRoute(signal: AbortSignal): Promise<Omit<RelayRoute, "target">>;
 }
 
 /** Returns the options for a node that has a gateway beside it. */
@@ -65,7 +66,7 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     cluster: config.cluster,
     name: "gateway",
     linkLimits: { maxMessageBytes, maxSendBufferBytes },
-    findRelay: async (target) => ({ ...(await findRoute()), target }),
+    findRelay: async (target, signal) => ({ ...(await findRoute(signal)), target }),
     onEvent: (event) => {
       if (event.type === "link-rejected" || event.type === "protocol-error") onEvent?.(event);
     },

@@ -43,8 +43,9 @@ export type LinkEvent =
  * itself, or rejects a client that asks for another node.
  *
  * @param target see `Hello.target`
+ * @param signal aborted when a relayed client has left
  */
-export type FindRelay = (target: string | undefined) => Promise<RelayRoute> | null;
+export type FindRelay = (target: string | undefined, signal: AbortSignal) => Promise<RelayRoute> | null;
 
 /** Returns the route to a URL, with the network and the secret of this process. */
 export const routeTo = ({ network, security }: ClientEnvironment, url: string | null): ReturnType<FindRelay> =>
@@ -125,7 +126,7 @@ export class Links {
   #tokens: TokenPool;
   /** The accepted links that count for `maxConnections`. */
   readonly #admitted = new Map<Link, TokenUsage | null>();
-  readonly #relays = new Map<Link, Relay>();
+  readonly #relays = new Map<Link, { readonly relay: Relay; readonly left: AbortController }>();
   /**
    * The ids of revoked secrets. A process without a secret needs them too, because gateways delegate to it. A gateway
    * learns an id when a node rejects a client for it, so that further attempts cause no link to the node.
@@ -326,7 +327,8 @@ export class Links {
     const rejection = this.#findRevocation(link) ?? this.#findShortage(link);
     if (rejection !== null) return { type: "rejected", ...rejection };
     const target = ownField(remote, "target");
-    const route = findRelay?.(target) ?? null;
+    const left = new AbortController();
+    const route = findRelay?.(target, left.signal) ?? null;
     if (route === null && target !== undefined && target !== settings.hello.url) return NO_ROUTE;
     // The links of a known id are closed already.
     const onRevoked = (id: string): void => (this.#revokedIds.has(id) ? undefined : this.revoke(new Set([id])));
@@ -334,7 +336,7 @@ export class Links {
     const usage = identity.token && new TokenUsage(this.#tokens, identity.token.subject, relay ?? link);
     this.#admitted.set(link, usage);
     if (relay === null) return { type: "admitted", usage };
-    this.#relays.set(link, relay);
+    this.#relays.set(link, { relay, left });
     route?.then((found) => relay.start(found, remote, usage)).catch((error) => relay.terminate(messageOf(error)));
     return { type: "relayed", usage };
   }
@@ -393,7 +395,8 @@ export class Links {
     this.#links.delete(link);
     this.#admitted.get(link)?.close();
     this.#admitted.delete(link);
-    this.#relays.get(link)?.close();
+    this.#relays.get(link)?.relay.close();
+    this.#relays.get(link)?.left.abort();
     this.#relays.delete(link);
     const endpoint = this.#openLinks.get(link)?.endpoint ?? null;
     const peer = link.claimed?.name ?? dialedFor?.url ?? "an unknown process";

@@ -20,7 +20,7 @@ import { TokenAuthenticator } from "../../../src/platform/security/token-authent
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
 import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { FLOODING } from "../../../src/transport/mailbox/token-usage.ts";
-import { connect, eventually, ManualClock } from "../../support/network.ts";
+import { connect, eventually, ManualClock, turns } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
 import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
@@ -195,6 +195,21 @@ test("a gateway requires a secret although a concurrent call of join allows clie
   const { code } = await closing(dial(null));
   await finish(participant.client.close());
   assert.is(code, CloseCode.secretRequired);
+});
+
+test("a client that leaves during a takeover leaves no timer in the gateway", async () => {
+  const { server, clock, participant, finish, dial } = await setUpTakeover();
+  await finish(participant.join({ server }, createSecurity({ secret: SECRET })));
+  const before = clock.timers;
+  const page = dial(tokenFor("eve", {}));
+  await eventually("the timers of the handshake and of the wait", () => clock.timers === before + 2);
+  page.send(Uint8Array.of(0));
+  await closing(page);
+  await eventually("the end of the link", () => clock.timers < before + 2);
+  await turns();
+  const left = clock.timers - before;
+  await finish(participant.client.close());
+  assert.is(left, 0);
 });
 
 test.run();
