@@ -3,7 +3,7 @@
 // @own-process: it changes Object.prototype.
 
 import { once } from "node:events";
-import { createServer, type Server } from "node:http";
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import * as assert from "uvu/assert";
 import type { MessageTable } from "../../../src/backends/postgres/messages.ts";
 import { Relay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
@@ -12,6 +12,7 @@ import type { NodeLock } from "../../../src/join/takeover/takeover.ts";
 import { onAbort } from "../../../src/platform/runtime/async/abort.ts";
 import type { Network, Socket } from "../../../src/platform/runtime/environment.ts";
 import { addressOf, network as realNetwork } from "../../../src/platform/runtime/network/network.ts";
+import { acceptOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
@@ -20,7 +21,7 @@ import { TokenAuthenticator } from "../../../src/platform/security/token-authent
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
 import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { FLOODING } from "../../../src/transport/mailbox/token-usage.ts";
-import { connect, eventually, ManualClock, turns } from "../../support/network.ts";
+import { connect, eventually, LISTEN, ManualClock, turns, uncaught } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
 import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
@@ -210,6 +211,16 @@ test("a client that leaves during a takeover leaves no timer in the gateway", as
   const left = clock.timers - before;
   await finish(participant.client.close());
   assert.is(left, 0);
+});
+
+test("handleRequest warns, and does not end the program, if it gets the wrappers of a framework", async () => {
+  const shared = acceptOn(createServer(), "/conclave");
+  const listener = await shared.listen(LISTEN, () => {});
+  afterTest(() => void listener.close());
+  const warnings = collectWarningsStartingWith("A request to Conclave has failed");
+  const [request, reply] = [{ url: "/conclave" } as IncomingMessage, {} as ServerResponse];
+  assert.equal(await uncaught(async () => assert.ok(shared.handleRequest(request, reply))), []);
+  assert.is(warnings.length, 1);
 });
 
 test.run();

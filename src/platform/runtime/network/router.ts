@@ -27,7 +27,7 @@ export class Router {
     try {
       if (admitRequest(request)) send(request, response, await this.#getContent(request));
     } catch (error) {
-      response.destroy();
+      response.destroy?.(); // A program might have passed the wrapper of a framework, such as Fastify's `reply`.
       warnOfFailedRequest(error);
     }
   }
