@@ -11,6 +11,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/runtime/network/",
     "platform/runtime/process/",
     "join/data-dir",
+    "join/gateway",
   ],
   "threads, locks of the operating system, and Next.js": [
     "platform/runtime/thread/",
@@ -57,7 +58,7 @@ export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
   "warnings of the process": /^(features\/\S+ (#warn|warnOf\w+)|join\/warnings.ts report)$/,
   "called only by the adapters of cron packages": /^features\/schedule\/client.ts (followTestClock|get timeMs)$/,
   "checks of the options for secrets and TLS": /^join\/environment.ts $/,
-  "real servers": /^join\/embedded-node.ts onServerClose$/,
+  "real servers": /^join\/(embedded-node.ts onServerClose|join.ts findRoute)$/,
   "real disks": /^platform\/config\/config.ts (readConfig|describeReadError)$/,
 };
 
