@@ -76,6 +76,8 @@ export const NO_COVERAGE = {
   divergences: 0,
   /** Diverged nodes that refused to start again, and then got an empty disk. */
   replacements: 0,
+  /** Clients that could reach the cluster only through gateways. */
+  clientsBehindGateways: 0,
   /** Times that faults were postponed, because an election or a call was late. */
   livenessWaits: 0,
   /** Runs that ended early, because the faults had left no majority that could continue. */

@@ -145,6 +145,9 @@ export const INVARIANTS = {
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",
   "invalid-rejected": "An invalid call fails with the documented code, and changes nothing.",
   "access-limited": "A process can do only what its secret or token allows, and nothing after that was revoked.",
+  "delegation-limited":
+    "Only a process with the right `node` can open a link for another client, and a gateway dials only members.",
+  "page-urls-only": "A page dials only the URLs that it was given.",
   "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",
   "floods-contained": "While one user floods, other users are served. While all users flood, the program is served.",
   "secrets-kept":

@@ -6,6 +6,7 @@ import type { CallOptions, Client } from "../../src/client.ts";
 import type { RawMachine } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import type { Timeline } from "./checkers/timeline.ts";
+import type { Entrance } from "./cluster/entrances.ts";
 import type { Count } from "./coverage.ts";
 import type { Prng } from "./engine/prng.ts";
 import type { Process } from "./engine/process.ts";
@@ -28,6 +29,8 @@ export interface Worker {
   sleep(ms: number): Promise<void>;
   /** The simulated process of the client. */
   readonly process: Process;
+  /** The only way of the client into the cluster. Missing if the client can dial all nodes. */
+  readonly entrance?: Entrance | undefined;
 }
 
 /** Additional clients, whose workers run their own `work` instead of `Workload.work`. */

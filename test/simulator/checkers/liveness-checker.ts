@@ -8,7 +8,7 @@
 
 import type { SimulatedCluster } from "../cluster/cluster.ts";
 import type { SimulatedClient } from "../cluster/external-clients.ts";
-import type { ClusterContext } from "../cluster/settings.ts";
+import { type ClusterContext, DIRECTORY } from "../cluster/settings.ts";
 import type { Count } from "../coverage.ts";
 import { isUnavailable } from "../expected-errors.ts";
 import type { IdlePeriods } from "../faults/idle-periods.ts";
@@ -157,16 +157,21 @@ export class LivenessChecker {
 
   /**
    * Returns true if the client is not paused, knows the address of a node of the majority, and can reach all nodes of
-   * the majority and the leader.
+   * the majority and the leader. A client with an entrance needs a gateway instead of an address: a node of the majority,
+   * or the directory, that reaches the same nodes.
    */
-  #canCall({ process, nodes }: SimulatedClient, majority: readonly string[]): boolean {
+  #canCall({ process, nodes, entrance }: SimulatedClient, majority: readonly string[]): boolean {
     const { cluster } = this.#options;
     const { availability, leader } = cluster;
-    return (
-      availability.isResponsive(process) &&
-      majority.some((id) => nodes.includes(cluster.getUrl(id))) &&
-      [...majority, leader ?? process.name].every((id) => availability.canReach(process.name, id))
-    );
+    const reachesAll = (host: string): boolean =>
+      [...majority, leader ?? host].every((id) => availability.canReach(host, id));
+    const isGateway = (host: string): boolean =>
+      (host === DIRECTORY ? cluster.directory.isRunning : majority.includes(host)) &&
+      availability.canReach(process.name, host) &&
+      reachesAll(host);
+    const hasAddress =
+      entrance?.listHosts().some(isGateway) ?? majority.some((id) => nodes.includes(cluster.getUrl(id)));
+    return availability.isResponsive(process) && hasAddress && reachesAll(process.name);
   }
 
   #isOverdue(wait: Wait, isUnhindered: boolean, limit: typeof CALL_LIMIT): boolean {

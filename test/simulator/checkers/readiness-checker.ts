@@ -44,7 +44,7 @@ export class ReadinessChecker {
     return { ...environment, network: { connect, listen: listenForPage } };
   }
 
-  #isReady(id: string): boolean {
+  isReady(id: string): boolean {
     const answer = this.#pages.get(id)?.answer(REQUEST);
     return answer !== undefined && !(answer instanceof Promise) && answer.status !== 503;
   }
@@ -53,7 +53,7 @@ export class ReadinessChecker {
   check(id: string): void {
     const starting = this.#starting.get(id);
     const host = this.#hosts.get(id);
-    if (starting === undefined || host?.raft == null || !this.#isReady(id)) return;
+    if (starting === undefined || host?.raft == null || !this.isReady(id)) return;
     this.#starting.delete(id);
     const { raft, durableLog } = host;
     const { configuration } = this.#raftChecker;

@@ -22,6 +22,7 @@ import { DiskFaults } from "../faults/disk-faults.ts";
 import { Availability } from "./availability.ts";
 import { BootstrapScenario } from "./bootstrap-scenario.ts";
 import { SimulatedDirectory } from "./directory.ts";
+import { type EntranceKind, Entrances } from "./entrances.ts";
 import { ExpectedEndState } from "./expected-end-state.ts";
 import { ExternalClients, type SimulatedClient } from "./external-clients.ts";
 import {
@@ -46,6 +47,8 @@ export interface SimulatedClusterOptions
     Pick<NodeStarterOptions, "raftChecker" | "getQuota" | "getDiskBytes" | "onClientStart" | "onNodeStart"> {
   /** Determines the first start of a cluster that is bootstrapped; null if all nodes start together. */
   readonly bootstrap: Prng | null;
+  /** Determines the entrances of the clients; null if all clients can dial all nodes. */
+  readonly gateways: Prng | null;
   readonly count: Count;
   onEvent(process: string, event: ClusterEvent): void;
   /** Called when the process of a node has exited. */
@@ -98,7 +101,11 @@ export class SimulatedCluster {
     this.disks = new DiskFaults((id) => this.#getHost(id), this.payloadChecker);
     this.endState = new ExpectedEndState(this.#hosts, raftChecker, limits.maxLogBytes);
     this.availability = new Availability(context, this.#hosts, raftChecker, this.endState);
-    this.clients = new ExternalClients(context);
+    this.clients = new ExternalClients(
+      context,
+      options.gateways && this.#createEntrances(options.gateways),
+      options.count,
+    );
     const ids = Array.from({ length: nodes + MAX_ADDED_HOSTS }, (_, i) => `n${i + 1}`);
     this.directory = new SimulatedDirectory(context, {
       getMembers: () => ids.map((id) => ({ id, url: this.getUrl(id) })),
@@ -472,6 +479,18 @@ export class SimulatedCluster {
   /** True if every node reports the state `sound`: none has stopped with `DIVERGED`, and none has found a difference. */
   get areStatesConfirmed(): boolean {
     return this.endState.nodes.every((id) => this.#getHost(id).node?.status().state === "sound");
+  }
+
+  #createEntrances(prng: Prng): Entrances {
+    const { network, report, directories } = this.#context;
+    const kinds: EntranceKind[] = ["round-robin", "sticky", "tunnel"];
+    if (directories.length > 0) kinds.push("directory");
+    const listBackends = () =>
+      this.endState.nodes.map((host) => {
+        const isRunning = this.getProcess(host) !== null;
+        return { host, url: this.getUrl(host), isRunning, isReady: isRunning && this.readinessChecker.isReady(host) };
+      });
+    return new Entrances({ network, prng, kinds, report, listBackends });
   }
 
   #createHost(id: string, isFoundingMember: boolean): void {

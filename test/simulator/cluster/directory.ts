@@ -37,9 +37,13 @@ export class SimulatedDirectory {
     return this.#context.directories.length > 0;
   }
 
+  get isRunning(): boolean {
+    return this.#process?.isAlive === true;
+  }
+
   /** Starts the directory, unless it is running or the cluster has none. */
   start(): void {
-    if (!this.exists || this.#process?.isAlive === true) return;
+    if (!this.exists || this.isRunning) return;
     if (this.#process === null) this.#subscribe();
     const { scheduler, network, prng, report, hasSecrets, limits } = this.#context;
     const process = new Process(scheduler, network, prng.fork(), {

@@ -2,8 +2,10 @@
 
 import { Client } from "../../../src/features/client.ts";
 import { ActorSystem } from "../../../src/transport/mailbox/index.ts";
+import type { Count } from "../coverage.ts";
 import { type ClockRates, INACCURATE_CLOCKS, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
+import type { Entrance, Entrances } from "./entrances.ts";
 import { CLIENT_SECURITY } from "./secrets.ts";
 import { CLUSTER, type ClusterContext } from "./settings.ts";
 
@@ -15,6 +17,8 @@ export interface SimulatedClient {
   readonly client: Client;
   /** The URLs of the nodes with which it was started. */
   readonly nodes: readonly string[];
+  /** Missing if the client can dial all nodes. */
+  readonly entrance?: Entrance | undefined;
 }
 
 export interface ClientOptions {
@@ -25,10 +29,15 @@ export interface ClientOptions {
 
 export class ExternalClients {
   readonly #context: ClusterContext;
+  readonly #entrances: Entrances | null;
+  readonly #count: Count;
   readonly #clients = new Map<string, SimulatedClient>();
 
-  constructor(context: ClusterContext) {
+  /** @param entrances null if all clients can dial all nodes */
+  constructor(context: ClusterContext, entrances: Entrances | null, count: Count) {
     this.#context = context;
+    this.#entrances = entrances;
+    this.#count = count;
   }
 
   /** The clients that are running, by name. */
@@ -36,17 +45,20 @@ export class ExternalClients {
     return this.#clients;
   }
 
-  /** Starts a client with the URLs of some nodes. */
+  /** Starts a client with the URLs of some nodes, or with an entrance instead. */
   start(name: string, nodes: readonly string[], options: ClientOptions): SimulatedClient {
     const { timeoutMs, clockRates = INACCURATE_CLOCKS } = options;
     const { directories, limits } = this.#context;
     const process = startClientProcess(this.#context, name, clockRates);
     const { maxMessageBytes } = limits;
+    const { environment } = process;
+    const entrance = this.#entrances?.pick(name);
+    if (entrance !== undefined) this.#count("clientsBehindGateways");
     const client = new Client(
-      { directories, nodes, cluster: CLUSTER, timeoutMs, maxMessageBytes },
-      process.environment,
+      { directories, nodes, ...entrance?.seeds, cluster: CLUSTER, timeoutMs, maxMessageBytes },
+      { ...environment, network: entrance?.restrict(environment.network) ?? environment.network },
     );
-    const started = { name, process, client, nodes };
+    const started = { name, process, client, nodes, entrance };
     this.#clients.set(name, started);
     return started;
   }

@@ -5,7 +5,13 @@ import type { Prng } from "../engine/prng.ts";
 import type { FaultInjectorOptions } from "./options.ts";
 import { formatMs } from "./profiles.ts";
 
-export type LastingFault = "slow-disks" | "long-round-trips" | "busy-program" | "long-outage" | "idle-period";
+export type LastingFault =
+  | "slow-disks"
+  | "long-round-trips"
+  | "busy-program"
+  | "isolated-gateway"
+  | "long-outage"
+  | "idle-period";
 
 /** A fault that has started: its description, and the functions that end it. */
 interface Started {
@@ -51,12 +57,12 @@ export class LastingFaults {
     if (this.#active.has(kind)) return null;
     if (kind === "long-outage" || kind === "idle-period") return this.#injectWithIdlePeriod(kind, prng);
     const ids = this.#pickNodes(prng);
-    const { detail, undo } =
-      kind === "slow-disks"
-        ? this.#slowDownDisks(ids, prng)
-        : kind === "long-round-trips"
-          ? this.#delayMessages(ids, prng)
-          : this.#blockRepeatedly(ids, prng);
+    const { detail, undo } = {
+      "slow-disks": () => this.#slowDownDisks(ids, prng),
+      "long-round-trips": () => this.#delayMessages(ids, prng),
+      "busy-program": () => this.#blockRepeatedly(ids, prng),
+      "isolated-gateway": () => this.#isolateGateway(prng),
+    }[kind]();
     const end = this.#register(kind, undo);
     if (prng.chance(UNTIL_RECOVERY_SHARE)) return `${detail}, until recovery`;
     const durationMs = prng.between(DURATION_MS.min, DURATION_MS.max);
@@ -114,6 +120,17 @@ export class LastingFaults {
       isActive = false;
     };
     return { detail: `${ids.join(" ")}, again and again for up to ${formatMs(maxBlockMs)}`, undo: [undo] };
+  }
+
+  /** Prefers a node to which the entrance of a client leads. */
+  #isolateGateway(prng: Prng): Started {
+    const { network, cluster } = this.#options;
+    const { nodes } = cluster.endState;
+    const used = cluster.allClients.flatMap(({ entrance }) => entrance?.listHosts() ?? []);
+    const gateways = nodes.filter((id) => used.includes(id));
+    const id = prng.pick(gateways.length > 0 ? gateways : nodes);
+    const others = cluster.ids.filter((other) => other !== id);
+    return { detail: id, undo: [network.partition([id], others)] };
   }
 
   #injectWithIdlePeriod(kind: "long-outage" | "idle-period", prng: Prng): string | null {

@@ -34,8 +34,13 @@ async function detect({ mutant: name, profile, firstSeeds, maxSeeds, events }: T
   else if (name !== null) throw new RangeError(`there is no mutant ${name}`);
   // Imported only now, so that it contains the mutant.
   const { simulateWithRejections } = await import("../command/unhandled-rejections.ts");
-  const { features, faultKinds } = mutant === undefined ? {} : { features: ["key-value"], ...mutant };
-  const options = { ...(features && { features }), ...(faultKinds && { faultKinds }) };
+  const { features, faultKinds, gateways } =
+    mutant === undefined ? {} : { features: ["key-value"], gateways: false, ...mutant };
+  const options = {
+    ...(features && { features }),
+    ...(faultKinds && { faultKinds }),
+    ...(gateways !== undefined && { gateways }),
+  };
   for (const firstSeed of firstSeeds) {
     const startMs = performance.now();
     let violation: Detection["violation"] = null;

@@ -31,7 +31,7 @@ const HOSTS = ["h1", "h2", "h3", "h4", "h5", "h6"];
 export const MAX_DNS_LAG_MS = 1_500;
 /** Small, so that new replicas fetch snapshots. */
 const LIMITS = { ...DEFAULT_LIMITS, maxLogBytes: 16_384, maxSegmentBytes: 2_048 };
-const CLOCK_RATES = { min: 0.95, max: 1.05 };
+export const CLOCK_RATES = { min: 0.95, max: 1.05 };
 const READY_REQUEST = { query: new URLSearchParams(), host: "", origin: null, body: "" };
 
 /** The data of a replica, which outlives its process if the platform keeps it. */

@@ -4,6 +4,7 @@
  */
 
 import { RaftChecker } from "../checkers/raft-checker.ts";
+import { pickGateways } from "../cluster/entrances.ts";
 import { countEvent } from "../coverage.ts";
 import { SimulatedNetwork } from "../engine/network.ts";
 import { Prng } from "../engine/prng.ts";
@@ -13,6 +14,7 @@ import { RunLog } from "../run-log.ts";
 import type { SimulationOptions, SimulationResult } from "../types.ts";
 import { AvailabilityChecker } from "./availability.ts";
 import { Fleet, type FleetOptions, idOf } from "./fleet.ts";
+import { startPages } from "./pages.ts";
 import { Platform } from "./platform.ts";
 import { Programs } from "./programs.ts";
 
@@ -84,6 +86,8 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
 
   async function takeSteps(): Promise<void> {
     await platform.found(options.nodes ?? size, claim !== undefined);
+    const gateways = pickGateways(options, false);
+    const stopPages = gateways && startPages({ scheduler, network, prng: gateways, fleet, programs, report, count });
     for (
       let number = 1;
       number <= MAX_STEPS && kinds.length > 0 && scheduler.events < EVENTS_FACTOR * events;
@@ -99,6 +103,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
       stepMs = scheduler.nowMs;
     }
     await platform.expectProgress();
+    stopPages?.();
     if (!losesMajority || !kinds.includes("disk-loss") || !isAllowed(0)) return;
     log.addFault(0, "disk-loss", "a majority of the voters is lost");
     await platform.loseMajority();

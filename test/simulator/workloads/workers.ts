@@ -151,8 +151,8 @@ export class Workers {
     for (const id of cluster.ids) if (!nodes.includes(id)) cluster.retire(id);
     if (settings.directories.length > 0) return;
     const urls = nodes.map((id) => cluster.getUrl(id));
-    for (const { name, nodes: known } of [...cluster.clients.clients.values()]) {
-      if (!known.some((url) => urls.includes(url))) this.switchOff(name)();
+    for (const { name, nodes: known, entrance } of [...cluster.clients.clients.values()]) {
+      if (entrance === undefined && !known.some((url) => urls.includes(url))) this.switchOff(name)();
     }
   }
 
@@ -190,7 +190,7 @@ export class Workers {
     return { min: (1 - maxClockLag) * max, max };
   }
 
-  #createWorker({ name, client, process }: SimulatedClient): Worker {
+  #createWorker({ name, client, process, entrance }: SimulatedClient): Worker {
     const { cluster, prng } = this.#options;
     const { clock } = process.environment;
     return {
@@ -200,6 +200,7 @@ export class Workers {
       nodes: cluster.ids,
       sleep: (ms) => new Promise((resolve) => void clock.setTimer(ms, resolve)),
       process,
+      entrance,
     };
   }
 

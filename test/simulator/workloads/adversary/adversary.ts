@@ -1,6 +1,7 @@
 /**
  * An attacker: a process that sends raw messages, without the checks of the real client. Reports a violation if a node
- * accepts a message that the attacker's role does not allow, or sends confidential data to the attacker.
+ * accepts a message that the attacker's role does not allow, or sends confidential data to the attacker. If
+ * its worker has an entrance, the attacker sends its messages through gateways, where it must have the same rights.
  */
 
 import type { AnswerMessage } from "../../../../src/features/actors/messages.ts";
@@ -71,7 +72,9 @@ export class Adversary {
 
   constructor(worker: Worker, role: Role, report: ReportViolation) {
     const { environment } = worker.process;
-    const network = role.canReadAll ? environment.network : findingSecrets(environment.network, report);
+    const { entrance } = worker;
+    const reachable = entrance?.restrict(environment.network) ?? environment.network;
+    const network = role.canReadAll ? reachable : findingSecrets(reachable, report);
     this.role = role;
     this.#worker = worker;
     this.#report = report;
@@ -79,6 +82,7 @@ export class Adversary {
       environment: { ...environment, security: role.createSecurity(), network },
       cluster: CLUSTER,
       name: "adversary",
+      ...(entrance && { routes: { getFirst: () => entrance.url, findFallback: () => null } }),
     });
     this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
       for (const delivery of batch) {
@@ -135,12 +139,18 @@ export class Adversary {
     return this.#system.close();
   }
 
+  /** The client of a worker with an entrance might know the leader only by the URL of that entrance. */
+  get #leaderUrl(): string | undefined {
+    const { client, entrance } = this.#worker;
+    return entrance?.findNodeUrl(client.leader?.id ?? "") ?? client.leader?.url;
+  }
+
   async #send<M, A>(
     actor: string,
     protocol: Protocol<M, A>,
     allows: (message: M) => boolean,
     message: M,
-    { url = this.#worker.client.leader?.url, timeoutMs = TIMEOUT_MS, isDamaged, isTell }: SendOptions,
+    { url = this.#leaderUrl, timeoutMs = TIMEOUT_MS, isDamaged, isTell }: SendOptions,
   ): Promise<A | ErrorCode> {
     if (url === undefined) return "UNREACHABLE";
     const writer = new ByteWriter();

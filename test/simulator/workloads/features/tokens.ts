@@ -17,15 +17,16 @@ export const hasSecrets = ({ process }: Worker): boolean => process.environment.
 const createSecretOrToken = ({ client }: Worker, grant: SimulatedGrant): string =>
   grant.allow === "all" ? createSecretWith(grant) : client.accessToken({ ...grant, expiresInMs: TOKEN_LIFE_MS });
 
-/** Returns a new client. If the run has secrets, the client has a secret or token with the grant. */
+/** Returns a new client, with the entrance of the worker. If the run has secrets, the client has a secret or token with the grant. */
 export function connectWith(
   worker: Worker,
   grant: SimulatedGrant,
   timeoutMs = TIMEOUT_MS,
   network = worker.process.environment.network,
 ): Client {
-  const { client, process } = worker;
+  const { client, process, entrance } = worker;
   const nodes = [...new Set([client.leader?.url ?? [], worker.nodes.map((id) => getUrl(id))].flat())];
   const security = hasSecrets(worker) ? createClientSecurity(createSecretOrToken(worker, grant)) : undefined;
-  return new Client({ nodes, cluster: CLUSTER, timeoutMs }, { ...process.environment, network, security });
+  const environment = { ...process.environment, network: entrance?.restrict(network) ?? network, security };
+  return new Client({ nodes, ...entrance?.seeds, cluster: CLUSTER, timeoutMs }, environment);
 }
