@@ -11,15 +11,18 @@ import { decodeList } from "../../../../src/transport/protocol/entry.ts";
 import { MAX_QUERIES, type NodeMessage } from "../../../../src/transport/protocol/node.ts";
 import { targetOf } from "../../../../src/transport/protocol/target.ts";
 import type { TopicRequest } from "../../../../src/transport/protocol/topics.ts";
-import { createSecretWith, type SimulatedGrant } from "../../cluster/secrets.ts";
+import { CLIENT_SECURITY, createSecretWith, type SimulatedGrant } from "../../cluster/secrets.ts";
 import { CLIENT_GRANT } from "../features/tokens.ts";
 import { ADVERSARY, allowFor, INTRUDER, isOwn, PUBLIC, USER_TYPE } from "./names.ts";
 
-export interface Role {
+export interface Credentials {
   readonly name: string;
+  readonly createSecurity: () => Security | undefined;
+}
+
+export interface Role extends Credentials {
   readonly canConnect: boolean;
   readonly canReadAll: boolean;
-  readonly createSecurity: () => Security | undefined;
   readonly allowsMessage: (message: NodeMessage) => boolean;
   readonly allowsRequest: (request: TopicRequest) => boolean;
 }
@@ -131,3 +134,13 @@ export const STRANGERS: readonly Role[] = Object.entries<Role["createSecurity"]>
   ...{ name, createSecurity, canConnect: false, canReadAll: false },
   ...{ allowsMessage: () => false, allowsRequest: () => false },
 }));
+
+/** All secrets and tokens that must not open a link for another client. */
+export const BELOW_NODE: readonly Credentials[] = [
+  ...[tokenRole("read"), tokenRole("write"), READER, writerRole(INTRUDER), ...STRANGERS],
+  { name: "the secret of an administrator", createSecurity: () => CLIENT_SECURITY },
+  {
+    name: "a secret to which its holder has added the right of nodes",
+    createSecurity: () => securityOf(derive(READ_GRANT, { ...ADMIN_GRANT, right: "node" })),
+  },
+];

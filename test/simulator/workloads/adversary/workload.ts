@@ -27,6 +27,7 @@ import {
   NODE_TYPES,
   TOPIC_TYPES,
 } from "./attacks.ts";
+import { DelegationAttacks } from "./delegations.ts";
 import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
 import { READER, STRANGERS, tokenRole } from "./roles.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
@@ -36,11 +37,14 @@ import { createWriterWorkload } from "./writer-workload.ts";
 const WRITER_CHANCE = 0.3;
 const TOKEN = tokenRole("write");
 const READERS = [tokenRole("read"), READER];
-/** Small enough that a flood would take all connections and watches of a node, if tokens had no limits. */
-const LIMITS = { maxConnections: 128, maxWatches: 128 };
+/**
+ * Small enough that a flood would take all connections and watches of a node, if tokens had no limits. The eighth of
+ * the connections that is left for programs has to hold all nodes and clients, and a relayed client can have three links.
+ */
+const LIMITS = { maxConnections: 256, maxWatches: 128 };
 const WATCH_IDS = [1, 2, 3, 4, 5, 6];
 /** The share of runs that end with a flood, whose many handshakes take much processor time. */
-const FLOOD_CHANCE = 0.4;
+const FLOOD_CHANCE = 0.2;
 const FLOOD_MS = 60_000;
 const WAIT_MS = 1_000;
 const LAST_WAIT_MS = 10_000;
@@ -57,6 +61,7 @@ class AdversaryWorkload implements FeatureWorkload {
   readonly #context: FeatureContext;
   readonly #user: User;
   readonly #ensureHost: (worker: Worker) => void;
+  readonly #delegations: DelegationAttacks;
   readonly #players = new Map<Worker, Adversary | Victim>();
   /** The most recently saved call of a victim. The adversary gets it as `Knowledge`, to impersonate the victim. */
   #victimCall = { lane: "", number: 1 };
@@ -65,6 +70,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const { report, log, timeline } = context;
     this.#context = context;
     this.#user = createUser(report);
+    this.#delegations = new DelegationAttacks(report);
     this.#ensureHost = createSingleHost(this.#user);
     timeline.onPayload = (payload) => {
       // The commands are left out, because the save of an actor names the tokens of its callers.
@@ -89,7 +95,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const knowledge = await this.#learn(worker);
     const other = prng.chance(0.3) ? prng.pick(prng.pick([READERS, STRANGERS])) : null;
     const visitor = other && new Adversary(worker, other, this.#context.report);
-    await Promise.all([player.attack(knowledge), visitor?.attack(knowledge)]);
+    await Promise.all([player.attack(knowledge), visitor?.attack(knowledge), this.#delegations.attack(worker)]);
     await visitor?.close();
   }
 
@@ -104,6 +110,7 @@ class AdversaryWorkload implements FeatureWorkload {
       await this.#checkAllForbidden(worker, adversary);
       await adversary.close();
     }
+    if (worker.entrance !== undefined) await this.#delegations.finish(worker, worker.entrance);
     if (worker.prng.chance(FLOOD_CHANCE)) await this.#checkFlood(worker);
   }
 
