@@ -8,6 +8,7 @@ import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
 import { FEATURE_MUTANTS } from "./feature-mutants.ts";
 import { FLOW_MUTANTS } from "./flow-mutants.ts";
+import { GATEWAY_MUTANTS } from "./gateway-mutants.ts";
 import { GROUP_MUTANTS } from "./group-mutants.ts";
 import { IDENTITY_MUTANTS } from "./identity-mutants.ts";
 import { JOB_EDIT_MUTANTS } from "./job-edit-mutants.ts";
@@ -65,6 +66,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ACTOR_HOST_MUTANTS,
   ...ROW_MUTANTS,
   ...ACCESS_MUTANTS,
+  ...GATEWAY_MUTANTS,
 ];
 
 /** The mutants that the simulator has to detect. The others run only if they are named. */
