@@ -9,11 +9,12 @@ import { ConclaveError } from "../platform/errors.ts";
 import { deriveLimits } from "../platform/limits.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
 import { acceptOn, type SharedNetwork } from "../platform/runtime/network/shared-server.ts";
-import { ownFields } from "../platform/security/own-fields.ts";
+import { ownField, ownFields } from "../platform/security/own-fields.ts";
 import type { Security } from "../platform/security/security.ts";
 import type { RelayRoute } from "../transport/link/index.ts";
 import { ActorSystem } from "../transport/mailbox/index.ts";
 import { checkProxies, securityOf } from "./environment.ts";
+import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinOptions } from "./options.ts";
 
 export const DEFAULT_PATH = "/conclave";
@@ -28,8 +29,10 @@ export interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent"> {
   readonly environment: Environment;
   /** Checks the clients. On one host, it is not the secret with which the gateway reaches the node. */
   readonly security: Security;
-  /** The client of this process. The gateway is ready while this client knows a leader. */
+  /** The client of this process. The gateway is ready only while this client knows a leader. */
   readonly client: Pick<Client, "leader">;
+  /** The node of this process, unless processes share a node. The gateway is ready only while this node is ready. */
+  readonly node?: Pick<EmbeddedNode, "whyNotReady">;
   /** @param signal aborted when the client has left */
   findRoute(signal: AbortSignal): Promise<Omit<RelayRoute, "target">>;
 }
@@ -71,7 +74,9 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
       if (event.type === "link-rejected" || event.type === "protocol-error") onEvent?.(event);
     },
   });
-  const whyNotReady = (): string | null => (client.leader === null ? "this process knows no leader" : null);
+  const whyNotReady = async (): Promise<string | null> =>
+    (await ownField(options, "node")?.whyNotReady()) ??
+    (client.leader === null ? "this process knows no leader" : null);
   const { allowedOrigins } = config;
   await system.listen({ host: "", port: 0, allowedOrigins, maxConnections, whyNotReady, getMetrics: null });
   return { handleRequest: network.handleRequest, close: () => system.close() };

@@ -166,7 +166,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
         const url = (node.status().leader === null && client?.leader?.url) || node.url;
         return { url, network: node.network, security: environment.security };
       };
-      gateway = await startGateway({ ...given, server, config, environment, security, client, findRoute });
+      gateway = await startGateway({ ...given, server, config, environment, security, client, node, findRoute });
     }
   } catch (error) {
     await closeOnce().catch(() => {});

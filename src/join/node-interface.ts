@@ -52,6 +52,8 @@ export interface EmbeddedNode {
   /** Only a node on the server of the program has this function. */
   readonly handleRequest?: SharedNetwork["handleRequest"] | undefined;
   status(): NodeStatus;
+  /** Returns the reason with which `/readyz` of the node fails, or null. */
+  whyNotReady(): Promise<string | null>;
   /** Resolves when the program can start to use the node. See `StartedNode.settle`. */
   settle(): Promise<void>;
   /** Lets a replica give its vote away, see `RunningNode.leave`. Returns false if the replica keeps its vote. */

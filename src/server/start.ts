@@ -151,6 +151,7 @@ export async function startNode(given: NodeOptions): Promise<StartedNode> {
     };
     return {
       status: () => running.status(),
+      whyNotReady: () => running.whyNotReady(),
       transferLeadership: () => running.transferLeadership(),
       keepsVote: () => running.keepsVote(),
       settle: async (awaitsReadiness = () => options.discovery !== undefined) => {

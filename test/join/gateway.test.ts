@@ -180,6 +180,26 @@ test.slow("a page reaches the cluster through a process whose own node has faile
   await Promise.all(servers.map(({ node }) => node.close()));
 });
 
+for (const thread of [false, true]) {
+  const add = thread ? test.slow : test;
+  add(
+    `a gateway that knows a leader is not ready while its node${thread ? " in a thread" : ""} is not ready`,
+    async () => {
+      const [first = {}, second = {}, third = {}] = await (DEPLOYMENTS["on fixed hosts"]?.() ?? []);
+      const others = await Promise.all([second, third].map((options) => startServer(options)));
+      const { node, port } = await startServer({ ...first, thread });
+      const readReadiness = async (): Promise<string> =>
+        (await fetch(`http://127.0.0.1:${port}/conclave/readyz`)).text();
+      await eventually("the readiness", async () => (await readReadiness()) === "ok\n");
+      await others[0]?.node.client.cluster.change([{ type: "remove", id: node.id }], { timeoutMs: 60_000 });
+      await node.stopped;
+      await node.client.put("a", "1", { timeoutMs: 60_000 });
+      assert.is(await readReadiness(), "not ready: it has stopped with REMOVED\n");
+      await Promise.all([node, ...others.map((one) => one.node)].map((one) => one.close()));
+    },
+  );
+}
+
 test("a page of the same host or of a listed origin can connect, and the server warns about other origins", async () => {
   const warnings = collectWarningsStartingWith("A page of the origin");
   const allowedOrigins = ["http://localhost:5173"];

@@ -51,6 +51,7 @@ export type ThreadFunctions = SocketFunctions & {
   /** @returns the URL of the node */
   start(): Promise<string>;
   accept(end: SocketEnd): void;
+  whyNotReady(): Promise<string | null>;
   settle(): Promise<void>;
   leave(): Promise<boolean>;
   /** Answers with a `LeaveResult` in shared memory, because the program's thread is blocked. */

@@ -61,6 +61,7 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
     ...sockets.functions,
     start,
     accept: (end) => loopback.accept(sockets.attach(end)),
+    whyNotReady: async () => (node === undefined ? "it is starting" : node.whyNotReady()),
     settle: async () => node?.settle().finally(shareStatus),
     leave: async () => node?.leave() ?? true,
     leaveAndNotify: async (result) => {

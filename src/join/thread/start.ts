@@ -157,6 +157,8 @@ async function startNodeIn(
     url,
     network: { listen: network.listen, connect },
     status: () => (failure === null ? status.read() : { ...status.read(), role: "stopped", leader: null, failure }),
+    // Not `Promise.race`, because `ended` would keep a reaction for each health check.
+    whyNotReady: async () => (hasEnded ? "its thread has ended" : bridge.ask("whyNotReady").catch(messageOf)),
     settle: async () => {
       if ((await Promise.race([bridge.ask("settle"), ended])) === null && !isClosed) throw getCrash();
     },

@@ -1,11 +1,11 @@
 /** The HTTP pages on the port of each process. Only nodes also serve the live page (`src/server/ui`). */
 
 import { METRICS_CONTENT_TYPE } from "../../platform/codec/prometheus.ts";
-import type { Page } from "../../platform/runtime/environment.ts";
+import type { Page, PageContent } from "../../platform/runtime/environment.ts";
 
 export interface PageSources {
   /** Returns why the process is not ready to serve, or null if it is. Default: it is ready. */
-  readonly whyNotReady?: () => string | null;
+  readonly whyNotReady?: () => string | null | Promise<string | null>;
   /** Returns the metrics as text for Prometheus. With null, the process has no such page. Default: an empty page. */
   readonly getMetrics?: (() => string) | null;
   readonly ui?: UiSources;
@@ -23,6 +23,9 @@ export interface UiSources {
   readonly isMemberOrigin: (origin: string) => boolean;
 }
 
+const toReadiness = (reason: string | null): PageContent =>
+  reason === null ? { body: "ok\n" } : { status: 503, body: `not ready: ${reason}\n` };
+
 /**
  * `/livez` and `/readyz` require no right, so that Kubernetes can probe them. They must therefore reveal nothing but
  * the health.
@@ -35,7 +38,7 @@ export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", u
       allowsAnyHost: true,
       answer: () => {
         const reason = whyNotReady();
-        return reason === null ? { body: "ok\n" } : { status: 503, body: `not ready: ${reason}\n` };
+        return reason instanceof Promise ? reason.then(toReadiness) : toReadiness(reason);
       },
     },
     ...(getMetrics !== null && {
