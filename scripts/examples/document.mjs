@@ -1,15 +1,14 @@
 /**
- * A text that several people edit in their browsers: `npm run build && node scripts/examples/document.mjs` starts three
- * servers on ports 7401 to 7403. The argument a, b or c starts only one: then give each the same CONCLAVE_SECRET. If a
- * server fails, the text moves to another server. Every visitor can edit. For logins, see chat/server.mjs.
+ * A text that several people edit in their browsers, on port 7401:
+ * `npm run build && node scripts/examples/document.mjs`. Start it again with another PORT, and both servers show the
+ * same text. If a server fails, the text moves to another server. The data is in .conclave. Every visitor can edit.
+ * For logins, see chat/server.mjs.
  */
 
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import * as os from "node:os";
-import * as path from "node:path";
 import * as v from "valibot";
-import { createSecret, defineActor, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
+import { defineActor, join, Rejection } from "../../src/index.ts"; // In your program: "conclave".
 
 /** An edit replaces the text from `start` to `end` with `insert`. */
 const apply = (text, { start, end, insert }) => text.slice(0, start) + insert + text.slice(end);
@@ -44,34 +43,22 @@ const document = defineActor({
   },
 });
 
-const firstPort = Number(process.env["PORT"] ?? 7401);
-const nodes = ["a", "b", "c"].map((id, i) => ({ id, url: `ws://127.0.0.1:${firstPort + i}/cluster` }));
-const config = { cluster: "document", nodes, allowedOrigins: nodes.map(({ url }) => `http://${new URL(url).host}`) };
 const read = (file) => readFileSync(new URL(file, import.meta.url));
 const FILES = {
   "/": ["text/html", read("document.html")],
   "/conclave.js": ["text/javascript", read("../../dist/client.min.js")], // In your program: "conclave/client.min.js".
   "/edits.js": ["text/javascript", `export const apply = ${apply};\nexport const move = ${move};`],
 };
-const secret = process.env["CONCLAVE_SECRET"] ?? createSecret();
 // Without a subject, each token counts as a user of its own.
 const grant = { allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };
-const dataDir = mkdtempSync(path.join(os.tmpdir(), "document-"));
-const ids = process.argv.length > 2 ? process.argv.slice(2) : ["a", "b", "c"];
-const own = nodes.filter(({ id }) => ids.includes(id));
-const running = own.map(async ({ id, url }) => {
-  const server = createServer();
-  const node = await join({ id, config, secret, dataDir, actors: [document], server });
-  server.on("request", (request, response) => {
-    if (node.handleRequest(request, response)) return;
-    if (request.url === "/token") return response.end(node.client.accessToken(grant));
-    const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];
-    response.setHeader("content-type", type).end(content);
-  });
-  server.listen(Number(new URL(url).port), "127.0.0.1", () => console.log(`${id}: http://${new URL(url).host}`));
-  return () => node.close().finally(() => server.close().closeAllConnections());
+
+const port = Number(process.env["PORT"] ?? 7401);
+const server = createServer();
+const node = await join({ server, actors: [document], oneHost: true });
+server.on("request", (request, response) => {
+  if (request.url === "/token") return response.end(node.client.accessToken(grant));
+  const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];
+  response.setHeader("content-type", type).end(content);
 });
-process.once("SIGTERM", async () => {
-  for (const close of await Promise.all(running)) await close();
-  rmSync(dataDir, { recursive: true });
-});
+server.listen(port, "127.0.0.1", () => console.log(`http://127.0.0.1:${port}`));
+process.once("SIGTERM", () => server.close(() => node.close()).closeAllConnections());

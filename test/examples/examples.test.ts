@@ -2,7 +2,8 @@
 
 // @deno-in-full @bun-in-full @long
 
-import { readdirSync, readFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import * as os from "node:os";
 import * as path from "node:path";
 import { isDeepStrictEqual, stripVTControlCharacters } from "node:util";
 import type { Browser, Page } from "playwright-core";
@@ -25,18 +26,20 @@ const MAX_LINES = 80;
 
 type Run = (name: string, args?: readonly string[], env?: Readonly<Record<string, string>>) => Running;
 
-/** Runs a test that starts examples, and kills their processes afterwards. */
+/** Runs a test that starts examples in an empty folder, and kills their processes afterwards. */
 async function withExamples(body: (run: Run) => Promise<void>, folder = FOLDER): Promise<void> {
   const running: Running[] = [];
+  const cwd = mkdtempSync(path.join(os.tmpdir(), "conclave-examples-"));
   try {
     await body((name, args = [], env = {}) => {
       const [runtime, file] = command(path.join(folder, name));
-      const example = new Running(runtime, [...file, ...args], env);
+      const example = new Running(runtime, [...file, ...args], env, cwd);
       running.push(example);
       return example;
     });
   } finally {
     await Promise.all(running.map((one) => one.kill("SIGKILL")));
+    rmSync(cwd, { recursive: true });
   }
 }
 
@@ -309,14 +312,14 @@ async function chat(browser: Browser): Promise<void> {
 const CHAT_CONSOLE = `(async () => {
   const { connect } = await import("/conclave.js");
   const { token } = await (await fetch("/token", { method: "POST" })).json();
-  globalThis.client = await connect({ nodes: ["ws://" + location.host + "/cluster"], accessToken: token });
+  globalThis.client = await connect({ nodes: ["ws://" + location.host + "/conclave"], accessToken: token });
   globalThis.room = (id) => client.actor({ name: "room", methods: { say: 0, history: 0, invite: 0 } }, id);
   const methods = { read: 0, create: 0, accept: 0, addInvitation: 0 };
   globalThis.user = (id) => client.actor({ name: "user", methods }, id);
 })()`;
 
 async function listRooms(port: number, secret: string): Promise<string[]> {
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], secret });
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/conclave`], secret });
   const ids: string[] = [];
   for await (const id of client.actors.list(defineActor({ name: "room", state: () => ({}), methods: {} })))
     ids.push(id);
@@ -345,14 +348,18 @@ async function readMessages(page: Page, count: number): Promise<string[]> {
 async function editDocument(browser: Browser): Promise<void> {
   const folder = await builtExamples();
   const port = await consecutivePorts(3);
-  const env = { PORT: String(port), CONCLAVE_SECRET: createSecret() };
   await withExamples(async (run) => {
-    const [a, b, c] = ["a", "b", "c"].map((id) => run("document.mjs", [id], env));
-    for (const server of [a, b, c]) await server?.text(/http:/);
+    const start = async (i: number): Promise<Running> => {
+      const server = run("document.mjs", [], { PORT: String(port + i) });
+      await server.text(/http:/);
+      return server;
+    };
+    const c = await start(2); // The first process runs the node.
+    const [a, b] = await Promise.all([start(0), start(1)]);
     const errors: string[] = [];
     const explain = (page: Page) => async (error: Error) => {
       const shown = `${page.url()} shows "${await page.locator("textarea").inputValue()}"`;
-      error.message = [error.message, shown, ...errors, a?.errors, b?.errors, c?.errors].join("\n");
+      error.message = [error.message, shown, ...errors, a.errors, b.errors, c.errors].join("\n");
       throw error;
     };
     const open = async (i: number): Promise<Page> => {
@@ -378,12 +385,12 @@ async function editDocument(browser: Browser): Promise<void> {
       bob.locator("textarea").pressSequentially("Bob: "),
     ]);
     for (const page of [ann, bob]) await see(page, "Bob: Hello 😀! How are you?");
-    await c?.kill("SIGKILL");
+    await c.kill("SIGKILL");
     await bob.locator("textarea").pressSequentially("hi! ");
     for (const page of [ann, bob]) await see(page, "Bob: hi! Hello 😀! How are you?");
     await see(await open(0), "Bob: hi! Hello 😀! How are you?");
-    await Promise.all([a, b].map((server) => server?.kill("SIGTERM")));
-    for (const server of [a, b]) assert.is((await server?.exited)?.code, 0, server?.errors);
+    await Promise.all([a, b].map((server) => server.kill("SIGTERM")));
+    for (const server of [a, b]) assert.is((await server.exited).code, 0, server.errors);
   }, folder);
 }
 
@@ -396,7 +403,7 @@ async function readEdits(
   const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
   const document = defineActor({ name: "document", state: () => ({}), methods: { edit } });
   const accessToken = await (await fetch(`http://127.0.0.1:${port}/token`)).text();
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/cluster`], accessToken });
+  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
   return (await client.actor(document, id).edit(0, nothing)).edits;
 }
 

@@ -38,7 +38,7 @@ async function showChat({ name }) {
    * The client calls this for each connection, and when the token expires. If the call fails, the client tries again.
    */
   const accessToken = async () => (await fetchToken().catch(leaveIfLoggedOut)).token;
-  const client = await connect({ nodes: [`${location.origin.replace("http", "ws")}/cluster`], accessToken });
+  const client = await connect({ nodes: [`${location.origin.replace("http", "ws")}/conclave`], accessToken });
   const roomId = new URLSearchParams(location.search).get("room") ?? "lobby";
   // The page needs only the names of the actors and their methods.
   const room = client.actor({ name: "room", methods: { say: null, history: null, invite: null } }, roomId);

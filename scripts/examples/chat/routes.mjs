@@ -21,12 +21,21 @@ async function createToken(client, name) {
   return client.accessToken({ subject: name, allow: { actors }, expiresInMs: 300_000 });
 }
 
-/** Returns the status, the body and the headers of the response. */
-export async function answer(request, client, origin) {
-  const { method, url, headers, socket } = request;
+/** Returns the address of the browser, and the origin at which the browser reaches the chat. */
+function findVisitor({ headers, socket }, proxies) {
+  const peer = socket.remoteAddress?.replace("::ffff:", "");
+  if (!proxies.includes(peer)) return { address: peer, origin: `http://${headers.host}` };
+  // The proxy adds the last address. A browser can forge the earlier addresses.
+  return { address: headers["x-forwarded-for"]?.split(",").at(-1).trim() ?? peer, origin: `https://${headers.host}` };
+}
+
+/** Returns the status, the body and the headers of the response. `proxies` has the addresses that decrypt TLS. */
+export async function answer(request, client, proxies) {
+  const { method, url, headers } = request;
   const [type, content] = FILES.get(url.split("?")[0]) ?? [];
   if (content !== undefined) return [200, content, { "content-type": type, "content-security-policy": POLICY }];
   if (method !== "POST") return [404, "Not found."];
+  const { address, origin } = findVisitor(request, proxies);
   if (headers.origin !== origin) return [403, "The request is from another site."];
   const cookie = /(?:^|; )login=(\w+)/.exec(headers.cookie ?? "")?.[1] ?? "";
   if (url === "/token") {
@@ -38,7 +47,7 @@ export async function answer(request, client, origin) {
   if (url !== "/log-in" && url !== "/sign-up") return [404, "Not found."];
   if (!(Number(headers["content-length"]) <= 1_000)) return [413, "The request is too long."];
   const attempts = client.rateLimiter("logins", { limit: 10, windowMs: 60_000 });
-  if (!(await attempts.take(socket.remoteAddress)).allowed) return [429, "Too many attempts. Wait a minute."];
+  if (!(await attempts.take(address)).allowed) return [429, "Too many attempts. Wait a minute."];
   const { issues, output: credentials } = v.safeParse(credentialsSchema, await json(request).catch(() => null));
   if (issues !== undefined) return [400, issues[0].message];
   if (url === "/sign-up" && !(await signUp(client, credentials))) return [409, "The name is taken."];

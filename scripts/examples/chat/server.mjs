@@ -1,38 +1,34 @@
 /**
  * A chat with logins and private rooms, on port 7301: `npm run build && node scripts/examples/chat/server.mjs`
  * The server checks passwords and creates access tokens. With a token, a page calls the actors in actors.mjs directly.
- * On the internet, use an HTTPS server, "https" and "wss" in the URLs, a fixed CONCLAVE_SECRET, and a persistent
- * `dataDir`.
+ * Start it again with another PORT, and both servers show the same rooms. The data is in .conclave.
+ *
+ * Behind a proxy with TLS, set PROXIES to the IP address of the proxy, and HOST to an address that the proxy can reach.
+ * For several hosts, replace only the option `oneHost`: see src/guides/how-to/run-behind-a-load-balancer.md.
  */
 
-import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
-import * as os from "node:os";
-import * as path from "node:path";
-import { createSecret, join } from "../../../src/index.ts"; // In your program: "conclave".
+import { join } from "../../../src/index.ts"; // In your program: "conclave".
 import { room, user } from "./actors.mjs";
 import { answer } from "./routes.mjs";
 
-const port = Number(process.env["PORT"] ?? 7301);
-const origin = `http://127.0.0.1:${port}`;
-const nodes = [{ id: "a", url: `ws://127.0.0.1:${port}/cluster` }];
-const config = { cluster: "chat", nodes, allowedOrigins: [origin] };
-const secret = process.env["CONCLAVE_SECRET"] ?? createSecret();
-const dataDir = mkdtempSync(path.join(os.tmpdir(), "chat-"));
+const { PORT = "7301", HOST = "127.0.0.1", PROXIES } = process.env;
+const proxies = PROXIES?.split(",") ?? [];
 const server = createServer();
-const node = await join({ id: "a", config, secret, dataDir, actors: [room, user], server });
+const node = await join({ server, proxies, actors: [room, user], oneHost: true });
 
 server.on("request", async (request, response) => {
   if (node.handleRequest(request, response)) return;
-  const [status, body, headers] = await answer(request, node.client, origin).catch((error) => {
+  const [status, body, headers] = await answer(request, node.client, proxies).catch((error) => {
     console.error(error);
     return [500, "The server has failed."];
   });
   response.writeHead(status, { "content-type": "text/plain", ...headers }).end(body);
 });
-server.listen(port, "127.0.0.1", () => console.log(origin));
-process.once("SIGTERM", async () => {
-  await node.close();
-  server.close().closeAllConnections();
-  rmSync(dataDir, { recursive: true });
+server.listen(Number(PORT), HOST, () => console.log(`http://${HOST}:${PORT}`));
+
+process.once("SIGTERM", () => {
+  // The server closes first, because its requests in progress need the node.
+  server.close(() => node.close().then(() => process.exit()));
+  setTimeout(() => server.closeAllConnections(), 5_000); // Browsers open connections in advance, and leave them unused.
 });
