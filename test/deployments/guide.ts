@@ -7,18 +7,20 @@ import { Running } from "../end-to-end/cluster.ts";
 import { PROJECT } from "../package/packed.ts";
 import { afterTest } from "../support/suite.ts";
 
-const read = (guide: string): string => readFileSync(path.join(PROJECT, "src/guides/how-to", `${guide}.md`), "utf8");
-const GUIDE = ["run-replicas", "use-a-web-framework", "use-other-runtimes"].map(read).join("");
+export const readGuide = (guide: string): string =>
+  readFileSync(path.join(PROJECT, "src/guides/how-to", `${guide}.md`), "utf8");
+const GUIDE = ["run-replicas", "use-a-web-framework", "use-other-runtimes"].map(readGuide).join("");
 
 /** Returns the text of the guide that begins with `begin`, up to the next `end`. */
-function quote(begin: string, end: string, text = GUIDE): string {
+export function quote(begin: string, end: string, text = GUIDE): string {
   const at = text.indexOf(begin);
   assert.ok(at >= 0, `the guide has ${begin}`);
   return text.slice(at, text.indexOf(end, at));
 }
 
 /** Returns the program whose first line is a comment with its file name. */
-export const programOf = (file: string, guide?: string): string => quote(`// ${file}\n`, "```", guide && read(guide));
+export const programOf = (file: string, guide?: string): string =>
+  quote(`// ${file}\n`, "```", guide && readGuide(guide));
 
 /** Returns the arguments of the command that begins with these words. */
 export const argumentsOf = (begin: string): string[] => quote(begin, "\n").split(" ").slice(1);

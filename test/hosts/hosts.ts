@@ -56,7 +56,8 @@ export function hostSuite(title: string, prepare = async (): Promise<object> => 
   const { status, stderr, error } = runInNamespaces(["true"], "pipe");
   if (status !== 0) {
     const reason = `needs iproute2 and the right to create namespaces: ${error?.message ?? String(stderr).trim()}`;
-    return Object.assign(test, { slow: (name: string) => test.skip(name, reason) });
+    const skip = (name: string): void => test.skip(name, reason);
+    return Object.assign(test, { slow: skip, full: skip });
   }
   const run = async (): Promise<void> => {
     Object.assign(process.env, await prepare());
@@ -98,7 +99,8 @@ export class Host implements Card {
       `link add name ${this.namespace} type veth peer name eth0 netns ${this.namespace}`,
       `link set ${this.namespace} master lan up`,
     ]);
-    ip(this.namespace, ["link set lo up", "link set eth0 up"]);
+    // Without an IPv6 address, because Chromium aborts its requests when such an address appears after a second.
+    ip(this.namespace, ["link set lo up", "link set eth0 addrgenmode none", "link set eth0 up"]);
     hosts.push(this);
     this.move(name);
   }
@@ -128,6 +130,17 @@ export class Host implements Card {
   /** From now on, nothing answers at its address. */
   unplug(): void {
     ip(this.namespace, ["link set eth0 down"]);
+  }
+
+  /** From now on, its connections to these hosts fail at once, as those to a private network do. */
+  removeRoutes(others: readonly Card[]): void {
+    const routes = others.map(({ address }) => `route add unreachable ${address}`);
+    ip(this.namespace, routes);
+  }
+
+  /** Returns a command that runs in the network of the host, and shares the process ids of the test. */
+  enter([file, args]: Command): Command {
+    return ["ip", ["netns", "exec", this.namespace, file, ...args]];
   }
 
   /** Starts a program, whose process id on the host is 1. */

@@ -1,4 +1,4 @@
-/** The option `server` of `join`, with pages that have real sockets. test/deployments has a browser and a proxy. */
+/** The option `server` of `join`, with pages that have real sockets. test/hosts has a browser and a proxy. */
 
 // @own-process: it replaces the global WebSocket, and sets CONCLAVE_SECRET.
 

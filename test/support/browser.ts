@@ -5,23 +5,30 @@ import * as path from "node:path";
 import type { Browser } from "playwright-core";
 
 /** The path of Chromium or Chrome; undefined if neither is installed. */
-const executable = (process.env["PATH"] ?? "")
+export const BROWSER_FILE = (process.env["PATH"] ?? "")
   .split(path.delimiter)
   .flatMap((folder) => ["chromium", "chromium-browser", "google-chrome"].map((name) => path.join(folder, name)))
   .find((file) => existsSync(file));
 
 /** The reason for skipping tests that need a browser; null if there is one. */
 export const NO_BROWSER =
-  executable === undefined ? 'Chromium is not installed. On Debian: "apt-get install chromium"' : null;
+  BROWSER_FILE === undefined ? 'Chromium is not installed. On Debian: "apt-get install chromium"' : null;
 
 /** The time limit for each step on a page. Enough for a busy host, and less than the time limit of a test. */
-const PAGE_TIMEOUT_MS = 90_000;
+export const PAGE_TIMEOUT_MS = 90_000;
 
-/** Starts a browser, and closes it after the test. */
-export async function withBrowser(body: (browser: Browser) => Promise<void>): Promise<void> {
+/**
+ * Starts a browser, and closes it after the test.
+ *
+ * @param executablePath a script that starts `BROWSER_FILE`, for example on another host
+ */
+export async function withBrowser(
+  body: (browser: Browser) => Promise<void>,
+  executablePath = BROWSER_FILE ?? "",
+): Promise<void> {
   const { chromium } = await import("playwright-core");
   const browser = await chromium.launch({
-    executablePath: executable ?? "",
+    executablePath,
     args: ["--disable-dev-shm-usage"],
   });
   const newPage = browser.newPage.bind(browser);
