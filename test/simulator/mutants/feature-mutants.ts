@@ -249,7 +249,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "transport/mailbox/links.ts",
-        find: "if (this.#isRevoked(link.identity)) link.close(CloseCode.secretExpired, REVOKED);",
+        find: "if (revocation !== null) link.close(revocation.code, revocation.reason);",
         replace: ";",
       },
     ],

@@ -90,8 +90,8 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "transport/mailbox/links.ts",
-        find: "const rejection = this.#findRejection(identity);",
-        replace: "const rejection = remote.isDelegated ? null : this.#findRejection(identity);",
+        find: "const rejection = this.#findRevocation(link) ??",
+        replace: "const rejection = (remote.isDelegated ? null : this.#findRevocation(link)) ??",
       },
     ],
   },
