@@ -141,7 +141,7 @@ for (const kind of KINDS) {
 }
 
 test(
-  "a page has one connection if the balancer leads it to the leader, otherwise two, and an idle page dials no more",
+  "a page has one connection if the balancer leads it to the leader, otherwise two, and an idle page opens no others",
   withHosts(async (hosts) => {
     await hosts.found(IDS);
     const [leader, follower] = await hosts.byRole();

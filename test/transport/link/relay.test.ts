@@ -131,7 +131,7 @@ test("a client does not take the wrong secret of its gateway for its own", async
   );
 });
 
-test("a revocation at the node ends a relayed link, and the gateway then dials no more for that token", async (host) => {
+test("a revocation at the node ends a relayed link, and the gateway then rejects that token itself", async (host) => {
   const { node, dial, dialed } = await setUp(host);
   const security = withToken(tokenFor("eve", {}));
   const end = dial(security);
