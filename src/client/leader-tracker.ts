@@ -6,6 +6,7 @@
 import { ConclaveError } from "../platform/errors.ts";
 import { Alarm } from "../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import { TokenAuthenticator } from "../platform/security/token-authenticator.ts";
 import type { Closing, Routes } from "../transport/link/index.ts";
 import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, type DirectoryAnswer, directoryProtocol } from "../transport/protocol/directory.ts";
@@ -202,8 +203,9 @@ export class LeaderTracker {
   }
 
   get #secret(): SecretState {
-    const canChange = this.#options.environment.security?.authenticator.canChange === true;
-    return { wasAccepted: this.#hadLink, canChange };
+    const { network, security } = this.#options.environment;
+    const needsToken = network.isOfPage === true || security?.authenticator instanceof TokenAuthenticator;
+    return { wasAccepted: this.#hadLink, canChange: security?.authenticator.canChange === true, needsToken };
   }
 
   /**

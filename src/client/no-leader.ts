@@ -10,6 +10,8 @@ export interface SecretState {
   readonly wasAccepted: boolean;
   /** True if the client fetches a new token for each connection, so that a rejection might be temporary. */
   readonly canChange: boolean;
+  /** True for a page, and for any other client that sends a token. */
+  readonly needsToken?: boolean;
 }
 
 /** The maximum number of addresses that an error lists. */
@@ -36,7 +38,7 @@ export function noLeaderError(
   const code = findRejection(all, secret);
   if (code !== undefined) {
     const isFinal = isRejectedForGood(all, secret);
-    const message = `${describeRejection(code)} ${tried} ${REMEDIES[code]}`;
+    const message = describeRejection(code, tried, secret);
     if (!isFinal) warn("client-rejected", `${message} The client keeps trying.`);
     return new ConclaveError(code, message, { details: { attempts, isFinal } });
   }
@@ -74,13 +76,12 @@ export function isRejectedForGood(all: readonly Source[], secret: SecretState): 
 
 const CODES = Object.keys(REJECTION_CODES).filter(isRejectionCode);
 
-const describeRejection = (code: RejectionCode): string =>
-  code === "SECRET_EXPIRED"
-    ? "The secret of this client has expired, or was revoked."
-    : "No address has accepted this client.";
-
-const CHECK_SECRET = "Check these URLs, and CONCLAVE_SECRET or the option `secret`. A page needs `accessToken`.";
-const REMEDIES = { SECRET_REQUIRED: CHECK_SECRET, WRONG_SECRET: CHECK_SECRET, SECRET_EXPIRED: "Get a new one." };
+function describeRejection(code: RejectionCode, tried: string, { needsToken }: SecretState): string {
+  if (code === "SECRET_EXPIRED")
+    return `The secret of this client has expired, or was revoked. ${tried} Get a new one.`;
+  const setting = needsToken ? "the token in the option `accessToken`" : "CONCLAVE_SECRET or the option `secret`";
+  return `No address has accepted this client. ${tried} Check these URLs, and ${setting}.`;
+}
 
 function reasonOf({ linkedTo, view, failure }: Source): string {
   if (linkedTo === null) return failure?.reason ?? "it has not answered";

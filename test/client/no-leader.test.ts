@@ -57,13 +57,13 @@ test("NO_LEADER names both clusters if the node belongs to another one", () =>
     assert.is(await messageOf(fakes, url, { cluster: "shop" }), `${url}: ${reason}. ${START_NODES}`);
   }));
 
-test("NO_LEADER says why the function in `secret` has failed, with one full stop", () =>
+test("NO_LEADER says why the function in `accessToken` has failed, with one full stop", () =>
   withFakes(async (fakes) => {
     const { url } = fakes.n1;
     let calls = 0;
     const secret = () => (calls++ === 0 ? Promise.resolve("token") : Promise.reject(new Error("Log in first.")));
     const message = await messageOf(fakes, url, { accessToken: secret });
-    assert.match(message, `Log in first. ${START_NODES}`);
+    assert.match(message, `the function \`accessToken\` has failed: Log in first. ${START_NODES}`);
   }));
 
 test("NO_LEADER tells web pages where to find the reason for a rejection", () =>

@@ -137,7 +137,9 @@ test("on one host, `authenticate` checks the tokens of pages at the chosen path"
   const { node, url } = await startServer({ oneHost: true, dataDir: createFolder(), authenticate, path: "/app/live" });
   const own = url.replace("/conclave", "/app/live");
   assert.is(await (await openPage(own, "session")).actor(counter, "ann").add(), 1);
-  assert.is(await codeOf((await openPage(own, "forged")).get("a")), "WRONG_SECRET");
+  const error = await (await openPage(own, "forged")).get("a").catch((thrown) => thrown);
+  assert.is(error.code, "WRONG_SECRET");
+  assert.match(error.message, /and the token in the option `accessToken`\.$/);
   await node.close();
 });
 

@@ -2,7 +2,7 @@
  * Authentication with a token, for browsers and for tokens of other issuers. The token itself is sent, so it needs TLS.
  */
 
-import { ConclaveError } from "../errors.ts";
+import { ConclaveError, messageOf } from "../errors.ts";
 import { type Authenticator, WITHOUT_SECRETS } from "./authenticator.ts";
 
 export class TokenAuthenticator implements Authenticator {
@@ -21,7 +21,12 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   async prove(): Promise<Uint8Array> {
-    return proofOfToken(await this.#getToken());
+    try {
+      return proofOfToken(await this.#getToken());
+    } catch (cause) {
+      if (cause instanceof ConclaveError) throw cause;
+      throw new Error(`the function \`accessToken\` has failed: ${messageOf(cause)}`, { cause });
+    }
   }
 
   /**

@@ -9,7 +9,7 @@ const ABNORMAL = 1006;
 const TOO_BIG = 1009;
 /** Browsers hide from pages why a connection failed. */
 const UNKNOWN_REASON =
-  "the connection failed. Check that the server runs, that its certificate is trusted, and that proxies pass WebSockets on. If the server rejects this page, it prints a warning";
+  "the connection failed. Check that the server runs, that `join` has it in the option `server`, that its certificate is trusted, and that proxies pass WebSockets on. If the server rejects this page, it prints a warning";
 
 function connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket {
   // Use TLS whenever a token leaves the host, because anyone who reads a token can use it.
