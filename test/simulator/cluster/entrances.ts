@@ -8,7 +8,6 @@ import type { Network } from "../../../src/platform/runtime/environment.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import { Prng } from "../engine/prng.ts";
 import type { ReportViolation } from "../invariants.ts";
-import type { SimulationOptions } from "../types.ts";
 import { DIRECTORY, getUrl } from "./settings.ts";
 
 /**
@@ -61,7 +60,7 @@ const ENTRANCE_CHANCE = 0.7;
 
 /** Returns the random numbers for the gateways of a run, or null if the run has no gateways. */
 export function pickGateways(
-  { seed, gateways }: Pick<SimulationOptions, "seed" | "gateways">,
+  { seed, gateways }: { readonly seed: number; readonly gateways?: boolean },
   hasSecrets: boolean,
 ): Prng | null {
   const prng = new Prng(seed ^ STREAM);
