@@ -17,7 +17,8 @@ import { checkProxies, securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinOptions } from "./options.ts";
 
-export const DEFAULT_PATH = "/conclave";
+/** The default is no constant, because `@vercel/nft` would then deploy the folder of that name from the build host. */
+export const gatewayPathOf = (options: Pick<JoinOptions, "path">): string => ownField(options, "path") ?? "/conclave";
 
 export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
@@ -60,9 +61,9 @@ const NEEDS_SECRET =
 
 /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
 export async function startGateway(options: GatewayOptions): Promise<Gateway> {
-  const { server, path = DEFAULT_PATH, config, environment, security, client, findRoute, onEvent } = ownFields(options);
+  const { server, config, environment, security, client, findRoute, onEvent } = ownFields(options);
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
-  const network = acceptOn(server, path);
+  const network = acceptOn(server, gatewayPathOf(options));
   const system = new ActorSystem({
     // Without the name of the process, because strangers get the hello.
     environment: { clock: environment.clock, random: environment.random, network, security },

@@ -1,6 +1,6 @@
 /** The gateways of a process that shares a node. Calls of `join` with the same server and path share a gateway. */
 
-import { DEFAULT_PATH, type Gateway, type GatewayOptions, startGateway } from "../gateway.ts";
+import { type Gateway, type GatewayOptions, gatewayPathOf, startGateway } from "../gateway.ts";
 
 interface Entry extends Pick<GatewayOptions, "server" | "path"> {
   readonly started: Promise<Gateway>;
@@ -16,7 +16,8 @@ export class Gateways {
    * @throws as `startGateway`
    */
   async open(options: GatewayOptions): Promise<Gateway> {
-    const { server, path = DEFAULT_PATH } = options;
+    const { server } = options;
+    const path = gatewayPathOf(options);
     const existing = [...this.#entries].find((one) => one.server === server && one.path === path);
     const entry = existing ?? { server, path, started: startGateway(options), userCount: 0 };
     this.#entries.add(entry);
