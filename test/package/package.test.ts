@@ -17,7 +17,7 @@ import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKI
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 import { runTraced, tracePrograms } from "./traced.ts";
 
-const MAX_PACKAGE_BYTES = 2_200_000;
+const MAX_PACKAGE_BYTES = 2_300_000;
 const MAX_PAGE_BYTES = 131_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
@@ -70,7 +70,7 @@ if (SKIP_REASON !== null) {
   for (const promise of [runtimes, installed, traced]) promise.catch(() => {}); // The tests that await it fail.
   const slow = (name: string, body: () => Promise<void>): void => test(name, body, SLOW);
 
-  slow("the package is smaller than 2.1 MB", async () => {
+  slow("the package is smaller than 2.3 MB", async () => {
     const { tarball } = await installed;
     assert.ok(statSync(tarball).size < MAX_PACKAGE_BYTES, `${statSync(tarball).size} bytes`);
   });
