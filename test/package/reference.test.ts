@@ -182,7 +182,7 @@ function withLocalAddresses(code: string): string {
 function inFolder(code: string, cwd: string, port: number | undefined): string {
   return code
     .replaceAll("await join(", `await ((options) => join({ ...options, dataDir: ${JSON.stringify(cwd)} + "/data" }))(`)
-    .replaceAll(":7101", `:${port}`);
+    .replaceAll(/\b7101\b/g, `${port}`);
 }
 
 /** Runs an example with its globals. */
