@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type Client, type ConclaveError, type ConnectOptions, connect, defineActor } from "../../src/index.ts";
-import { type Network, NO_SOCKET } from "../../src/platform/runtime/environment.ts";
+import { type Network, NO_SOCKET, type Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { type Hosts, peersOf, urlOf, withHosts } from "../server/hosts.ts";
 import { codeOf, eventually } from "../support/network.ts";
@@ -169,27 +169,30 @@ test(
 );
 
 test(
-  "a program that can dial the leader uses no gateway, also when the leader stops",
+  "a program uses no gateway while it can dial the leader, nor just after it has lost that link",
   withHosts(async (hosts) => {
     await hosts.found(IDS);
     const [leader, follower] = await hosts.byRole();
-    const dialed: string[] = [];
+    const sockets: Record<string, Socket[]> = {};
     const { network } = realEnvironment;
-    const counting: Network = {
+    const recording: Network = {
       listen: network.listen,
       connect: (url, ...rest) => {
-        dialed.push(url);
-        return network.connect(url, ...rest);
+        const socket = network.connect(url, ...rest);
+        sockets[url] = [...(sockets[url] ?? []), socket];
+        return socket;
       },
     };
-    await using client = await connect({
-      nodes: [urlOf(follower)],
-      environment: { ...realEnvironment, network: counting },
-    });
+    const environment = { ...realEnvironment, network: recording };
+    await using client = await connect({ nodes: [urlOf(follower)], environment });
     await client.put("a", "1");
-    await hosts.stop(leader);
-    await client.put("a", "2");
-    assert.is(dialed.filter((url) => url === urlOf(follower)).length, 1);
+    hosts.cut("host", leader);
+    for (const socket of sockets[urlOf(leader)] ?? []) socket.terminate();
+    const writing = client.put("a", "2");
+    await sleep(500);
+    assert.is(sockets[urlOf(follower)]?.length, 1);
+    await writing;
+    assert.is(sockets[urlOf(follower)]?.length, 2);
   }),
 );
 
