@@ -17,7 +17,7 @@ import { checkProxies, securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinOptions } from "./options.ts";
 
-/** The default is no constant, because `@vercel/nft` would then deploy the folder of that name from the build host. */
+/** Avoids a constant for the default, because `@vercel/nft` would deploy the folder of that name from the build host. */
 export const gatewayPathOf = (options: Pick<JoinOptions, "path">): string => ownField(options, "path") ?? "/conclave";
 
 export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
