@@ -20,6 +20,8 @@ const NOBODY = 65_534;
 const IS_ROOT = process.getuid?.() === 0;
 const ENVIRONMENT = { PATH: process.env["PATH"], LC_ALL: "C" };
 const MAX_LOG_LINES = 200;
+/** Selects a major version that `.ci/install --full` has installed, such as "12". */
+const SELECTED_VERSION = process.env["CONCLAVE_TEST_POSTGRES"];
 
 /** Returns the path of a program: from the PATH, or from Debian's newest PostgreSQL. */
 function findProgram(name: string, debianPackage: string): string {
@@ -32,7 +34,12 @@ function findProgram(name: string, debianPackage: string): string {
 }
 
 /** Returns the path of a program that comes with PostgreSQL, such as `pg_basebackup`. */
-const postgresProgram = (name: string): string => path.join(path.dirname(findProgram("postgres", "postgresql")), name);
+function postgresProgram(name: string): string {
+  if (SELECTED_VERSION === undefined) return path.join(path.dirname(findProgram("postgres", "postgresql")), name);
+  const file = `/opt/postgresql-${SELECTED_VERSION}/bin/${name}`;
+  if (existsSync(file)) return file;
+  throw new Error(`${file} does not exist. Run ".ci/install --full", or unset CONCLAVE_TEST_POSTGRES.`);
+}
 
 /** Returns a command that runs as `nobody` if this process is root, because PostgreSQL and PgBouncer refuse root. */
 const withoutRoot = (program: string, args: readonly string[]): [string, string[]] =>
@@ -164,6 +171,10 @@ export class PostgresServer implements AsyncDisposable {
       const command = withoutRoot(initdb, [...args, "--no-sync", postgres.dataDir]);
       await promisify(execFile)(...command, { cwd: server.folder, env: ENVIRONMENT });
       await postgres.start();
+      const version = await postgres.version();
+      if (SELECTED_VERSION !== undefined && !version.startsWith(`PostgreSQL ${SELECTED_VERSION}.`)) {
+        throw new Error(`CONCLAVE_TEST_POSTGRES is ${SELECTED_VERSION}, but the server is ${version}.`);
+      }
     });
     return postgres;
   }
