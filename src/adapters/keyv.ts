@@ -13,7 +13,7 @@
 import type { EtcdClient } from "../backends/etcd/client.ts";
 import type { Client } from "../client.ts";
 import type { KeySpace } from "../features/key-value/client.ts";
-import { MAX_TRANSACTION_LENGTH } from "../features/key-value/payloads.ts";
+import { MAX_TRANSACTION_LENGTH } from "../features/key-value/commands.ts";
 import { CACHES, prefixOf } from "../features/key-value/spaces.ts";
 import type { TransactionOperation } from "../features/key-value/transactions.ts";
 import { FIRST_PAGE_LIMIT, nextPageLimit } from "../features/shared/watch-state.ts";

@@ -26,7 +26,7 @@ import { type Counter, counter } from "./counter/client.ts";
 import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/answers.ts";
 import type { SpaceClientOptions } from "./key-value/client.ts";
 import { type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
-import type { Expected, Value } from "./key-value/payloads.ts";
+import type { Expected, Value } from "./key-value/commands.ts";
 import { ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";

@@ -7,7 +7,7 @@ export type { Consistency } from "../transport/protocol/node.ts";
 export type { Counter } from "./counter/client.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./key-value/answers.ts";
 export type { PutOptions } from "./key-value/client.ts";
-export type { Value } from "./key-value/payloads.ts";
+export type { Value } from "./key-value/commands.ts";
 export type { Comparison, Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
 export type { ElectedLeader } from "./lock/backend.ts";
 export type { LeaderContext, Leadership, Lock, LockOptions } from "./lock/client.ts";

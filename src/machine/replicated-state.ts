@@ -13,8 +13,8 @@ import { UNRESTRICTED } from "../platform/security/rights.ts";
 import {
   type Activation,
   type CommandBatch,
-  decodePayload,
-  type Payload,
+  decodeEntryData,
+  type EntryData,
   processOf,
   timesOf,
 } from "../transport/protocol/entry.ts";
@@ -212,20 +212,20 @@ export class ReplicatedState {
   /**
    * Applies the entry at `index`, which must be the one after `appliedIndex`.
    *
-   * @param payload null for an entry of Raft itself, such as a configuration
+   * @param data null for an entry of Raft itself, such as a configuration
    * @param term the term of the entry
    * @throws ConclaveError as `RawMachine.activate`
    */
-  apply(index: number, payload: Uint8Array | null, term = 1): Applied | null {
+  apply(index: number, data: Uint8Array | null, term = 1): Applied | null {
     this.#checkUsable();
     if (index !== this.#appliedIndex + 1) {
       throw new RangeError(`can't apply entry ${index} after entry ${this.#appliedIndex}`);
     }
     this.#appliedIndex = index;
     this.#runner.warnings.length = 0;
-    if (payload === null) return null;
-    const decoded = this.#decode(index, payload);
-    const times = timesOf(payload);
+    if (data === null) return null;
+    const decoded = this.#decode(index, data);
+    const times = timesOf(data);
     if (decoded === null || times === null) return null;
     this.#deadlines.sender = decoded.type === "commands" ? processOf(decoded.secret ?? "") : "";
     const tick = decoded.type === "tick" ? decoded : null;
@@ -234,12 +234,12 @@ export class ReplicatedState {
     this.adjustTime?.(this.#deadlines, last);
     this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
     this.#leases.beginEntry(index, this.#quota.bytes);
-    const applied = this.#applyPayload(index, decoded, times.timeMs);
+    const applied = this.#applyData(index, decoded, times.timeMs);
     this.#machine.trim?.(this.#quota.room, () => this.#runner.nextContext());
     return applied;
   }
 
-  #applyPayload(index: number, decoded: Payload, timeMs: number): Applied | null {
+  #applyData(index: number, decoded: EntryData, timeMs: number): Applied | null {
     switch (decoded.type) {
       case "commands":
         return this.#applyBatch(decoded);
@@ -425,12 +425,11 @@ export class ReplicatedState {
   }
 
   /**
-   * Returns null for an invalid payload, which every node then skips. A correct leader never proposes such a
-   * payload.
+   * Returns null for invalid data, which every node then skips. A correct leader never proposes such data.
    */
-  #decode(index: number, payload: Uint8Array): Payload | null {
+  #decode(index: number, data: Uint8Array): EntryData | null {
     try {
-      return decodePayload(payload);
+      return decodeEntryData(data);
     } catch (error) {
       this.#failures.add(index, error);
       return null;

@@ -242,7 +242,7 @@ export const isSameServer = (before: Member | undefined, after: Member | undefin
 export const isSameConfiguration = (one: Configuration, other: Configuration): boolean =>
   JSON.stringify(one) === JSON.stringify(other);
 
-/** Encodes the payload of a configuration entry. It is JSON, so that tools which inspect the log can show it. */
+/** Encodes the data of a configuration entry. It is JSON, so that tools which inspect the log can show it. */
 export const encodeConfiguration = (configuration: Configuration): Uint8Array =>
   new TextEncoder().encode(JSON.stringify(configuration));
 

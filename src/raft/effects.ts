@@ -18,7 +18,7 @@ export type RaftInput =
   /** The process did not run for a while, so messages from other servers may be unread. */
   | { readonly type: "stalled" }
   /** A client proposes a command. The result is in `Effects.proposals`, with the same ticket. */
-  | { readonly type: "propose"; readonly ticket: number; readonly payload: Uint8Array }
+  | { readonly type: "propose"; readonly ticket: number; readonly data: Uint8Array }
   /** A client changes the members. The result is in `Effects.changes`, with the same ticket. */
   | { readonly type: "change"; readonly ticket: number; readonly changes: readonly ConfigurationChange[] }
   /**

@@ -22,7 +22,7 @@
  * | log.ts, quorum.ts | the log in memory; majorities | | |
  *
  * ```ts
- * const effects = step(raft, [{ type: "propose", ticket: 1, payload }], nowMs);
+ * const effects = step(raft, [{ type: "propose", ticket: 1, data }], nowMs);
  * // Write effects.persist to disk, then report { type: "persisted", seq } in the next step.
  * // Send effects.messages at once, and effects.messagesAfterPersist once the write is durable.
  * // Apply the entries up to effects.commitIndex.

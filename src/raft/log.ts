@@ -109,9 +109,9 @@ export class Log {
   }
 
   /** Appends a new entry of the leader that owns this log, and returns its index. */
-  appendNew(term: Term, kind: EntryKind, payload: Uint8Array): LogIndex {
+  appendNew(term: Term, kind: EntryKind, data: Uint8Array): LogIndex {
     const index = logIndex(this.#lastIndex + 1);
-    this.append({ index, term, kind, payload });
+    this.append({ index, term, kind, data });
     return index;
   }
 

@@ -77,7 +77,7 @@ function replaceEntries(raft: Raft, effects: Effects, entries: readonly Entry[])
   for (const entry of entries) {
     raft.log.append(entry);
     if (entry.kind !== EntryKind.configuration) continue;
-    adoptConfiguration(raft, effects, { index: entry.index, configuration: decodeConfiguration(entry.payload) });
+    adoptConfiguration(raft, effects, { index: entry.index, configuration: decodeConfiguration(entry.data) });
   }
 }
 

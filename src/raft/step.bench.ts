@@ -14,7 +14,7 @@ import {
 } from "./index.ts";
 
 const IDS = ["a", "b", "c"] as const;
-const PAYLOAD = new Uint8Array(128);
+const DATA = new Uint8Array(128);
 
 interface Leader {
   readonly raft: Raft;
@@ -71,10 +71,7 @@ function elected(): Leader {
 
 /** Proposes commands, and then passes the responses of the disk and the followers to the leader. */
 function round({ raft, nowMs }: Leader, commands: number): void {
-  const proposals = Array.from(
-    { length: commands },
-    (_, ticket) => ({ type: "propose", ticket, payload: PAYLOAD }) as const,
-  );
+  const proposals = Array.from({ length: commands }, (_, ticket) => ({ type: "propose", ticket, data: DATA }) as const);
   const { persist, messages } = step(raft, proposals, nowMs);
   const events: RaftInput[] = persist === null ? [] : [{ type: "persisted", seq: persist.seq }];
   for (const { to, message } of messages) {

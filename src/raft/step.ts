@@ -108,7 +108,7 @@ function handleInput(raft: Raft, effects: Effects, input: RaftInput): void {
       handleStall(raft);
       return;
     case "propose":
-      handlePropose(raft, effects, input.ticket, input.payload);
+      handlePropose(raft, effects, input.ticket, input.data);
       return;
     case "change":
       handleChange(raft, effects, input.ticket, input.changes);
@@ -161,11 +161,11 @@ function handleInput(raft: Raft, effects: Effects, input: RaftInput): void {
   }
 }
 
-function handlePropose(raft: Raft, effects: Effects, ticket: number, payload: Uint8Array): void {
+function handlePropose(raft: Raft, effects: Effects, ticket: number, data: Uint8Array): void {
   const { role, term } = raft;
   if (role.name !== "leader") effects.proposals.push({ ticket, rejection: "not-leader" });
   else if (role.transfer !== null) effects.proposals.push({ ticket, rejection: "transferring" });
-  else effects.proposals.push({ ticket, index: raft.log.appendNew(term, EntryKind.command, payload), term });
+  else effects.proposals.push({ ticket, index: raft.log.appendNew(term, EntryKind.command, data), term });
 }
 
 function handlePersisted(raft: Raft, seq: number): void {

@@ -27,18 +27,18 @@ export type EntryKind = (typeof EntryKind)[keyof typeof EntryKind];
 export const isEntryKind = (kind: number): kind is EntryKind =>
   kind === EntryKind.noop || kind === EntryKind.command || kind === EntryKind.configuration;
 
-/** One entry of the replicated log. Raft reads the payload of configurations only. */
+/** One entry of the replicated log. Raft reads the data of configurations only. */
 export interface Entry {
   readonly index: LogIndex;
   readonly term: Term;
   readonly kind: EntryKind;
-  readonly payload: Uint8Array;
+  readonly data: Uint8Array;
 }
 
-/** The estimated size of an entry's index, term and kind. Limits on bytes add it to the size of each payload. */
+/** The estimated size of an entry's index, term and kind. Limits on bytes add it to the size of its data. */
 const ENTRY_OVERHEAD_BYTES = 32;
 
-export const entryBytes = (entry: Entry): number => entry.payload.byteLength + ENTRY_OVERHEAD_BYTES;
+export const entryBytes = (entry: Entry): number => entry.data.byteLength + ENTRY_OVERHEAD_BYTES;
 
 /**
  * The state that must survive a crash, besides the log (paper, Figure 2, "Persistent state on all servers"). Raft does

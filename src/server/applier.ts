@@ -68,9 +68,9 @@ export class Applier {
       }
       if (entries.length === 0) throw new RangeError(`entry ${this.appliedIndex + 1} is committed and not in the log`);
       for (const entry of entries) {
-        const payload = entry.kind === EntryKind.command ? entry.payload : null;
+        const data = entry.kind === EntryKind.command ? entry.data : null;
         const startMs = clock.nowMs();
-        const applied = replicated.apply(entry.index, payload, entry.term);
+        const applied = replicated.apply(entry.index, data, entry.term);
         const nowMs = clock.nowMs();
         this.#snapshotRule.handleApplied(startMs, nowMs);
         yield { entry, applied };

@@ -10,7 +10,7 @@
 import { DEFAULT_DISK_QUOTA_BYTES } from "../platform/limits.ts";
 import { getConfiguration, hasQuorum } from "../raft/index.ts";
 import type { Peer } from "../transport/mailbox/index.ts";
-import type { Payload } from "../transport/protocol/entry.ts";
+import type { EntryData } from "../transport/protocol/entry.ts";
 import type { DiskOffer } from "../transport/protocol/node.ts";
 import type { NodeContext } from "./context.ts";
 
@@ -75,7 +75,7 @@ export class DiskQuotaKeeper {
   }
 
   /** Returns the entry that the leader should propose now, or null. */
-  getDue(): Payload | null {
+  getDue(): EntryData | null {
     const { raft, replicated } = this.#context;
     const own = this.#offers.get(raft.config.id);
     if (own === undefined) return null;

@@ -50,7 +50,7 @@ export class LeaderClocks {
     const last = entries.findLast(({ kind }) => kind === EntryKind.command);
     // Ignores entries of earlier terms, because such an entry may have waited on a disk while all nodes were down.
     if (last?.term !== this.#context.raft.term) return;
-    const times = timesOf(last.payload);
+    const times = timesOf(last.data);
     if (times !== null) this.add({ term: last.term, clockMs: times.clockMs, ageMs: 0 });
   }
 

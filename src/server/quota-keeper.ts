@@ -8,7 +8,7 @@
 import { WARNING_SHARE } from "../machine/index.ts";
 import { MIN_QUOTA_BYTES } from "../platform/limits.ts";
 import { getConfiguration } from "../raft/index.ts";
-import type { Payload } from "../transport/protocol/entry.ts";
+import type { EntryData } from "../transport/protocol/entry.ts";
 import type { Applied, QuotaOwner } from "../transport/protocol/outcome.ts";
 import type { NodeContext } from "./context.ts";
 
@@ -71,7 +71,7 @@ export class QuotaKeeper {
   }
 
   /** Returns the entry that the leader should propose now, or null. */
-  getDue(): Payload | null {
+  getDue(): EntryData | null {
     const { raft, replicated } = this.#context;
     const present = this.#proposed ?? replicated.quotaBytes;
     const lowest = Math.min(...this.#offers.values());

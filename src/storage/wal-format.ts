@@ -10,7 +10,7 @@
  *             u53 number of the frame (counted across segments), records
  *
  *     records:
- *     entry   u8 1, u8 kind, u53 index, u53 term, u32 length, payload
+ *     entry   u8 1, u8 kind, u53 index, u53 term, u32 length, data
  *     state   u8 2, u53 term, u53 commit index, u8 1 if the node has voted in this term, u32 length, votedFor
  *     reset   u8 3, u53 index, u53 term
  *
@@ -43,7 +43,7 @@ export interface EntryId {
 export interface WalEntry extends EntryId {
   /** See `EntryKind` in `raft/`. */
   readonly kind: number;
-  readonly payload: Uint8Array;
+  readonly data: Uint8Array;
 }
 
 /** The hard state: what a node must not forget besides its log (paper, Figure 2). */
@@ -103,7 +103,7 @@ export interface SegmentRecord {
   storeNewestSegment(segment: number): Promise<void>;
 }
 
-/** The sizes of the records, without the payload of an entry, and without the name in a vote. */
+/** The sizes of the records, without the data of an entry, and without the name in a vote. */
 const ENTRY_BYTES = 22;
 const RESET_BYTES = 17;
 const STATE_BYTES = 22;
@@ -155,17 +155,17 @@ export function decodeSegmentHeader(salt: number, bytes: Uint8Array): { header: 
 export function batchBytes({ reset, entries, state }: Batch): number {
   const resetBytes = reset === null ? 0 : RESET_BYTES;
   const stateBytes = state === null ? 0 : STATE_BYTES + textBytes(state.votedFor ?? "");
-  return entries.reduce((sum, { payload }) => sum + ENTRY_BYTES + payload.byteLength, resetBytes + stateBytes);
+  return entries.reduce((sum, { data }) => sum + ENTRY_BYTES + data.byteLength, resetBytes + stateBytes);
 }
 
-/** Encodes batches as one frame. This is the only copy of each payload on its way from the network to the disk. */
+/** Encodes batches as one frame. This is the only copy of an entry's data on its way from the network to the disk. */
 export function encodeFrame(salt: number, frame: number, batches: readonly Batch[]): Uint8Array {
   const length = batches.reduce((sum, batch) => sum + batchBytes(batch), 0);
   const writer = new ByteWriter(FRAME_HEADER_BYTES + length).raw(new Uint8Array(FRAME_HEADER_BYTES));
   for (const { reset, entries, state } of batches) {
     if (reset !== null) writer.u8(RecordKind.reset).u53(reset.index).u53(reset.term);
-    for (const { index, term, kind, payload } of entries) {
-      writer.u8(RecordKind.entry).u8(kind).u53(index).u53(term).bytes(payload);
+    for (const { index, term, kind, data } of entries) {
+      writer.u8(RecordKind.entry).u8(kind).u53(index).u53(term).bytes(data);
     }
     if (state !== null) writeState(writer.u8(RecordKind.state), state);
   }
@@ -236,7 +236,7 @@ export function decodeRecords(body: Uint8Array, handler: RecordHandler): void {
     if (record === RecordKind.entry) {
       const kind = reader.u8();
       const { index, term } = readEntryId(reader);
-      handler.entry({ index, term, kind, payload: reader.bytes() });
+      handler.entry({ index, term, kind, data: reader.bytes() });
     } else if (record === RecordKind.state) {
       handler.state(readState(reader));
     } else if (record === RecordKind.reset) {

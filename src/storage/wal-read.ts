@@ -118,7 +118,7 @@ class EntryCollector implements RecordHandler {
   entry(entry: WalEntry): void {
     const { maxBytes, termAt } = this.#range;
     if (this.isDone || entry.index !== this.#next || entry.term !== termAt(entry.index)) return;
-    this.#bytes += entry.payload.byteLength + FRAME_HEADER_BYTES;
+    this.#bytes += entry.data.byteLength + FRAME_HEADER_BYTES;
     this.#isFull = this.#bytes > maxBytes && this.entries.length > 0;
     if (!this.#isFull) this.entries.push(entry);
   }

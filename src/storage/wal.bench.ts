@@ -16,7 +16,7 @@ const SALT = 1;
 
 const batchAt = (index: number, bytes: number): Batch => ({
   reset: null,
-  entries: [{ index, term: 1, kind: 1, payload: new Uint8Array(bytes) }],
+  entries: [{ index, term: 1, kind: 1, data: new Uint8Array(bytes) }],
   state: null,
 });
 

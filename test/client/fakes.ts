@@ -1,7 +1,7 @@
 /** Fake nodes and a fake directory, whose answers a test can script. Links and the replicated state are real. */
 
+import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/payloads.ts";
 import { type Client, ConclaveError, type ConnectOptions, connect } from "../../src/index.ts";
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
@@ -16,10 +16,10 @@ import {
 } from "../../src/transport/protocol/directory.ts";
 import {
   type CommandBatch,
+  decodeEntryData,
   decodeList,
-  decodePayload,
+  encodeEntryData,
   encodeList,
-  encodePayload,
 } from "../../src/transport/protocol/entry.ts";
 import { type LeaderView, NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import {
@@ -79,17 +79,20 @@ export class FakeState {
   }
 
   open(secret: string): number {
-    this.replicated.apply(++this.#index, encodePayload({ type: "open-session", secret }));
+    this.replicated.apply(++this.#index, encodeEntryData({ type: "open-session", secret }));
     return this.#index;
   }
 
   expire(session: number): void {
     const next = [...this.replicated.sessions()].find(({ id }) => id === session)?.next ?? 0;
-    this.replicated.apply(++this.#index, encodePayload({ type: "expire-sessions", sessions: [{ id: session, next }] }));
+    this.replicated.apply(
+      ++this.#index,
+      encodeEntryData({ type: "expire-sessions", sessions: [{ id: session, next }] }),
+    );
   }
 
   apply(batch: CommandBatch): NodeAnswer | ConclaveError {
-    const applied = this.replicated.apply(++this.#index, encodePayload(batch));
+    const applied = this.replicated.apply(++this.#index, encodeEntryData(batch));
     for (const listener of this.listeners) listener();
     if (applied?.type !== "outcomes") return scriptedError("SESSION_EXPIRED");
     return { type: "outcomes", index: this.#index, outcomes: encodeOutcomes(applied.outcomes) };
@@ -220,14 +223,14 @@ export class FakeNode {
   }
 
   #commands(bytes: Uint8Array, answer: NodeAnswerTo): void {
-    const payload = decodePayload(bytes);
-    if (!("commands" in payload)) throw new Error(`a client proposed ${payload.type}`);
-    const operations = payload.commands.map((command) => {
+    const data = decodeEntryData(bytes);
+    if (!("commands" in data)) throw new Error(`a client proposed ${data.type}`);
+    const operations = data.commands.map((command) => {
       const decoded = decodeCommand(command);
       if (decoded.op === "transaction") return decoded.op;
       return `${decoded.op} ${"prefix" in decoded ? decoded.prefix : decoded.key}`;
     });
-    const batch = { ...payload, operations };
+    const batch = { ...data, operations };
     if (!runScripts(this.commandScript, batch, answer)) this.apply(batch, answer);
     this.batches.add(batch);
   }

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/client.ts";
 import { encodePage } from "../../src/features/key-value/answers.ts";
-import { decodeQuery } from "../../src/features/key-value/payloads.ts";
+import { decodeQuery } from "../../src/features/key-value/commands.ts";
 import type { Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";

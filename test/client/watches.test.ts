@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { type Change, type Client, ConclaveError } from "../../src/client.ts";
 import { encodeChanges } from "../../src/features/key-value/answers.ts";
-import type { KeyValueQuery } from "../../src/features/key-value/payloads.ts";
+import type { KeyValueQuery } from "../../src/features/key-value/commands.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";

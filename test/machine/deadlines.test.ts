@@ -10,8 +10,8 @@ import { type ApplyContext, ReplicatedState } from "../../src/machine/index.ts";
 import {
   type ClockReading,
   type Downtime,
-  encodePayload,
-  type Payload,
+  type EntryData,
+  encodeEntryData,
   sessionSecretOf,
   stampTimes,
 } from "../../src/transport/protocol/entry.ts";
@@ -122,8 +122,8 @@ class Fixture {
     return new ReplicatedState(machine, ({ error }) => this.failures.push(error));
   }
 
-  #apply(payload: Payload): void {
-    const bytes = encodePayload(payload);
+  #apply(data: EntryData): void {
+    const bytes = encodeEntryData(data);
     stampTimes(bytes, this);
     this.replicated.apply(this.replicated.appliedIndex + 1, bytes, this.term);
   }

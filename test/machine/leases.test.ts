@@ -8,7 +8,7 @@ import { type ApplyContext, type RawMachine, ReplicatedState } from "../../src/m
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
 import { MAX_LEASES } from "../../src/platform/limits.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
-import { encodePayload, type Payload, stampTimes } from "../../src/transport/protocol/entry.ts";
+import { type EntryData, encodeEntryData, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";
 import { fromDisk } from "../support/pieces.ts";
@@ -45,8 +45,8 @@ class Fixture implements RawMachine {
   snapshot = (): Uint8Array[] => [];
   restore = async (): Promise<void> => {};
 
-  entry(payload: Payload): Applied | null {
-    const bytes = encodePayload(payload);
+  entry(data: EntryData): Applied | null {
+    const bytes = encodeEntryData(data);
     stampTimes(bytes, { timeMs: 1, clockMs: this.clockMs });
     return this.replicated.apply(this.replicated.appliedIndex + 1, bytes);
   }

@@ -4,14 +4,14 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { encodeQuery } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { encodeQuery } from "../../src/features/key-value/payloads.ts";
 import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
-import { encodePayload, type Payload } from "../../src/transport/protocol/entry.ts";
+import { type EntryData, encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
-import { number, payload } from "./entry-payloads.ts";
+import { entryData, number } from "./entry-data.ts";
 
 const test = suite("replicated state");
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -47,8 +47,8 @@ class Fixture {
     ({ index, error }) => void this.failures.push(`${index}: ${error}`),
   );
 
-  apply(payload: Payload | Uint8Array | null): Applied | null {
-    const bytes = payload === null || payload instanceof Uint8Array ? payload : encodePayload(payload);
+  apply(data: EntryData | Uint8Array | null): Applied | null {
+    const bytes = data === null || data instanceof Uint8Array ? data : encodeEntryData(data);
     return this.replicated.apply(this.replicated.appliedIndex + 1, bytes);
   }
 
@@ -136,7 +136,7 @@ test("a session with too many stored results applies no commands until its clien
     const commands = Array.from({ length: count }, () => call("large"));
     const applied = replicated.apply(
       replicated.appliedIndex + 1,
-      encodePayload({ type: "commands", session, floor, first, commands }),
+      encodeEntryData({ type: "commands", session, floor, first, commands }),
     );
     return applied?.type === "outcomes" ? applied.outcomes.map(({ type }) => type) : [];
   };
@@ -181,8 +181,8 @@ test("the results that all sessions store are limited: further large ones are se
   const { index, pieces } = fixture.replicated.snapshot();
   await restored.replicated.restore(index, fromDisk(pieces));
   for (const { replicated } of [fixture, restored]) {
-    const apply = (payload: Payload): Applied | null =>
-      replicated.apply(replicated.appliedIndex + 1, encodePayload(payload));
+    const apply = (data: EntryData): Applied | null =>
+      replicated.apply(replicated.appliedIndex + 1, encodeEntryData(data));
     /** Sends a command with a large result twice, and returns the second outcome. */
     const retry = (session: number): string => {
       const batch = { type: "commands", session, floor: 2, first: 2, commands: [call("large")] } as const;
@@ -240,14 +240,14 @@ test("an error that the machine throws is reported, and the command is not appli
 test("an invalid entry is reported and skipped, and the next one is applied", () => {
   const fixture = new Fixture();
   const session = fixture.open();
-  for (const payload of [new Uint8Array(0), new Uint8Array([9]), new Uint8Array([1, 2, 3])]) {
-    assert.is(fixture.apply(payload), null);
+  for (const data of [new Uint8Array(0), new Uint8Array([9]), new Uint8Array([1, 2, 3])]) {
+    assert.is(fixture.apply(data), null);
   }
   assert.is(fixture.replicated.failureCount, 3);
   assert.equal(fixture.send(session, 1, ["a"]), ["a is 1"]);
 });
 
-test("an entry without a payload advances the applied index", () => {
+test("an entry without data advances the applied index", () => {
   const fixture = new Fixture();
   assert.is(fixture.apply(null), null);
   assert.is(fixture.replicated.appliedIndex, 1);
@@ -262,7 +262,7 @@ test("entries can't be applied twice, or out of order", () => {
 
 test("nodes that apply the same log reach the same state and return the same results", () =>
   fc.assert(
-    fc.property(fc.array(payload, { maxLength: 40 }), (log) => {
+    fc.property(fc.array(entryData, { maxLength: 40 }), (log) => {
       const run = (): unknown => {
         const machine = new KeyValueMachine();
         const failures: unknown[] = [];

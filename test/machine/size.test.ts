@@ -6,8 +6,8 @@ import { setImmediate } from "node:timers/promises";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
+import { encodeCommand, type Value } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { encodeCommand, type Value } from "../../src/features/key-value/payloads.ts";
 import { CACHES, ONCE } from "../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { queues } from "../../src/features/queue/machine/machine.ts";
@@ -18,7 +18,7 @@ import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import { Tables } from "../../src/machine/typed/tables.ts";
 import { copyOfPlain } from "../../src/platform/codec/plain-value.ts";
 import { decodeUntrusted, encodeValue } from "../../src/platform/codec/value-codec.ts";
-import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import { encodeCall } from "../../src/transport/protocol/machine-calls.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
@@ -138,8 +138,8 @@ async function fill(
   commandOf: (i: number) => Uint8Array,
   bytes: number,
 ): Promise<void> {
-  const apply = (payload: Parameters<typeof encodePayload>[0]): unknown =>
-    replicated.apply(replicated.appliedIndex + 1, encodePayload(payload));
+  const apply = (data: Parameters<typeof encodeEntryData>[0]): unknown =>
+    replicated.apply(replicated.appliedIndex + 1, encodeEntryData(data));
   apply({ type: "open-session" });
   for (const { name } of [queues, things]) apply({ type: "activate", name, version: 1 });
   for (let at = 1; getBytes() < bytes; at += BATCH) {

@@ -7,16 +7,16 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
+import { encodeCommand } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { encodeCommand } from "../../src/features/key-value/payloads.ts";
 import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
 import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
-import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import type { Applied, Outcome } from "../../src/transport/protocol/outcome.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
-import { payload } from "./entry-payloads.ts";
+import { entryData } from "./entry-data.ts";
 
 const test = suite("replicated state: snapshots");
 
@@ -28,7 +28,7 @@ const stateOf = (replicated: ReplicatedState): string =>
   Buffer.concat([...replicated.snapshot().pieces] as Uint8Array[]).toString("hex");
 
 function openSession(replicated: ReplicatedState): number {
-  const applied = applyNext(replicated, encodePayload({ type: "open-session" }));
+  const applied = applyNext(replicated, encodeEntryData({ type: "open-session" }));
   if (applied?.type !== "session-opened") throw new Error("no session was opened");
   return applied.session;
 }
@@ -42,7 +42,7 @@ function increment(
   floor = 1,
 ): readonly Outcome[] {
   const commands = Array.from({ length: count }, () => encodeCommand({ op: "increment", key: "n", by: 1 }));
-  const applied = applyNext(replicated, encodePayload({ type: "commands", session, floor, first, commands }));
+  const applied = applyNext(replicated, encodeEntryData({ type: "commands", session, floor, first, commands }));
   if (applied?.type !== "outcomes") throw new Error(`the batch ended as ${applied?.type}`);
   return applied.outcomes;
 }
@@ -59,9 +59,9 @@ async function failureOf(promise: Promise<void>): Promise<string> {
 test("a snapshot contains the state at its index, and a node that restores it continues like the others", () =>
   fc.assert(
     fc.asyncProperty(
-      fc.array(payload, { minLength: 1, maxLength: 40 }),
-      fc.array(payload, { maxLength: 20 }),
-      fc.array(payload, { maxLength: 20 }),
+      fc.array(entryData, { minLength: 1, maxLength: 40 }),
+      fc.array(entryData, { maxLength: 20 }),
+      fc.array(entryData, { maxLength: 20 }),
       async (before, during, after) => {
         const [taken, plain, restored] = [newState(), newState(), newState()];
         for (const bytes of before) for (const replicated of [taken, plain]) applyNext(replicated, bytes);
@@ -121,7 +121,7 @@ test("sessions that are used, opened or expire while a snapshot is read do not c
   const read = [iterator.next().value];
   increment(replicated, last, 1, 2);
   increment(replicated, first, 2, 1, 2); // Drops the first outcome.
-  applyNext(replicated, encodePayload({ type: "expire-sessions", sessions: [{ id: second, next: 1 }] }));
+  applyNext(replicated, encodeEntryData({ type: "expire-sessions", sessions: [{ id: second, next: 1 }] }));
   openSession(replicated);
   for (let next = iterator.next(); next.done !== true; next = iterator.next()) read.push(next.value);
 
@@ -248,7 +248,7 @@ test("a snapshot that is older than the state can't be restored", async () => {
 test("an entry that starts a comparison of states changes only the applied index", () => {
   const [replicated, other] = [newState(), newState()];
   for (const one of [replicated, other]) increment(one, openSession(one), 1, 3);
-  assert.equal(applyNext(replicated, encodePayload({ type: "compare" })), { type: "comparing" });
+  assert.equal(applyNext(replicated, encodeEntryData({ type: "compare" })), { type: "comparing" });
   applyNext(other, null);
   assert.is(stateOf(replicated), stateOf(other));
 });
@@ -267,13 +267,13 @@ test("a snapshot that is older than the state is rejected", async () => {
 
 test("a release without the active protocol version rejects the activation, and snapshots after it", async () => {
   const present = PROTOCOL_VERSIONS.highest;
-  const activation = encodePayload({ type: "activate", name: "", version: present + 1 });
+  const activation = encodeEntryData({ type: "activate", name: "", version: present + 1 });
   const message = `The cluster uses protocol version ${present + 1}, and this release of Conclave has version ${present}.`;
   const replicated = newState();
   Object.assign(PROTOCOL_VERSIONS, { highest: present + 1 }); // The next release.
   try {
     applyNext(replicated, activation);
-    applyNext(replicated, encodePayload({ type: "activate", name: "", version: present })); // Of a leader that was behind.
+    applyNext(replicated, encodeEntryData({ type: "activate", name: "", version: present })); // Of a leader that was behind.
     const { index, pieces } = replicated.snapshot();
     const read = [...pieces];
     const restored = newState();

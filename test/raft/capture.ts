@@ -1,5 +1,5 @@
 /**
- * The state and the inputs of a server as plain data, with which its steps can be repeated elsewhere. The payloads of commands are
+ * The state and the inputs of a server as plain data, with which its steps can be repeated elsewhere. The bytes of commands are
  * left out, because the algorithm does not read them: their length is enough to repeat every decision.
  */
 
@@ -14,9 +14,9 @@ interface CapturedEntries {
   readonly firstIndex: LogIndex;
   readonly terms: Float64Array;
   readonly kinds: Uint8Array;
-  /** The lengths of the payloads. */
+  /** The lengths of the entries' data. */
   readonly lengths: Uint32Array;
-  /** The payloads of the configurations. */
+  /** The data of the configurations. */
   readonly configurations: readonly Uint8Array[];
 }
 
@@ -31,7 +31,7 @@ export type CapturedInput =
       readonly from: string;
       readonly message: Exclude<Message, AppendEntries> | Captured<AppendEntries>;
     }
-  | { readonly type: "propose"; readonly ticket: number; readonly payload: number }
+  | { readonly type: "propose"; readonly ticket: number; readonly data: number }
   | Captured<Extract<RaftInput, { readonly type: "log-read" }>>;
 
 export type CapturedRaft = Omit<Raft, "log"> & { readonly log: Captured<LogContent> };
@@ -42,7 +42,7 @@ export function captureRaft(raft: Raft): CapturedRaft {
   return { ...raft, log: { ...content, entries: captureEntries(content.entries) } };
 }
 
-/** Returns a server in a captured state. Commands have payloads of the same length, which contain zeros. */
+/** Returns a server in a captured state. Commands have data of the same length, which contains zeros. */
 export const restoreRaft = (captured: CapturedRaft): Raft => ({
   ...captured,
   log: Log.from({ ...captured.log, entries: restoreEntries(captured.log.entries) }),
@@ -51,7 +51,7 @@ export const restoreRaft = (captured: CapturedRaft): Raft => ({
 export function captureInput(input: RaftInput): CapturedInput {
   switch (input.type) {
     case "propose":
-      return { ...input, payload: input.payload.byteLength };
+      return { ...input, data: input.data.byteLength };
     case "log-read":
       return { ...input, entries: captureEntries(input.entries) };
     case "message": {
@@ -67,7 +67,7 @@ export function captureInput(input: RaftInput): CapturedInput {
 export function restoreInput(input: CapturedInput): RaftInput {
   switch (input.type) {
     case "propose":
-      return { ...input, payload: new Uint8Array(input.payload) };
+      return { ...input, data: new Uint8Array(input.data) };
     case "log-read":
       return { ...input, entries: restoreEntries(input.entries) };
     case "message": {
@@ -85,25 +85,25 @@ function captureEntries(entries: readonly Entry[]): CapturedEntries {
   const kinds = new Uint8Array(entries.length);
   const lengths = new Uint32Array(entries.length);
   const configurations: Uint8Array[] = [];
-  entries.forEach(({ term, kind, payload }, i) => {
+  entries.forEach(({ term, kind, data }, i) => {
     terms[i] = term;
     kinds[i] = kind;
-    lengths[i] = payload.byteLength;
-    if (kind === EntryKind.configuration) configurations.push(payload);
+    lengths[i] = data.byteLength;
+    if (kind === EntryKind.configuration) configurations.push(data);
   });
   return { firstIndex: entries[0]?.index ?? NO_INDEX, terms, kinds, lengths, configurations };
 }
 
 function restoreEntries({ firstIndex, terms, kinds, lengths, configurations }: CapturedEntries): Entry[] {
-  const payloads = configurations.values();
+  const remaining = configurations.values();
   return Array.from(lengths, (length, i) => {
     const kind = kinds[i] as EntryKind;
-    const configuration = kind === EntryKind.configuration ? payloads.next().value : undefined;
+    const configuration = kind === EntryKind.configuration ? remaining.next().value : undefined;
     return {
       index: logIndex(firstIndex + i),
       term: terms[i] as Term,
       kind,
-      payload: configuration ?? new Uint8Array(length),
+      data: configuration ?? new Uint8Array(length),
     };
   });
 }

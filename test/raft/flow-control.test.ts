@@ -78,7 +78,7 @@ test("at most `maxAppendBytesInFlight` bytes are in flight, plus one AppendEntri
 test("an AppendEntries has at most `maxAppendBytes` bytes, unless a single entry is larger", () => {
   const a = leaderA({ maxAppendBytes: 100 });
   a.outgoing = [];
-  const propose = (text: string) => ({ type: "propose", ticket: 0, payload: new TextEncoder().encode(text) }) as const;
+  const propose = (text: string) => ({ type: "propose", ticket: 0, data: new TextEncoder().encode(text) }) as const;
   a.step(propose("0123456789"), propose("0123456789"), propose("0123456789"), propose("x".repeat(500)), propose("z"));
 
   assert.equal(
@@ -91,7 +91,7 @@ test("proposals of one step are sent in one AppendEntries and written together",
   const a = leaderA({});
   a.isDiskSlow = true;
   a.outgoing = [];
-  const proposals = [1, 2, 3].map((ticket) => ({ type: "propose", ticket, payload: new Uint8Array(1) }) as const);
+  const proposals = [1, 2, 3].map((ticket) => ({ type: "propose", ticket, data: new Uint8Array(1) }) as const);
   a.step(...proposals);
 
   assert.equal(

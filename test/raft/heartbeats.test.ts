@@ -19,7 +19,7 @@ function setUp(offsetMs = 0, timing = TIMING) {
   const { role } = a.raft;
   if (role.name !== "leader") throw new Error("a does not lead");
   cluster.run(1_000).run(role.heartbeatDeadlineMs - cluster.clock.nowMs + offsetMs);
-  const write = (): void => void a.step({ type: "propose", ticket: 1, payload: new Uint8Array(1) });
+  const write = (): void => void a.step({ type: "propose", ticket: 1, data: new Uint8Array(1) });
   return { cluster, a, role, write };
 }
 

@@ -258,12 +258,12 @@ test("after any operations the log behaves like the simple implementation", () =
           } else {
             const index = Math.max(model.base + 1, model.entries.length + 1 - operation.back);
             const previous = model.entries[index - 2]?.term ?? 1;
-            const payload = new Uint8Array(operation.size);
+            const data = new Uint8Array(operation.size);
             const entry: Entry = {
               index: logIndex(index),
               term: term(previous + (operation.newTerm ? 1 : 0)),
               kind: 1,
-              payload,
+              data,
             };
             log.append(entry);
             model.append(entry);

@@ -75,7 +75,7 @@ const configurationEntry = (index: number, inTerm: number, roles: Readonly<Recor
   index: logIndex(index),
   term: term(inTerm),
   kind: EntryKind.configuration,
-  payload: encodeConfiguration(configurationOf(roles)),
+  data: encodeConfiguration(configurationOf(roles)),
 });
 
 /** Returns server "a", a follower of b in term 1. Its second and last entry is this configuration. */

@@ -60,10 +60,10 @@ export const entriesOf = (terms: readonly number[], from = 1): Entry[] =>
     index: logIndex(from + i),
     term: term(value),
     kind: EntryKind.command,
-    payload: new TextEncoder().encode(`entry ${from + i} of term ${value}`),
+    data: new TextEncoder().encode(`entry ${from + i} of term ${value}`),
   }));
 
-export const textOf = (entry: Entry): string => new TextDecoder().decode(entry.payload);
+export const textOf = (entry: Entry): string => new TextDecoder().decode(entry.data);
 
 export function requestVote(fields: {
   readonly term: number;

@@ -236,7 +236,7 @@ class RandomRun {
   }
   #newProposal(): RaftInput {
     const ticket = ++this.ticket;
-    return { type: "propose", ticket, payload: new TextEncoder().encode(`command ${ticket}`) };
+    return { type: "propose", ticket, data: new TextEncoder().encode(`command ${ticket}`) };
   }
   #newRead(): RaftInput {
     return { type: "read", ticket: ++this.ticket, canUseLease: this.#below(2) === 0 };
@@ -427,7 +427,7 @@ class RandomRun {
     this.#replaceDisks();
     const { leader } = cluster;
     if (leader === undefined) throw new Error("no leader was elected after the end of all faults");
-    this.#step(leader, { type: "propose", ticket: 0, payload: new TextEncoder().encode("the end") });
+    this.#step(leader, { type: "propose", ticket: 0, data: new TextEncoder().encode("the end") });
     cluster.run(1000);
     checker.check();
     for (const { id } of getConfiguration(leader.raft).members.filter(({ id }) => cluster.ids.includes(id))) {

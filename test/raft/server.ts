@@ -283,7 +283,7 @@ export class Server {
   }
 
   propose(text: string, ticket = 0): OutgoingMessage[] {
-    return this.step({ type: "propose", ticket, payload: new TextEncoder().encode(text) });
+    return this.step({ type: "propose", ticket, data: new TextEncoder().encode(text) });
   }
 
   read(ticket: number, canUseLease = false): OutgoingMessage[] {
@@ -418,7 +418,7 @@ const positionOf = ({ index, term }: Position): Position => ({ index, term });
 const configurationsIn = (entries: readonly Entry[]): ConfigurationEntry[] =>
   entries
     .filter(({ kind }) => kind === EntryKind.configuration)
-    .map(({ index, payload }) => ({ index, configuration: decodeConfiguration(payload) }));
+    .map(({ index, data }) => ({ index, configuration: decodeConfiguration(data) }));
 
 /** Returns the configuration after a restart. */
 export function getDurableConfiguration({ snapshot, durable }: Server): Configuration {

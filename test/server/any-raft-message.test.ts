@@ -55,7 +55,7 @@ function follower(seed: number, below: Below): Raft {
   const log = new Log({ index: logIndex(5), term: term(3) });
   const entries = below(4);
   for (let index = 6; index < 6 + entries; index++)
-    log.append({ index: logIndex(index), term: term(3), kind: EntryKind.command, payload: EMPTY });
+    log.append({ index: logIndex(index), term: term(3), kind: EntryKind.command, data: EMPTY });
   const config = {
     id: "a",
     incarnation: "a",
@@ -89,13 +89,12 @@ function anyMessage(raft: Raft, below: Below): Message | null {
   const prevLogTerm = below(4) === 0 ? anyTerm() : (raft.log.termAt(prevLogIndex) ?? term(0));
   const entries = Array.from({ length: below(4) }, (_, i): Entry => {
     const kind = below(4) === 0 ? EntryKind.configuration : EntryKind.command;
-    const payload =
-      kind === EntryKind.command ? EMPTY : encodeConfiguration({ members: members.members.slice(below(4)) });
+    const data = kind === EntryKind.command ? EMPTY : encodeConfiguration({ members: members.members.slice(below(4)) });
     return {
       index: logIndex(Math.min(prevLogIndex, 20) + 1 + i),
       term: term(prevLogTerm + (below(4) === 0 ? 1 : 0)),
       kind,
-      payload,
+      data,
     };
   });
   const messages: Message[] = [
@@ -160,7 +159,7 @@ function anyEvent(raft: Raft, below: Below): RaftInput | null {
     case 1:
       return { type: "link-lost", peer: from };
     case 2:
-      return { type: "propose", ticket: 1, payload: EMPTY };
+      return { type: "propose", ticket: 1, data: EMPTY };
     case 3:
       return { type: "persisted", seq: raft.persistSeq };
     case 4:

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { type Entry, EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import { createParts } from "../../src/server/parts.ts";
-import { encodeBatch, encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeBatch, encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import { ManualClock, turns } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { createContext } from "./context.ts";
@@ -29,13 +29,13 @@ function setUp(count: number, bytes: number) {
     return given.subarray(0, 0);
   };
   const all: Entry[] = [
-    { index: logIndex(1), term: term(1), kind: EntryKind.noop, payload: new Uint8Array(0) },
-    { index: logIndex(2), term: term(1), kind: EntryKind.command, payload: encodePayload({ type: "open-session" }) },
+    { index: logIndex(1), term: term(1), kind: EntryKind.noop, data: new Uint8Array(0) },
+    { index: logIndex(2), term: term(1), kind: EntryKind.command, data: encodeEntryData({ type: "open-session" }) },
     ...Array.from({ length: count }, (_, i) => ({
       index: logIndex(3 + i),
       term: term(1),
       kind: EntryKind.command,
-      payload: command(2, 1 + i, bytes),
+      data: command(2, 1 + i, bytes),
     })),
   ];
   const context = createContext({

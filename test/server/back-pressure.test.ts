@@ -5,7 +5,7 @@ import type { NodeRef } from "../../src/client/leader-tracker.ts";
 import { ConclaveError, hasCode, retryAfterMs } from "../../src/platform/errors.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import type { Raft } from "../../src/raft/index.ts";
-import { encodeList, encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { FakeMember } from "./fake-member.ts";
@@ -59,7 +59,7 @@ const withLeader = (body: (nodes: Nodes) => Promise<void>, limits: object = {}):
 const batchOf = (session: number, first: number, bytes: number) =>
   ({
     type: "commands",
-    batch: encodePayload({ type: "commands", session, floor: 1, first, commands: [put("k", "x".repeat(bytes))] }),
+    batch: encodeEntryData({ type: "commands", session, floor: 1, first, commands: [put("k", "x".repeat(bytes))] }),
   }) as const;
 
 /** Sends commands until one is rejected. Returns the number of accepted ones, and the error. */

@@ -6,7 +6,7 @@ import * as assert from "uvu/assert";
 import { hasCode } from "../../src/index.ts";
 import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { encodeList, encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -266,9 +266,9 @@ test("a client that proposes an entry that only nodes may write gets BAD_MESSAGE
     const node = cluster.ref(cluster.system(), "n1");
     const session = await openSession(node);
     for (const batch of [
-      encodePayload({ type: "open-session" }),
-      encodePayload({ type: "expire-sessions", sessions: [{ id: session, next: 1 }] }),
-      encodePayload({ type: "commands", session, floor: 1, first: 1, commands: [] }),
+      encodeEntryData({ type: "open-session" }),
+      encodeEntryData({ type: "expire-sessions", sessions: [{ id: session, next: 1 }] }),
+      encodeEntryData({ type: "commands", session, floor: 1, first: 1, commands: [] }),
     ]) {
       assert.is(await codeOf(node.ask({ type: "commands", batch }, ASK)), "BAD_MESSAGE");
     }
@@ -280,7 +280,7 @@ test("batches and queries that cannot be decoded get BAD_MESSAGE, and the node c
   withNodes(1, async (cluster) => {
     await cluster.leader();
     const node = cluster.ref(cluster.system(), "n1");
-    const valid = encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [put("a", "1")] });
+    const valid = encodeEntryData({ type: "commands", session: 1, floor: 1, first: 1, commands: [put("a", "1")] });
     const invalid = [
       new Uint8Array(0),
       Uint8Array.of(9),

@@ -265,7 +265,7 @@ test("a follower answers a linearizable read after it has applied the index that
     assert.ok(request.type === "read-index");
     n2.send({ type: "read-index-response", term: TERM, id: request.id, index: logIndex(1) });
     assert.not(await isAnswered(read, nodes));
-    const entries = [{ index: logIndex(1), term: TERM, kind: 0 as const, payload: new Uint8Array(0) }];
+    const entries = [{ index: logIndex(1), term: TERM, kind: 0 as const, data: new Uint8Array(0) }];
     const before = { prevLogIndex: logIndex(0), prevLogTerm: term(0), leaderCommit: logIndex(1) };
     n2.send({ type: "append-entries", term: TERM, ...before, entries });
     const answer = await read;

@@ -2,8 +2,8 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import { encodeQuery } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
-import { encodeQuery } from "../../src/features/key-value/payloads.ts";
 import type { Client, NodeEvent } from "../../src/index.ts";
 import { type AnyMachine, Machines } from "../../src/machine/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";

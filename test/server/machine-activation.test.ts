@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { MachineActivation } from "../../src/server/machine-activation.ts";
 import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
-import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import { suite } from "../support/suite.ts";
 import { connect, createContext, createPeer } from "./context.ts";
 
@@ -57,7 +57,7 @@ test("a protocol version is activated once all members are connected and speak i
     assert.equal(activation.getDue(), [], "it is already proposed");
     activation.resetProposals();
     assert.equal(activation.getDue(), due, "the proposal may be lost with its leader");
-    context.replicated.apply(1, encodePayload({ type: "activate", name: "", version: next.highest }));
+    context.replicated.apply(1, encodeEntryData({ type: "activate", name: "", version: next.highest }));
     activation.resetProposals();
     assert.equal(activation.getDue(), [], "it is active");
   } finally {

@@ -6,7 +6,7 @@ import type { Disk } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { EntryKind, logIndex, term } from "../../src/raft/index.ts";
 import { HEADER_BYTES } from "../../src/transport/link/frame.ts";
-import { encodeList, encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
 import { FIRST_RAFT_KIND } from "../../src/transport/protocol/node.ts";
 import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { codeOf, eventually } from "../support/network.ts";
@@ -46,7 +46,7 @@ test("a command is acknowledged once a majority has it, and not before", () =>
     assert.equal(typesOf(await sendCommands(node, session, [put("a", "1"), put("b", "2")])), ["applied", "applied"]);
     n2.acceptsEntries = false;
     n3.acceptsEntries = false;
-    const batch = encodePayload({ type: "commands", session, floor: 1, first: 3, commands: [put("c", "3")] });
+    const batch = encodeEntryData({ type: "commands", session, floor: 1, first: 3, commands: [put("c", "3")] });
     assert.is(await codeOf(node.ask({ type: "commands", batch }, { timeoutMs: 300 })), "TIMEOUT");
   }));
 
@@ -75,7 +75,7 @@ test("a follower acknowledges entries after they are on its disk, and heartbeats
       const gate = Promise.withResolvers<void>();
       flushed = gate.promise;
       const [index, first] = [logIndex(1), term(1_000)];
-      const entries = [{ index, term: first, kind: EntryKind.noop, payload: new Uint8Array(0) }];
+      const entries = [{ index, term: first, kind: EntryKind.noop, data: new Uint8Array(0) }];
       const before = { prevLogIndex: logIndex(0), prevLogTerm: term(0), leaderCommit: logIndex(0) };
       n2.send({ type: "append-entries", term: first, ...before, entries });
       for (const round of [1, 2, 3]) {
@@ -260,7 +260,7 @@ test("responses of a process that only has the name of a member do not count", (
   withLeader(async ({ cluster, n2, n3, node }) => {
     const session = await openSession(node);
     for (const member of [n2, n3]) member.acceptsEntries = false;
-    const batch = encodePayload({ type: "commands", session, floor: 1, first: 1, commands: [put("a", "1")] });
+    const batch = encodeEntryData({ type: "commands", session, floor: 1, first: 1, commands: [put("a", "1")] });
     const open = codeOf(node.ask({ type: "commands", batch }, { timeoutMs: 300 }));
     await flush(node);
     const { term: now, lastIndex } = cluster.node("n1").status();
@@ -279,7 +279,7 @@ test("the largest command that fits into a message does not block the cluster", 
   withLeader(
     async ({ node }) => {
       const session = await openSession(node);
-      const empty = encodePayload({ type: "commands", session, floor: 1, first: 1, commands: [put("k", "")] });
+      const empty = encodeEntryData({ type: "commands", session, floor: 1, first: 1, commands: [put("k", "")] });
       // The largest frame contains a header, an envelope to "node", a tag and the batch.
       const freeBytes = 64 * 1024 - HEADER_BYTES - 3 - 4 - 1 - empty.byteLength;
       const code = await codeOf(sendCommands(node, session, [put("k", "x".repeat(freeBytes))])).catch(() => "applied");
@@ -293,7 +293,7 @@ test("the largest command that fits into a message does not block the cluster", 
 test("a follower names the leader in its answer to every request that needs one", () =>
   withLeader(async ({ cluster, n2, node }) => {
     const laterTerm = cluster.node("n1").status().term + 1;
-    const entries = [{ index: logIndex(9), term: term(laterTerm), kind: 0 as const, payload: new Uint8Array(0) }];
+    const entries = [{ index: logIndex(9), term: term(laterTerm), kind: 0 as const, data: new Uint8Array(0) }];
     n2.send({
       type: "append-entries",
       term: term(laterTerm),
@@ -303,7 +303,7 @@ test("a follower names the leader in its answer to every request that needs one"
       entries,
     });
     await eventually("n1 to follow n2", () => cluster.node("n1").status().leader === "n2");
-    const batch = encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [put("a", "1")] });
+    const batch = encodeEntryData({ type: "commands", session: 1, floor: 1, first: 1, commands: [put("a", "1")] });
     for (const request of [
       { type: "commands", batch },
       { type: "open-session", secret: "" },

@@ -21,7 +21,7 @@ const entry = (index: number): Entry => ({
   index: logIndex(index),
   term: term(1),
   kind: EntryKind.command,
-  payload: Uint8Array.of(index),
+  data: Uint8Array.of(index),
 });
 
 const append = (entries: readonly Entry[], changes: Partial<AppendEntries> = {}): AppendEntries => ({
@@ -58,7 +58,7 @@ test("AppendEntries that differ in anything are encoded separately", () => {
     append([first], { leaderCommit: logIndex(1) }),
     append([first, entry(2)]),
     append([]),
-    append([{ ...first, payload: Uint8Array.of(9) }]),
+    append([{ ...first, data: Uint8Array.of(9) }]),
   ];
   raftSender.send(messages.map((message) => ({ to: "n2", message })));
   assert.equal(sent("n2").map(decodeMessage), messages);

@@ -28,7 +28,7 @@ const entryOf = (index: number, entryTerm: number): WalEntry => ({
   index,
   term: entryTerm,
   kind: EntryKind.noop,
-  payload: new Uint8Array(0),
+  data: new Uint8Array(0),
 });
 
 /** The terms of the recovered entries. */
@@ -93,10 +93,10 @@ test("an entry that replaces the base of the oldest segment becomes the base of 
 });
 
 test("configurations are recovered from their entries, except from overwritten ones", () => {
-  const payload = encodeConfiguration(EMPTY_CONFIGURATION);
+  const data = encodeConfiguration(EMPTY_CONFIGURATION);
   const recovery = recoverWith(snapshotAt(0, 0));
   recovery.entry(entryOf(1, 1));
-  for (const index of [2, 3]) recovery.entry({ ...entryOf(index, 1), kind: EntryKind.configuration, payload });
+  for (const index of [2, 3]) recovery.entry({ ...entryOf(index, 1), kind: EntryKind.configuration, data });
   recovery.entry(entryOf(3, 2));
   assert.equal(
     recovery.recovered.configurations.map(({ index }) => index),

@@ -51,12 +51,12 @@ const send = startMember("n2", n2, ({ type }) => {
 startMember("n3", n3, () => {});
 
 /** An entry that does not continue the log of n1, which has to read all of it to notice that its leader is alive. */
-const append = (payloadBytes: number): Message => {
+const append = (dataBytes: number): Message => {
   const entry: Entry = {
     index: logIndex(1_000_001),
     term: TERM,
     kind: EntryKind.command,
-    payload: new Uint8Array(payloadBytes),
+    data: new Uint8Array(dataBytes),
   };
   const before = { prevLogIndex: logIndex(1_000_000), prevLogTerm: TERM, leaderCommit: logIndex(0) };
   return { type: "append-entries", term: TERM, ...before, entries: [entry] };

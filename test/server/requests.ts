@@ -1,8 +1,8 @@
 /** Requests that a client sends to a node, for tests that do without the client library. */
 
 import type { NodeRef } from "../../src/client/leader-tracker.ts";
-import { encodeCommand } from "../../src/features/key-value/payloads.ts";
-import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeCommand } from "../../src/features/key-value/commands.ts";
+import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import { decodeOutcomes, type Outcome } from "../../src/transport/protocol/outcome.ts";
 
 /** The options of most requests. */
@@ -30,7 +30,7 @@ export async function sendCommands(
   commands: readonly Uint8Array[],
   { first = 1, floor = 1 }: CommandNumbers = {},
 ): Promise<Outcome[]> {
-  const batch = encodePayload({ type: "commands", session, floor, first, commands });
+  const batch = encodeEntryData({ type: "commands", session, floor, first, commands });
   const answer = await node.ask({ type: "commands", batch }, ASK);
   if (answer.type !== "outcomes") throw new Error(`the answer is ${answer.type}`);
   return decodeOutcomes(answer.outcomes);

@@ -125,7 +125,7 @@ test.virtual.slow(
       const sent = n2.received.all
         .slice(from)
         .flatMap((message) => (message.type === "append-entries" ? [message] : []));
-      const bytes = sent.flatMap(({ entries }) => entries).reduce((sum, { payload }) => sum + payload.byteLength, 0);
+      const bytes = sent.flatMap(({ entries }) => entries).reduce((sum, { data }) => sum + data.byteLength, 0);
       assert.ok(bytes > WINDOW_BYTES / 2, `only ${bytes} bytes were sent`);
       const mostBytes = WINDOW_BYTES + LIMITS.maxAppendBytes; // Probes contain no entries.
       assert.ok(bytes < mostBytes, `${bytes} bytes were sent`);

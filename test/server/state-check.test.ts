@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { type Configuration, createMember, EntryKind, logIndex, type Member, term } from "../../src/raft/index.ts";
 import { compareDigests, StateCheck, type StateDigest } from "../../src/server/state-check.ts";
-import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import { codeOf, ManualClock } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 import { createContext, createPeer } from "./context.ts";
@@ -40,14 +40,14 @@ function setUp(members: readonly string[] = ["n1", "n2", "n3"]) {
     ...context,
     system: { ...context.system, stopAsDiverged: (index) => stops.push(index) },
   });
-  const apply = (payload: Uint8Array, isCheck: boolean): void => {
+  const apply = (data: Uint8Array, isCheck: boolean): void => {
     const index = logIndex(context.replicated.appliedIndex + 1);
-    context.replicated.apply(index, payload);
-    check.handleApplied({ index, term: term(1), kind: EntryKind.command, payload }, isCheck);
+    context.replicated.apply(index, data);
+    check.handleApplied({ index, term: term(1), kind: EntryKind.command, data }, isCheck);
   };
   const sent = n2.messages as StateDigest[];
   const applyCheck = (): void => {
-    apply(encodePayload({ type: "compare" }), true);
+    apply(encodeEntryData({ type: "compare" }), true);
     clock.turn();
   };
   return Object.assign(state, {

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { type Change, type Client, hasCode } from "../../src/client.ts";
-import { encodeQuery } from "../../src/features/key-value/payloads.ts";
+import { encodeQuery } from "../../src/features/key-value/commands.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";

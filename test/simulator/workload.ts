@@ -119,7 +119,7 @@ export interface WorkloadContext {
   readonly count: Count;
   /** The rate of the fastest clock that a node can have; 1 is accurate. */
   readonly fastestClock: number;
-  readonly timeline: Pick<Timeline, "find" | "renewedAt" | "onPayload">;
+  readonly timeline: Pick<Timeline, "find" | "renewedAt" | "onEntry">;
   /** True if this run has a rolling upgrade: the nodes start with `oldMachine`, if the workload has one. */
   readonly isUpgrade: boolean;
   readonly profile: FixedProfile;

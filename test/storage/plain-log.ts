@@ -38,7 +38,7 @@ export class PlainLog implements LogHandler {
     // It overwrites an entry from before the start of the log.
     if (entry.index <= this.start) this.start = entry.index - 1;
     this.entries.length = entry.index - 1 - this.start;
-    this.entries.push({ ...entry, payload: new Uint8Array(entry.payload) });
+    this.entries.push({ ...entry, data: new Uint8Array(entry.data) });
   }
 
   state(state: StoredState): void {
@@ -62,7 +62,7 @@ export class PlainLog implements LogHandler {
   /** Returns a line for each entry after an index, and one for the state, to compare logs. */
   lines(after = 0): string[] {
     const entries = this.entriesAfter(after).map(
-      ({ index, term, kind, payload }) => `${index} ${term} ${kind} ${Buffer.from(payload).toString("base64")}`,
+      ({ index, term, kind, data }) => `${index} ${term} ${kind} ${Buffer.from(data).toString("base64")}`,
     );
     return [...entries, JSON.stringify(this.last, ["term", "vote", "commitIndex"])];
   }
@@ -116,11 +116,11 @@ export async function openLog(
 /** Opens the log on a disk, and returns its lines. */
 export const linesOn = async (disk: MemoryDisk): Promise<string[]> => (await openLog(disk)).found.lines();
 
-export const entry = (index: number, term: number, payload: string | Uint8Array = `entry ${index}.`): WalEntry => ({
+export const entry = (index: number, term: number, data: string | Uint8Array = `entry ${index}.`): WalEntry => ({
   index,
   term,
   kind: 1,
-  payload: typeof payload === "string" ? new TextEncoder().encode(payload) : payload,
+  data: typeof data === "string" ? new TextEncoder().encode(data) : data,
 });
 
 export const batch = (

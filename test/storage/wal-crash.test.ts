@@ -149,7 +149,7 @@ test("a crash at any moment loses no durable batch, while segments are created a
   }
 });
 
-test("a copy of a log in the payload of a torn write does not make the write look damaged", async () => {
+test("a copy of a log in the data of a torn write does not make the write look damaged", async () => {
   const disk = new MemoryDisk([FOLDER]);
   const { wal } = await openLog(disk, undefined, { reserveBytes: 0 });
   for (let index = 1; index <= 5; index++) await wal.append(batchOf(index));

@@ -27,7 +27,7 @@ function expected(log: PlainLog, from: number, through: number, maxBytes: number
   const taken: WalEntry[] = [];
   let bytes = 0;
   for (const one of log.entries.slice(from - 1, through)) {
-    bytes += one.payload.byteLength + ENTRY_OVERHEAD_BYTES;
+    bytes += one.data.byteLength + ENTRY_OVERHEAD_BYTES;
     if (bytes > maxBytes && taken.length > 0) break;
     taken.push(one);
   }

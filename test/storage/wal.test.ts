@@ -96,10 +96,10 @@ test("large appends share a flush only up to 4 MiB", async () => {
   );
   const { found } = await openLog(disk.crash());
   assert.equal(
-    found.entries.map(({ payload }) => payload.length),
+    found.entries.map(({ data }) => data.length),
     [6 * MiB, MiB, MiB, MiB, 2 * MiB, 3, 5],
   );
-  assert.ok(found.entries.every(({ index, payload }) => payload.every((byte) => byte === index)));
+  assert.ok(found.entries.every(({ index, data }) => data.every((byte) => byte === index)));
 });
 
 test("the file grows in steps for small appends, and releases unused space when the log is closed", async () => {
@@ -114,7 +114,7 @@ test("the file grows in steps for small appends, and releases unused space when 
     assert.is(wal.bytes, disk.bytesOf(file).byteLength, "the size includes reserved space");
   }
   assert.ok(new Set(sizes).size < 8, `it grew to ${[...new Set(sizes)]}`);
-  const large = { ...entry(41, 1), payload: new Uint8Array(20_000).fill(1) };
+  const large = { ...entry(41, 1), data: new Uint8Array(20_000).fill(1) };
   await wal.append(batch([large]));
   assert.ok(disk.bytesOf(file).at(-1) === 1, "no space is reserved after a large frame");
   await wal.append(batchOf(42));

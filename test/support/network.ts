@@ -323,12 +323,12 @@ export class RawSocket {
   }
 
   /** Sends one WebSocket frame, masked with zeros. Opcode 1 is text, 2 is binary. */
-  send(opcode: number, payload: Uint8Array): void {
+  send(opcode: number, body: Uint8Array): void {
     const header = Buffer.alloc(14);
     header[0] = 0x80 | opcode;
     header[1] = 0x80 | 127;
-    header.writeBigUInt64BE(BigInt(payload.byteLength), 2);
-    this.write(Buffer.concat([header, payload]));
+    header.writeBigUInt64BE(BigInt(body.byteLength), 2);
+    this.write(Buffer.concat([header, body]));
   }
 
   write(bytes: Uint8Array): void {

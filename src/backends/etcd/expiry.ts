@@ -8,7 +8,7 @@
  */
 
 import type { CallOptions } from "../../client/options.ts";
-import type { Value } from "../../features/key-value/payloads.ts";
+import type { Value } from "../../features/key-value/commands.ts";
 import { dueAfter, type StoredEntry, type Write } from "../../features/key-value/plan.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import type { Gateway } from "./gateway.ts";

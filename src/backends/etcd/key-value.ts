@@ -26,7 +26,7 @@ import {
   MAX_LIST_LIMIT,
   type TransactionCommand,
   type Value,
-} from "../../features/key-value/payloads.ts";
+} from "../../features/key-value/commands.ts";
 import {
   dueAfter,
   type PlanContext,

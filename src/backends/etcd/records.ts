@@ -6,7 +6,7 @@
 
 import { compactedError } from "../../client/errors.ts";
 import type { CallOptions } from "../../client/options.ts";
-import type { Value } from "../../features/key-value/payloads.ts";
+import type { Value } from "../../features/key-value/commands.ts";
 import { compareValues } from "../../features/key-value/plan.ts";
 import type { EntryPage } from "../../features/shared/watch-state.ts";
 import { decodeText, encodeText } from "../../platform/codec/bytes.ts";

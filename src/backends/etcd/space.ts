@@ -3,7 +3,7 @@
 import type { CallOptions } from "../../client/options.ts";
 import type { KeyValueResults } from "../../features/key-value/answers.ts";
 import type { KeySpace, PutOptions } from "../../features/key-value/client.ts";
-import type { Expected, Value } from "../../features/key-value/payloads.ts";
+import type { Expected, Value } from "../../features/key-value/commands.ts";
 import { EtcdKeyValue, type EtcdKeyValueOptions } from "./key-value.ts";
 import { RateLimitUpdates } from "./rate-limits.ts";
 

@@ -12,7 +12,7 @@ import {
   type Value,
   writeInteger,
   writeValue,
-} from "./payloads.ts";
+} from "./commands.ts";
 
 /** A key with its value, and the revision of its most recent change. */
 export interface KeyValueEntry {

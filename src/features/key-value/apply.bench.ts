@@ -2,10 +2,10 @@
 
 import { bench, do_not_optimize, group } from "mitata";
 import { ReplicatedState } from "../../machine/replicated-state.ts";
-import { decodePayload, encodePayload } from "../../transport/protocol/entry.ts";
+import { decodeEntryData, encodeEntryData } from "../../transport/protocol/entry.ts";
 import { encodeOutcomes } from "../../transport/protocol/outcome.ts";
+import { decodeCommand, encodeCommand } from "./commands.ts";
 import { KeyValueMachine } from "./machine.ts";
-import { decodeCommand, encodeCommand } from "./payloads.ts";
 
 const KEYS = 100_000;
 const VALUE = "x".repeat(64);
@@ -18,7 +18,7 @@ const put = (i: number): Uint8Array =>
 function* entries(session: number, size: number): Generator<Uint8Array, never> {
   for (let first = 1; ; first += size) {
     const commands = Array.from({ length: size }, (_, i) => put(first + i));
-    yield encodePayload({ type: "commands", session, floor: first, first, commands });
+    yield encodeEntryData({ type: "commands", session, floor: first, first, commands });
   }
 }
 
@@ -27,9 +27,9 @@ function createState(size: number): { readonly replicated: ReplicatedState; next
   const replicated = new ReplicatedState(new KeyValueMachine(), ({ error }) => {
     throw new Error(error);
   });
-  replicated.apply(1, encodePayload({ type: "open-session" }));
-  const payloads = entries(1, size);
-  const next = (): Uint8Array => payloads.next().value;
+  replicated.apply(1, encodeEntryData({ type: "open-session" }));
+  const batches = entries(1, size);
+  const next = (): Uint8Array => batches.next().value;
   for (let left = KEYS / size; left > 0; left--) replicated.apply(replicated.appliedIndex + 1, next());
   return { replicated, next };
 }
@@ -40,7 +40,7 @@ group("apply entries that set some of 100,000 keys", () => {
       const { replicated, next } = createState(size);
       yield {
         [0]: next,
-        bench: (payload: Uint8Array) => do_not_optimize(replicated.apply(replicated.appliedIndex + 1, payload)),
+        bench: (data: Uint8Array) => do_not_optimize(replicated.apply(replicated.appliedIndex + 1, data)),
       };
     });
   }
@@ -48,13 +48,13 @@ group("apply entries that set some of 100,000 keys", () => {
 
 group(`encode and decode ${BATCH} commands`, () => {
   const commands = Array.from({ length: BATCH }, (_, i) => put(i));
-  const payload = encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands });
+  const data = encodeEntryData({ type: "commands", session: 1, floor: 1, first: 1, commands });
   const outcomes = Array.from({ length: BATCH }, () => ({ type: "applied", result: new Uint8Array(9) }) as const);
   bench("encode commands", () => do_not_optimize(Array.from({ length: BATCH }, (_, i) => put(i))));
-  bench("encode a payload", () =>
-    do_not_optimize(encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands })),
+  bench("encode an entry", () =>
+    do_not_optimize(encodeEntryData({ type: "commands", session: 1, floor: 1, first: 1, commands })),
   );
-  bench("decode a payload", () => do_not_optimize(decodePayload(payload)));
+  bench("decode an entry", () => do_not_optimize(decodeEntryData(data)));
   bench("decode commands", () => {
     for (const command of commands) do_not_optimize(decodeCommand(command));
   });

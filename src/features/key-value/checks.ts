@@ -16,7 +16,7 @@ import {
   readCommand,
   type Value,
   valueBytes,
-} from "./payloads.ts";
+} from "./commands.ts";
 
 const DEFAULT_LIST_LIMIT = 100;
 

@@ -37,7 +37,7 @@ import {
   type KeyValueCommand,
   MAX_DELETED_KEYS,
   type Value,
-} from "./payloads.ts";
+} from "./commands.ts";
 import {
   leaseOf,
   type Transaction,

@@ -32,7 +32,7 @@ import {
   MAX_LIST_LIMIT,
   type TransactionCommand,
   type UpdateCommand,
-} from "./payloads.ts";
+} from "./commands.ts";
 import {
   dueAfter,
   entryValueBytes,

@@ -14,7 +14,7 @@ import {
   type TransactionCommand,
   type Value,
   valueBytes,
-} from "./payloads.ts";
+} from "./commands.ts";
 
 /** A key as the store keeps it. */
 export interface StoredEntry {

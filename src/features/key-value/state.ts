@@ -5,7 +5,7 @@ import { packPieces } from "../../machine/pieces.ts";
 import { ByteReader, ByteWriter, copyOfBytes } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { type Change, readChange, writeChange } from "./answers.ts";
-import { readValue, Tag, type Value, writeValue } from "./payloads.ts";
+import { readValue, Tag, type Value, writeValue } from "./commands.ts";
 import type { StoredEntry } from "./plan.ts";
 import { type SpaceKind, SpaceUsage } from "./usage.ts";
 

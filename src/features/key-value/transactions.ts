@@ -11,7 +11,7 @@ import {
   type Operation,
   type TransactionCommand,
   type Value,
-} from "./payloads.ts";
+} from "./commands.ts";
 
 /** Compares the key's value or revision with other values, such as `{ lessThan: 5 }`. All given relations must hold. */
 interface Relations<T> {

@@ -6,7 +6,7 @@
 
 import * as v from "valibot";
 import { validateArgs } from "../../machine/typed/validate-args.ts";
-import { MAX_KEY_TTL_MS } from "../key-value/payloads.ts";
+import { MAX_KEY_TTL_MS } from "../key-value/commands.ts";
 import { type StoredEntry, toEntry } from "../key-value/plan.ts";
 import { COUNT, declare, fields, integer } from "../shared/arguments.ts";
 import { checkInteger, invalid } from "../shared/checks.ts";

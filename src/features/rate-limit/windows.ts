@@ -5,7 +5,7 @@
 
 import { expiryOf } from "../key-value/checks.ts";
 import type { KeySpace } from "../key-value/client.ts";
-import { MAX_KEY_TTL_MS } from "../key-value/payloads.ts";
+import { MAX_KEY_TTL_MS } from "../key-value/commands.ts";
 import { prefixOf } from "../key-value/spaces.ts";
 import { SEPARATOR } from "../shared/checks.ts";
 import { hashKey } from "./keys.ts";

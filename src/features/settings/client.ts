@@ -15,7 +15,7 @@ import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
-import type { Value } from "../key-value/payloads.ts";
+import type { Value } from "../key-value/commands.ts";
 import { readPrefix, watchPrefix } from "../shared/watch-state.ts";
 
 /** An update of a watch of settings. */

@@ -92,8 +92,8 @@ export class Renewals {
         else answer.fail(error ?? new ConclaveError("LOST", "The lease has ended."));
       }
     };
-    const payload = { type: "renew-leases", ids: renewals.map(({ id }) => id) } as const;
-    this.#proposals.propose(payload, { ok: () => answerRest(null), fail: answerRest }, null, answerEarly);
+    const data = { type: "renew-leases", ids: renewals.map(({ id }) => id) } as const;
+    this.#proposals.propose(data, { ok: () => answerRest(null), fail: answerRest }, null, answerEarly);
     // The time in the entry is between `beforeMs` and `afterMs`.
     const afterMs = clock.nowMs();
     this.#proposedMs = afterMs;

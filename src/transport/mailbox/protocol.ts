@@ -166,7 +166,7 @@ function decodeName(path: string): string {
   }
 }
 
-/** The header of each tell and ask, before its payload. */
+/** The header of each tell and ask, before its content. */
 export interface Envelope {
   /** The name of the receiving actor. */
   readonly to: string;
@@ -180,7 +180,7 @@ export function writeEnvelope(writer: ByteWriter, { to, from }: Envelope): void 
   writer.shortText(to).shortText(from);
 }
 
-/** Reads an envelope; the payload follows. @throws RangeError, TypeError if the bytes are not valid */
+/** Reads an envelope; the content follows. @throws RangeError, TypeError if the bytes are not valid */
 export function readEnvelope(reader: ByteReader): Envelope {
   const to = reader.knownText();
   const from = reader.knownText();

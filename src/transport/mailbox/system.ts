@@ -104,7 +104,7 @@ const CLOSED_TO_TOKENS: TokenAccess<unknown> = { findDenial: () => NOT_FOR_TOKEN
 /** Delivers to an actor, whatever its protocol. */
 interface Inbox extends LinkWatcher {
   /** Decodes and delivers a message from another process. */
-  remote(payload: Uint8Array, sender: Sender & { readonly peer: Peer }, link: Link, frame: Frame): void;
+  remote(content: Uint8Array, sender: Sender & { readonly peer: Peer }, link: Link, frame: Frame): void;
   /** Delivers a message from this process. */
   local(message: unknown, sender: Sender, answer: Answer<unknown> | null): boolean;
   close(): void;
@@ -289,19 +289,19 @@ export class ActorSystem {
       return false;
     };
     return {
-      remote: (payload, sender, link, frame) => {
+      remote: (content, sender, link, frame) => {
         const answer = frame.kind === Kind.ask ? answerOver(link, frame, protocol) : null;
         try {
           const { identity, usage } = sender.peer;
-          const right = protocol.rightOf(payload);
+          const right = protocol.rightOf(content);
           const missingRight = findMissingRight(identity, right);
           if (missingRight !== null) return this.#deny(name, sender.peer, missingRight, answer);
-          const message = protocol.message.decode(payload);
+          const message = protocol.message.decode(content);
           const denial =
             identity.token === null || right === "none" ? null : access.findDenial(message, identity.token);
           if (denial !== null) return this.#deny(name, sender.peer, denial, answer);
           const counted =
-            answer && usage?.open(access.isWatch(message) ? "watches" : "requests", payload.length, answer);
+            answer && usage?.open(access.isWatch(message) ? "watches" : "requests", content.length, answer);
           put(message, sender, counted ?? answer);
         } catch (error) {
           if (hasCode(error, "BUSY")) return answer?.fail(error);

@@ -14,7 +14,7 @@ const request = (entries: number, bytes: number): AppendEntries => ({
     index: logIndex(i + 1),
     term: term(1),
     kind: EntryKind.command,
-    payload: new Uint8Array(bytes),
+    data: new Uint8Array(bytes),
   })),
 });
 

@@ -46,8 +46,8 @@ const Flag = { isPreVote: 1, isTransfer: 2 } as const;
 const MIN_ENTRY_BYTES = 13;
 
 export function encodeMessage(message: Message): Uint8Array {
-  const payload = message.type === "append-entries" ? payloadBytes(message.entries) : 0;
-  const writer = new ByteWriter(48 + payload)
+  const extraBytes = message.type === "append-entries" ? encodedBytes(message.entries) : 0;
+  const writer = new ByteWriter(48 + extraBytes)
     .u8(FIRST_RAFT_KIND + MESSAGE_TYPES.indexOf(message.type))
     .u53(message.term);
   switch (message.type) {
@@ -60,7 +60,7 @@ export function encodeMessage(message: Message): Uint8Array {
       break;
     case "append-entries":
       writer.u53(message.prevLogIndex).u53(message.prevLogTerm).u53(message.leaderCommit).u32(message.entries.length);
-      for (const entry of message.entries) writer.u53(entry.term).u8(entry.kind).bytes(entry.payload);
+      for (const entry of message.entries) writer.u53(entry.term).u8(entry.kind).bytes(entry.data);
       break;
     case "append-entries-accepted":
       writer.u53(message.matchIndex);
@@ -89,8 +89,8 @@ export function encodeMessage(message: Message): Uint8Array {
   return writer.finish();
 }
 
-const payloadBytes = (entries: readonly Entry[]): number =>
-  entries.reduce((sum, entry) => sum + MIN_ENTRY_BYTES + entry.payload.byteLength, 0);
+const encodedBytes = (entries: readonly Entry[]): number =>
+  entries.reduce((sum, entry) => sum + MIN_ENTRY_BYTES + entry.data.byteLength, 0);
 
 /** @throws RangeError if the bytes are not a message that a node could send */
 export function decodeMessage(bytes: Uint8Array): Message {
@@ -175,9 +175,9 @@ function readEntries(reader: ByteReader, senderTerm: Term, prevLogIndex: LogInde
     const kind = reader.u8();
     if (!isEntryKind(kind)) throw new RangeError("unknown kind of entry");
     if (entryTerm < previous || entryTerm > senderTerm) throw new RangeError("an entry's term is out of order");
-    const payload = reader.bytes();
-    if (kind === EntryKind.configuration) decodeConfiguration(payload); // The algorithm does not check it again.
-    entries.push({ index: logIndex(prevLogIndex + i), term: entryTerm, kind, payload });
+    const data = reader.bytes();
+    if (kind === EntryKind.configuration) decodeConfiguration(data); // The algorithm does not check it again.
+    entries.push({ index: logIndex(prevLogIndex + i), term: entryTerm, kind, data });
     previous = entryTerm;
   }
   return entries;

@@ -11,7 +11,7 @@ import { keyvStore } from "../../../src/adapters/keyv.ts";
 import { type Copied, type CopyOptions, copyState } from "../../../src/backends/etcd/copy.ts";
 import { connect, type EtcdClient } from "../../../src/backends/etcd/index.ts";
 import type { BaseClient } from "../../../src/features/base-client.ts";
-import type { Value } from "../../../src/features/key-value/payloads.ts";
+import type { Value } from "../../../src/features/key-value/commands.ts";
 import { RATE_LIMITS } from "../../../src/features/key-value/spaces.ts";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { type Client, defineActor } from "../../../src/index.ts";

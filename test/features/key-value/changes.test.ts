@@ -5,7 +5,6 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { type Change, decodeChanges } from "../../../src/features/key-value/answers.ts";
-import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   encodeCommand,
   encodeQuery,
@@ -13,7 +12,8 @@ import {
   type Operation,
   type TransactionCommand,
   type Value,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/commands.ts";
+import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { FeedBounds } from "../../../src/machine/change-feed.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";

@@ -11,7 +11,6 @@ import {
   decodeTransactionOutcome,
   type KeyValueEntry,
 } from "../../../src/features/key-value/answers.ts";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   type Condition,
   encodeCommand,
@@ -20,7 +19,8 @@ import {
   type Operation,
   type TransactionCommand,
   type Value,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/commands.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TransactionModel } from "./transaction-model.ts";

@@ -10,7 +10,6 @@ import {
   type KeyValueEntry,
   type KeyValuePage,
 } from "../../../src/features/key-value/answers.ts";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   type Expected,
   encodeCommand,
@@ -20,7 +19,8 @@ import {
   MAX_DELETED_KEYS,
   MAX_LIST_LIMIT,
   type Value,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/commands.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import { fromDisk } from "../../support/pieces.ts";

@@ -8,7 +8,7 @@ import {
   encodeCommand,
   type KeyValueCommand,
   type TransactionCommand,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/commands.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { codeOf } from "../../support/network.ts";
 import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
+import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
 import { defineChanges } from "../../../src/machine/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";

@@ -3,7 +3,7 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
+import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { defineActor } from "../../../src/index.ts";
 import type { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";

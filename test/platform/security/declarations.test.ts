@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { custom } from "../../../src/features/custom/machine.ts";
-import type { Command, KeyValueQuery } from "../../../src/features/key-value/payloads.ts";
+import type { Command, KeyValueQuery } from "../../../src/features/key-value/commands.ts";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
 import { type Allow, hasCode } from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";

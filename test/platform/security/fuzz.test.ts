@@ -39,8 +39,8 @@ const UNKNOWN = "unknown-actor";
 const isAnswer = (event?: LinkEndEvent): boolean =>
   event?.type === "close" || (event?.type === "frame" && Buffer.from(event.body).includes(UNKNOWN));
 
-/** Returns a message whose payloads are changed, while most of its frames and envelopes stay valid, so that the link stays open. */
-function changePayloads(message: Uint8Array, prng: Prng): readonly Uint8Array[] {
+/** Returns a message whose contents are changed, while most of its frames and envelopes stay valid, so that the link stays open. */
+function changeContents(message: Uint8Array, prng: Prng): readonly Uint8Array[] {
   if (prng.chance(0.001)) return [variantOf(message, prng)];
   return parseFrames(message).flatMap((frame) => {
     if (frame.kind < FIRST_FREE_KIND) return [];
@@ -60,7 +60,7 @@ async function attackWith(cluster: SecureCluster, secret: string, maxFrames: num
   const { all } = end.events;
   let frames = 0;
   while (frames < maxFrames && all.at(-1)?.type !== "close") {
-    const batch = Array.from({ length: 200 }, () => changePayloads(prng.pick(recorded), prng)).flat();
+    const batch = Array.from({ length: 200 }, () => changeContents(prng.pick(recorded), prng)).flat();
     for (let at = 0; at < batch.length; at += 50) socket.send(join(batch.slice(at, at + 50)));
     all.length = 0;
     socket.send(ask(UNKNOWN, new Uint8Array(0), 1));

@@ -7,7 +7,7 @@ import { Socket } from "node:net";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import * as assert from "uvu/assert";
-import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
+import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { join, LinkKind, TrafficClass } from "../../../src/transport/link/frame.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";

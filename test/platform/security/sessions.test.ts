@@ -1,7 +1,7 @@
 /** Clients with a valid secret that use the session of another client. */
 
 import * as assert from "uvu/assert";
-import { encodeCommand } from "../../../src/features/key-value/payloads.ts";
+import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
 import { decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";

@@ -1,7 +1,7 @@
 /** Users take all that they can get of a node. One user stops no other user, and all users leave room for the program. */
 
 import * as assert from "uvu/assert";
-import { encodeQuery } from "../../../src/features/key-value/payloads.ts";
+import { encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { type Client, defineActor, type JoinOptions } from "../../../src/index.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { TOKEN_LIMITS, TokenRate } from "../../../src/platform/security/token-limits.ts";

@@ -236,7 +236,7 @@ export function textOfApplied({ id, applied, restoredFrom }: Server): string {
   const words = applied.map((entry) => {
     if (entry.kind === EntryKind.noop) return "no-op";
     if (entry.kind === EntryKind.command) return textOf(entry);
-    return `members ${textOfMembers(decodeConfiguration(entry.payload))}`;
+    return `members ${textOfMembers(decodeConfiguration(entry.data))}`;
   });
   const from = restoredFrom === null ? [] : [`snapshot ${textOfPosition(restoredFrom)}`];
   return `${id} applied ${[...from, ...words].join(", ") || "nothing"}`;

@@ -6,8 +6,8 @@
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { decodePage } from "../../../src/features/key-value/answers.ts";
+import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import { hasCode } from "../../../src/index.ts";
 import { ReplicatedState } from "../../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
@@ -26,7 +26,7 @@ import {
   type WalEntry,
 } from "../../../src/storage/index.ts";
 import { isForced } from "../../../src/transport/protocol/cluster-id.ts";
-import { encodePayload } from "../../../src/transport/protocol/entry.ts";
+import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { walOptions } from "../../storage/plain-log.ts";
 import { eventually } from "../../support/network.ts";
@@ -63,11 +63,11 @@ const optionsOn = (disk: MemoryDisk): NodeOptions => ({
 function createEntries(count: number): WalEntry[] {
   return Array.from({ length: count }, (_, i) => {
     const command = encodeCommand({ op: "put", key: `k${i}`, value: "x".repeat(20) });
-    const payload =
+    const data =
       i === 0
-        ? encodePayload({ type: "open-session" })
-        : encodePayload({ type: "commands", session: 1, floor: i, first: i, commands: [command] });
-    return { index: i + 1, term: 3, kind: EntryKind.command, payload };
+        ? encodeEntryData({ type: "open-session" })
+        : encodeEntryData({ type: "commands", session: 1, floor: i, first: i, commands: [command] });
+    return { index: i + 1, term: 3, kind: EntryKind.command, data };
   });
 }
 
@@ -90,7 +90,7 @@ async function createDisk({ hasSnapshot = false } = {}): Promise<MemoryDisk> {
   await wal.close();
   if (hasSnapshot) {
     const replicated = new ReplicatedState(new KeyValueMachine(), () => {});
-    for (const { index, payload } of createEntries(3)) replicated.apply(index, payload);
+    for (const { index, data } of createEntries(3)) replicated.apply(index, data);
     const { index, pieces } = replicated.snapshot();
     await store.write({ index, term: 3, configuration: encodeConfiguration(createConfiguration(FOUNDERS)) }, pieces);
   }
@@ -131,7 +131,7 @@ async function recoverFrom(disk: MemoryDisk): Promise<RecoveredNode> {
   const last = log.lastIndex;
   const rest =
     last > snapshot.index ? await wal.read(snapshot.index + 1, last, 1_000_000, (at) => log.termAt(logIndex(at))) : [];
-  for (const { index, payload } of rest) replicated.apply(index, payload);
+  for (const { index, data } of rest) replicated.apply(index, data);
   await wal.close();
   const page = decodePage(replicated.query(encodeQuery({ op: "list", prefix: "", after: "", limit: 100 })));
   return {

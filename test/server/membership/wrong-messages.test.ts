@@ -51,7 +51,7 @@ async function joinWithLog(cluster: InProcessCluster, getLog: (n1: Member, n2: M
     index: logIndex(i + 1),
     term: term(1),
     kind: EntryKind.configuration,
-    payload: encodeConfiguration({ members }),
+    data: encodeConfiguration({ members }),
   }));
   const head = { term: term(1), prevLogIndex: logIndex(0), prevLogTerm: term(0) };
   const leaderCommit = logIndex(entries.length - 1);

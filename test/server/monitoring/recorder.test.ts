@@ -65,7 +65,7 @@ test("all votes and every tenth heartbeat are recorded, without the entries of A
   recorder.recordSent("n2", request);
   recorder.recordReceived("n2", request);
   recorder.recordReceived("n2", heartbeat(10));
-  const entry = { index: logIndex(1), term: term(1), kind: EntryKind.command, payload: new Uint8Array(100) };
+  const entry = { index: logIndex(1), term: term(1), kind: EntryKind.command, data: new Uint8Array(100) };
   const position = { prevLogIndex: logIndex(0), prevLogTerm: term(0), leaderCommit: logIndex(0) };
   recorder.recordSent("n2", { type: "append-entries", term: term(1), ...position, entries: [entry] });
   const records = read(recorder).map(({ atMs, ...record }) => record);

@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
 import { type Entry, EntryKind, logIndex, term } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
-import { encodeBatch, encodePayload } from "../../../src/transport/protocol/entry.ts";
+import { encodeBatch, encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import { suite } from "../../support/suite.ts";
 import { type ContextOptions, createContext, createPeer, follow, lead } from "../context.ts";
 
@@ -62,7 +62,7 @@ test("commands are rejected while no quorum has space on its disks", () => {
 
 test("commands are rejected while too much waits for the leader's disk, although others may commit it", () => {
   const { clock, admission, command } = setUp({ limits: { maxProposalBytes: 1_000 } });
-  const entry: Entry = { index: logIndex(1), term: term(1), kind: EntryKind.command, payload: new Uint8Array(468) };
+  const entry: Entry = { index: logIndex(1), term: term(1), kind: EntryKind.command, data: new Uint8Array(468) };
   const bytes = admission.addWrite([entry]);
   assert.is(command(), "accepted");
   admission.addWrite([entry]);
@@ -74,7 +74,7 @@ test("commands are rejected while too much waits for the leader's disk, although
 
 test("a batch needs an open session, valid numbers, and a size that fits into a message", () => {
   const { replicated, admission } = setUp({ limits: { maxSessionWindow: 4, maxMessageBytes: 3_000 } });
-  replicated.apply(1, encodePayload({ type: "open-session" }));
+  replicated.apply(1, encodeEntryData({ type: "open-session" }));
   replicated.apply(2, null);
   const batchOf = (changes: object, bytes = 1): Uint8Array => {
     const commands = [new Uint8Array(bytes)];
@@ -89,12 +89,12 @@ test("a batch needs an open session, valid numbers, and a size that fits into a 
   for (const invalid of [{ commands: [] }, { first: 0, floor: 0 }, { floor: 2 }, { first: Number.MAX_SAFE_INTEGER }]) {
     assert.is(check(batchOf(invalid)), "BAD_MESSAGE", JSON.stringify(invalid));
   }
-  assert.is(check(encodePayload({ type: "open-session" })), "BAD_MESSAGE");
+  assert.is(check(encodeEntryData({ type: "open-session" })), "BAD_MESSAGE");
 });
 
 test("a batch of several commands is limited to the size that clients send, so that applying it does not take long", () => {
   const { replicated, admission } = setUp();
-  replicated.apply(1, encodePayload({ type: "open-session" }));
+  replicated.apply(1, encodeEntryData({ type: "open-session" }));
   const check = (...sizes: readonly number[]): string => {
     const commands = sizes.map((bytes) => new Uint8Array(bytes));
     return codeOf(() =>

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { decodeChanges } from "../../../src/features/key-value/answers.ts";
+import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { encodeCommand, encodeQuery } from "../../../src/features/key-value/payloads.ts";
 import type { ChangeListener, RawMachine } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createParts } from "../../../src/server/parts.ts";

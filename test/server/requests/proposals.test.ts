@@ -5,13 +5,13 @@ import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/platform
 import { EntryKind, logIndex, type ProposalOutcome, term } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import type { Answer } from "../../../src/transport/mailbox/index.ts";
-import { encodePayload } from "../../../src/transport/protocol/entry.ts";
+import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
 import { type Applied, decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import { suite } from "../../support/suite.ts";
 import { connect, createContext, createPeer, follow } from "../context.ts";
 
-const PAYLOAD = encodePayload({ type: "compare" });
+const DATA = encodeEntryData({ type: "compare" });
 
 interface Client extends Answer<NodeAnswer> {
   readonly answers: (NodeAnswer | ConclaveError)[];
@@ -47,14 +47,14 @@ function setUp(limits: object = {}) {
     isFull: () => isBusy(() => commands.check(null)),
     /** Returns the ticket of the proposal. */
     propose: (client: Client | null = null): number => {
-      proposals.propose(PAYLOAD, client, link);
+      proposals.propose(DATA, client, link);
       const input = context.inputs.at(-1);
       assert.ok(input?.type === "propose");
       return input.ticket;
     },
     apply: (index: number, entryTerm: number, applied: Applied | null): void =>
       proposals.handleApplied(
-        { index: logIndex(index), term: term(entryTerm), kind: EntryKind.command, payload: PAYLOAD },
+        { index: logIndex(index), term: term(entryTerm), kind: EntryKind.command, data: DATA },
         applied,
       ),
   };
@@ -96,7 +96,7 @@ test("if the entry at the index comes from another leader, the outcome is unknow
   const { proposals, propose, apply } = setUp();
   const client = createClient();
   proposals.handleOutcomes([appended(propose(client), 5)]);
-  apply(5, 2, { type: "outcomes", outcomes: [{ type: "applied", result: PAYLOAD }] });
+  apply(5, 2, { type: "outcomes", outcomes: [{ type: "applied", result: DATA }] });
   assert.equal(codes(client), ["UNKNOWN_OUTCOME"]);
 });
 
@@ -140,7 +140,7 @@ test("proposals count towards the limit until they are applied, whether they are
 });
 
 test("the bytes of proposals are limited, and released however a proposal ends", () => {
-  const { proposals, propose, apply, isFull } = setUp({ maxProposalBytes: PAYLOAD.byteLength });
+  const { proposals, propose, apply, isFull } = setUp({ maxProposalBytes: DATA.byteLength });
   const fill = (): number => {
     assert.not(isFull());
     const ticket = propose(createClient());

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { Sessions } from "../../../src/server/requests/sessions.ts";
 import type { Peer } from "../../../src/transport/mailbox/index.ts";
-import { encodePayload, type Payload } from "../../../src/transport/protocol/entry.ts";
+import { type EntryData, encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext, createPeer } from "../context.ts";
 
@@ -14,10 +14,10 @@ function setUp(count: number) {
   const watched: Peer[] = [];
   const actor = { watch: (peer: Peer) => void watched.push(peer) };
   const { clock, replicated, ...context } = createContext({ limits: { sessionTimeoutMs: TIMEOUT_MS }, actor });
-  for (let index = 1; index <= count; index++) replicated.apply(index, encodePayload({ type: "open-session" }));
-  const proposals: Payload[] = [];
-  const propose = (payload: Payload | Uint8Array): void => {
-    if (!(payload instanceof Uint8Array)) proposals.push(payload);
+  for (let index = 1; index <= count; index++) replicated.apply(index, encodeEntryData({ type: "open-session" }));
+  const proposals: EntryData[] = [];
+  const propose = (data: EntryData | Uint8Array): void => {
+    if (!(data instanceof Uint8Array)) proposals.push(data);
   };
   const sessions = new Sessions({ ...context, clock, replicated }, { checkCommand: () => {} }, { propose });
   const moveTo = (ms: number): void => clock.advance(ms - clock.nowMs());
@@ -111,7 +111,7 @@ test("the proposal contains the next command number of the session, so that a se
   const { replicated, expiredAt } = setUp(1);
   replicated.apply(
     2,
-    encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(0)] }),
+    encodeEntryData({ type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(0)] }),
   );
   expiredAt(0);
   assert.equal(expiredAt(TIMEOUT_MS), [{ id: 1, next: 2 }]);

@@ -106,7 +106,7 @@ function setUp(maxLogBytes = MAX_LOG_BYTES) {
         index: logIndex(++lastIndex),
         term: term(1),
         kind: EntryKind.noop,
-        payload: new Uint8Array(0),
+        data: new Uint8Array(0),
       });
     }
   };

@@ -99,10 +99,10 @@ class ReplayedLog {
     return this.entries.get(index)?.term === term || (this.base.index === index && this.base.term === term);
   }
 
-  #append({ index, term, kind, payload }: WalEntry, path: string): void {
+  #append({ index, term, kind, data }: WalEntry, path: string): void {
     for (let replaced = index; replaced <= this.lastIndex; replaced++) this.entries.delete(replaced);
     if (index <= this.base.index) this.base = { index: index - 1, term: UNKNOWN_TERM };
-    const configuration = kind === EntryKind.configuration ? decodeConfiguration(payload) : null;
+    const configuration = kind === EntryKind.configuration ? decodeConfiguration(data) : null;
     this.entries.set(index, { term, path, configuration });
     this.lastIndex = index;
   }
@@ -324,7 +324,7 @@ function readFrame(path: string, offset: number, bytes: Uint8Array): DurableFram
   const records: LogRecord[] = [];
   decodeRecords(bytes.subarray(FRAME_HEADER_BYTES), {
     reset: (index, term) => void records.push({ type: "reset", to: { index, term } }),
-    entry: (entry) => void records.push({ type: "entry", entry: { ...entry, payload: entry.payload.slice() } }),
+    entry: (entry) => void records.push({ type: "entry", entry: { ...entry, data: entry.data.slice() } }),
     state: ({ term, votedFor }) => void records.push({ type: "state", term, votedFor }),
   });
   return { path, offset, records };

@@ -3,7 +3,7 @@
 import type { MachineVersion, RawMachine } from "../../../src/machine/index.ts";
 import { type Entry, EntryKind } from "../../../src/raft/index.ts";
 import type { NodeEvent, Timing } from "../../../src/server/index.ts";
-import { decodePayload } from "../../../src/transport/protocol/entry.ts";
+import { decodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import type { Host } from "../cluster/host.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import { INACCURATE_CLOCKS } from "../engine/process.ts";
@@ -105,9 +105,9 @@ export class EventChecker {
  * Returns the version of a state machine that an entry creates or upgrades to, or null. Also returns null for the
  * activation of a protocol version, because all simulated nodes support the same protocol.
  */
-function getActivation({ kind, payload }: Entry): MachineVersion | null {
+function getActivation({ kind, data }: Entry): MachineVersion | null {
   if (kind !== EntryKind.command) return null;
-  const decoded = decodePayload(payload);
+  const decoded = decodeEntryData(data);
   return decoded.type === "activate" && decoded.name !== "" ? decoded : null;
 }
 

@@ -48,7 +48,7 @@ interface Server {
 
 interface KnownEntry {
   readonly previousTerm: number;
-  readonly payload: Uint8Array;
+  readonly data: Uint8Array;
   /** Null for other kinds of entries. */
   readonly configuration: Configuration | null;
 }
@@ -106,9 +106,9 @@ export class RaftChecker {
   }
 
   /** Returns null for a configuration or a no-op. */
-  getCommittedPayload(index: number): Uint8Array | null {
+  getCommittedData(index: number): Uint8Array | null {
     const entry = this.#entries.get(`${index}/${this.#committedTerms[index - 1]}`);
-    return entry?.configuration === null && entry.payload.byteLength > 0 ? entry.payload : null;
+    return entry?.configuration === null && entry.data.byteLength > 0 ? entry.data : null;
   }
 
   serverStarted(id: string, raft: Raft, disk: DurableLog): void {
@@ -314,10 +314,10 @@ export class RaftChecker {
     const key = `${index}/${entry.term}`;
     const known = this.#entries.get(key);
     if (known === undefined) {
-      const configuration = entry.kind === EntryKind.configuration ? decodeConfiguration(entry.payload) : null;
-      this.#entries.set(key, { previousTerm, payload: entry.payload, configuration });
+      const configuration = entry.kind === EntryKind.configuration ? decodeConfiguration(entry.data) : null;
+      this.#entries.set(key, { previousTerm, data: entry.data, configuration });
       this.#options.onEntry?.(id, entry, raft);
-    } else if (known.previousTerm !== previousTerm || !areBytesEqual(known.payload, entry.payload)) {
+    } else if (known.previousTerm !== previousTerm || !areBytesEqual(known.data, entry.data)) {
       const text = `entry ${index} of term ${entry.term}, or the entry before it,`;
       this.#options.report("log-matching", `${text} differs between ${id} and another server`);
     }

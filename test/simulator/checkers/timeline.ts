@@ -5,7 +5,7 @@
  */
 
 import { type Entry, EntryKind, logIndex, type Raft } from "../../../src/raft/index.ts";
-import { decodePayload, type Payload, timesOf } from "../../../src/transport/protocol/entry.ts";
+import { decodeEntryData, type EntryData, timesOf } from "../../../src/transport/protocol/entry.ts";
 import type { ClockRates, Process } from "../engine/process.ts";
 import type { ReportViolation } from "../invariants.ts";
 
@@ -36,8 +36,8 @@ const MESSAGE_DELAY_MS = 500;
 const ROUNDING_MS = 3;
 
 export class Timeline {
-  /** Called for each payload that a leader appends, even if it is never committed. */
-  onPayload: (payload: Payload) => void = () => {};
+  /** Called for each entry that a leader appends, even if it is never committed. */
+  onEntry: (data: EntryData) => void = () => {};
   readonly #rates: ClockRates;
   readonly #nowMs: () => number;
   readonly #report: ReportViolation;
@@ -87,15 +87,15 @@ export class Timeline {
   }
 
   /** Called when a leader has appended a new entry. */
-  entryCreated(raft: Raft, process: Process, { index, term, kind, payload }: Entry): void {
+  entryCreated(raft: Raft, process: Process, { index, term, kind, data }: Entry): void {
     const last = this.#byEntry.get(`${index - 1}/${raft.log.termAt(logIndex(index - 1))}`);
     this.#byEntry.set(`${index}/${term}`, last);
     if (kind !== EntryKind.command) return;
     this.#lastCommands.set(term, index);
-    const times = timesOf(payload);
+    const times = timesOf(data);
     if (times === null) return;
-    const decoded = decodePayload(payload);
-    this.onPayload(decoded);
+    const decoded = decodeEntryData(data);
+    this.onEntry(decoded);
     const atMs = process.virtualTimeOf(times.clockMs);
     if (atMs > Math.max(this.#nowMs(), process.pausedUntilMs)) {
       this.#report("elapsed-time-rate", `entry ${index} does not have the monotonic time of ${process.name}`);

@@ -4,7 +4,7 @@
  */
 
 import type { Comparison, TransactionOperation } from "../../../src/client.ts";
-import type { Expected, Value } from "../../../src/features/key-value/payloads.ts";
+import type { Expected, Value } from "../../../src/features/key-value/commands.ts";
 import {
   areEqual,
   concat,

@@ -3,7 +3,7 @@
  * of keys that are checked separately. So the model knows only a range for a revision, until a result shows its value.
  */
 
-import type { Value } from "../../../src/features/key-value/payloads.ts";
+import type { Value } from "../../../src/features/key-value/commands.ts";
 
 interface KeyState {
   readonly value: Value;

@@ -276,7 +276,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "transport/protocol/entry.ts",
-        find: "if (payload.principal !== undefined) throw",
+        find: "if (data.principal !== undefined) throw",
         replace: "if (false) throw",
       },
       {

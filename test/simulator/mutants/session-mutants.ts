@@ -18,9 +18,9 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
         file: "server/run.ts",
         find: "replicated.setTracer(",
         replace: `const apply = replicated.apply.bind(replicated);
-  replicated.apply = (index, payload) => {
+  replicated.apply = (index, data) => {
     if (index === commitIndex + 1 && commitIndex > 0) replicated.forget();
-    return apply(index, payload);
+    return apply(index, data);
   };
   replicated.setTracer(`,
       },

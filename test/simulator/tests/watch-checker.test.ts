@@ -4,12 +4,12 @@
 
 import * as assert from "uvu/assert";
 import type { Change, Client } from "../../../src/client.ts";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   encodeCommand,
   type KeyValueCommand,
   type TransactionCommand,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/commands.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext } from "../../../src/machine/index.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";

@@ -42,10 +42,10 @@ async function checkServes(start: Start, home: TestSystem): Promise<void> {
 const body = fc.uint8Array({ maxLength: 100 });
 
 /** The body of a message from `from` to an actor. */
-function messageBody(to: string, from: string, payload: Uint8Array): Uint8Array {
+function messageBody(to: string, from: string, content: Uint8Array): Uint8Array {
   const writer = new ByteWriter();
   writeEnvelope(writer, { to, from });
-  return writer.raw(payload).finish();
+  return writer.raw(content).finish();
 }
 
 const anyMessageBody = fc

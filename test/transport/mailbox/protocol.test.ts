@@ -29,13 +29,13 @@ function encodeEnvelope(envelope: Envelope): Uint8Array {
   return writer.finish();
 }
 
-test("an envelope that was written can be read, and the payload follows it", () => {
+test("an envelope that was written can be read, and the content follows it", () => {
   const envelope = fc.record({ to: text, from: text });
   void fc.assert(
-    fc.property(envelope, fc.uint8Array(), (sent, payload) => {
-      const reader = new ByteReader(Uint8Array.from([...encodeEnvelope(sent), ...payload]));
+    fc.property(envelope, fc.uint8Array(), (sent, content) => {
+      const reader = new ByteReader(Uint8Array.from([...encodeEnvelope(sent), ...content]));
       assert.equal(readEnvelope(reader), { ...sent });
-      assert.equal(Array.from(reader.raw(reader.remaining)), Array.from(payload));
+      assert.equal(Array.from(reader.raw(reader.remaining)), Array.from(content));
     }),
   );
 });

@@ -1,15 +1,15 @@
-/** The encoding of the payloads of log entries, and of the outcomes of their commands. */
+/** The encoding of the data of log entries, and of the outcomes of their commands. */
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import {
   decodeClientBatch,
+  decodeEntryData,
   decodeList,
-  decodePayload,
+  type EntryData,
+  encodeEntryData,
   encodeList,
-  encodePayload,
-  type Payload,
   stampTimes,
   timesOf,
 } from "../../../src/transport/protocol/entry.ts";
@@ -32,7 +32,7 @@ const traceparent = fc.oneof(
   fc.constant(""),
   fc.tuple(idOf(31), idOf(15), idOf(2)).map(([trace, span, flags]) => `00-${trace}1-${span}1-${flags}`),
 );
-const payload: fc.Arbitrary<Payload> = fc.oneof(
+const data: fc.Arbitrary<EntryData> = fc.oneof(
   fc
     .tuple(fc.array(fc.tuple(bytes, traceparent)), fc.maxSafeNat(), fc.maxSafeNat(), fc.maxSafeNat(), fc.string())
     .map(([traced, session, floor, first, secret]) => ({
@@ -77,25 +77,25 @@ test("a list with too many items is rejected", () => {
   assert.throws(() => decodeList(list, 1), RangeError);
 });
 
-test("decoded payloads equal the encoded ones", () =>
-  fc.assert(fc.property(payload, (one) => assert.equal(decodePayload(encodePayload(one)), one))));
+test("decoded entries equal the encoded ones", () =>
+  fc.assert(fc.property(data, (one) => assert.equal(decodeEntryData(encodeEntryData(one)), one))));
 
 test("a client can't name the sender of its batch", () => {
   const batch = { type: "commands", session: 1, secret: "", floor: 1, first: 1, commands: [Uint8Array.of(1)] } as const;
-  assert.equal(decodeClientBatch(encodePayload(batch)), batch);
+  assert.equal(decodeClientBatch(encodeEntryData(batch)), batch);
   const principal = { caller: "ann", secretIds: [] };
-  assertInvalid(decodeClientBatch, encodePayload({ ...batch, principal }));
-  assert.is(decodeClientBatch(encodePayload({ type: "compare" })), null);
+  assertInvalid(decodeClientBatch, encodeEntryData({ ...batch, principal }));
+  assert.is(decodeClientBatch(encodeEntryData({ type: "compare" })), null);
 });
 
-test("stamping a payload sets its times, and changes nothing else", () =>
+test("stamping an entry sets its times, and changes nothing else", () =>
   fc.assert(
-    fc.property(payload, fc.maxSafeNat(), fc.maxSafeNat(), (one, timeMs, clockMs) => {
-      const bytes = encodePayload(one);
+    fc.property(data, fc.maxSafeNat(), fc.maxSafeNat(), (one, timeMs, clockMs) => {
+      const bytes = encodeEntryData(one);
       assert.equal(timesOf(bytes), { timeMs: 0, clockMs: 0 });
       stampTimes(bytes, { timeMs, clockMs });
       assert.equal(timesOf(bytes), { timeMs, clockMs });
-      assert.equal(decodePayload(bytes), one);
+      assert.equal(decodeEntryData(bytes), one);
     }),
   ));
 
@@ -105,10 +105,10 @@ test("decoded outcomes equal the encoded ones", () =>
 test("decoded lists equal the encoded ones", () =>
   fc.assert(fc.property(fc.array(bytes), (list) => assert.equal(decodeList(encodeList(list), 100), list))));
 
-test("payloads, outcomes and lists with missing or extra bytes are rejected", () =>
+test("entries, outcomes and lists with missing or extra bytes are rejected", () =>
   fc.assert(
-    fc.property(payload, fc.array(outcome), fc.array(bytes), (one, outcomes, list) => {
-      assertTruncationsInvalid(decodePayload, encodePayload(one));
+    fc.property(data, fc.array(outcome), fc.array(bytes), (one, outcomes, list) => {
+      assertTruncationsInvalid(decodeEntryData, encodeEntryData(one));
       assertTruncationsInvalid(decodeOutcomes, encodeOutcomes(outcomes));
       assertTruncationsInvalid(anyList, encodeList(list));
     }),
@@ -116,15 +116,15 @@ test("payloads, outcomes and lists with missing or extra bytes are rejected", ()
   ));
 
 test("arbitrary bytes are decoded or rejected, and never crash a decoder", () => {
-  for (const decode of [decodePayload, decodeOutcomes, anyList]) assertHandlesRandomBytes(decode);
+  for (const decode of [decodeEntryData, decodeOutcomes, anyList]) assertHandlesRandomBytes(decode);
 });
 
 test("a count that exceeds the message is rejected", () => {
   const count = 0xffffffff;
-  const payloadOf = (kind: number): ByteWriter => new ByteWriter().u8(kind).u53(1).u53(1);
-  assertInvalid(decodePayload, payloadOf(1).u53(1).u53(1).u53(1).u32(count).raw(new Uint8Array(9)).finish());
-  assertInvalid(decodePayload, payloadOf(3).u32(count).raw(new Uint8Array(99)).finish());
-  assertInvalid(decodePayload, payloadOf(5).u32(count).raw(new Uint8Array(99)).finish());
+  const headerOf = (kind: number): ByteWriter => new ByteWriter().u8(kind).u53(1).u53(1);
+  assertInvalid(decodeEntryData, headerOf(1).u53(1).u53(1).u53(1).u32(count).raw(new Uint8Array(9)).finish());
+  assertInvalid(decodeEntryData, headerOf(3).u32(count).raw(new Uint8Array(99)).finish());
+  assertInvalid(decodeEntryData, headerOf(5).u32(count).raw(new Uint8Array(99)).finish());
   assertInvalid(decodeOutcomes, new ByteWriter().u32(count).u8(1).finish());
   assertInvalid(anyList, new ByteWriter().u32(count).u32(0).finish());
   assertInvalid(anyList, new ByteWriter().u32(1).u32(count).finish());
@@ -137,7 +137,7 @@ test("rejecting a count that exceeds the message takes no memory and little time
   for (let i = 0; i < 200; i++) {
     assertInvalid(anyList, forged);
     assertInvalid(decodeOutcomes, forged);
-    assertInvalid(decodePayload, Buffer.concat([new Uint8Array(17).fill(3, 0, 1), forged]));
+    assertInvalid(decodeEntryData, Buffer.concat([new Uint8Array(17).fill(3, 0, 1), forged]));
   }
   assert.ok(cpuMs() - started < 1000);
 });
@@ -145,7 +145,7 @@ test("rejecting a count that exceeds the message takes no memory and little time
 test("a batch with an invalid trace context is rejected", () => {
   const valid = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
   const batch = { type: "commands", session: 1, floor: 1, first: 1, commands: [new Uint8Array(3)] } as const;
-  const encode = (text: string): Uint8Array => encodePayload({ ...batch, traceparents: [text] });
+  const encode = (text: string): Uint8Array => encodeEntryData({ ...batch, traceparents: [text] });
   assert.is(decodeClientBatch(encode(valid))?.commands.length, 1);
   const invalid = [
     valid.toUpperCase(),
@@ -156,13 +156,13 @@ test("a batch with an invalid trace context is rejected", () => {
     valid.replace(/-\w{32}-/, `-${"0".repeat(32)}-`),
     valid.replace(/-\w{16}-/, `-${"0".repeat(16)}-`),
   ];
-  for (const text of invalid) assertInvalid(decodePayload, encode(text));
+  for (const text of invalid) assertInvalid(decodeEntryData, encode(text));
 });
 
-test("payloads and outcomes of an unknown kind are rejected", () => {
-  for (const kind of [0, 13, 255]) assertInvalid(decodePayload, new Uint8Array(17).fill(kind, 0, 1));
+test("entries and outcomes of an unknown kind are rejected", () => {
+  for (const kind of [0, 13, 255]) assertInvalid(decodeEntryData, new Uint8Array(17).fill(kind, 0, 1));
   for (const kind of [4, 255]) assertInvalid(decodeOutcomes, new ByteWriter().u32(1).u8(kind).finish());
-  assertInvalid(decodePayload, new Uint8Array(0));
+  assertInvalid(decodeEntryData, new Uint8Array(0));
 });
 
 test.run();

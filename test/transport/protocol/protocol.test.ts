@@ -13,7 +13,7 @@ import {
   type DirectoryMessage,
   directoryProtocol,
 } from "../../../src/transport/protocol/directory.ts";
-import { encodePayload } from "../../../src/transport/protocol/entry.ts";
+import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import {
   FIRST_RAFT_KIND,
   type NodeAnswer,
@@ -279,7 +279,7 @@ test("a client rejects a leader with an invalid address", () => {
 });
 
 test("commands require the right to write, and membership changes require that of an administrator", () => {
-  const batch = encodePayload({ type: "commands", session: 1, floor: 1, first: 1, commands: [] });
+  const batch = encodeEntryData({ type: "commands", session: 1, floor: 1, first: 1, commands: [] });
   const { rightOf } = nodeProtocol;
   assert.is(rightOf(batch), "write");
   assert.is(rightOf(control({ type: "change", changes: [] })), "admin");

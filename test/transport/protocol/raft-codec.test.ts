@@ -14,19 +14,19 @@ const aTerm = number.map(term);
 const appendRequest = fc
   .record({
     terms: fc.array(fc.nat(5), { maxLength: 6 }),
-    payloads: fc.array(fc.uint8Array({ maxLength: 50 }), { minLength: 6, maxLength: 6 }),
+    contents: fc.array(fc.uint8Array({ maxLength: 50 }), { minLength: 6, maxLength: 6 }),
     prevLogIndex: fc.oneof(fc.nat(10), fc.nat(Number.MAX_SAFE_INTEGER - 10)),
     leaderCommit: index,
     start: fc.oneof(fc.nat(10), fc.nat(Number.MAX_SAFE_INTEGER - 100)),
   })
-  .map(({ terms, payloads, prevLogIndex, leaderCommit, start }): Message => {
+  .map(({ terms, contents, prevLogIndex, leaderCommit, start }): Message => {
     const sortedTerms = terms.toSorted((a, b) => a - b).map((step) => start + step);
     const entries = sortedTerms.map(
       (entryTerm, i): Entry => ({
         index: logIndex(prevLogIndex + 1 + i),
         term: term(entryTerm),
         kind: (i % 2) as EntryKind,
-        payload: payloads[i] ?? new Uint8Array(0),
+        data: contents[i] ?? new Uint8Array(0),
       }),
     );
     return {
@@ -118,7 +118,7 @@ const append = (messageTerm: number, prevLogTerm: number, terms: readonly number
       index: logIndex(5 + i),
       term: term(entryTerm),
       kind: 1,
-      payload: Uint8Array.of(i),
+      data: Uint8Array.of(i),
     })),
   });
 

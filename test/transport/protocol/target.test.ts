@@ -3,7 +3,6 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { decodePage } from "../../../src/features/key-value/answers.ts";
-import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import {
   decodeCommand,
   encodeCommand,
@@ -12,7 +11,8 @@ import {
   type KeyValueQuery,
   type Operation,
   type TransactionCommand,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/commands.ts";
+import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import { Machines } from "../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";

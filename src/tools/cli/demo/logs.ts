@@ -2,12 +2,12 @@
 
 import * as path from "node:path";
 import type { NodeReport } from "../../../client.ts";
-import { decodeCommand } from "../../../features/key-value/payloads.ts";
+import { decodeCommand } from "../../../features/key-value/commands.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { shorten } from "../../../platform/errors.ts";
 import type { Disk } from "../../../platform/runtime/environment.ts";
 import { type Entry, EntryKind } from "../../../raft/types.ts";
-import { decodePayload } from "../../../transport/protocol/entry.ts";
+import { decodeEntryData } from "../../../transport/protocol/entry.ts";
 import { describeCall } from "../../../transport/protocol/target.ts";
 import type { ConsoleCommand } from "../console/command.ts";
 import { LIMIT_OPTION, limitOf, textOf } from "../console/listing.ts";
@@ -16,7 +16,7 @@ import { colourOf, colours, table } from "../console/text.ts";
 const DEFAULT_ROWS = 8;
 const MAX_TEXT_LENGTH = 24;
 
-type StoredEntry = { readonly term: number; readonly kind: number } & Pick<Entry, "payload">;
+type StoredEntry = { readonly term: number; readonly kind: number } & Pick<Entry, "data">;
 
 interface NodeLog {
   readonly id: string;
@@ -75,11 +75,11 @@ function cellText({ entries, base, lastIndex }: NodeLog, index: number, all: rea
   return isCommitted ? text : colours.yellow(text + NOT_COMMITTED);
 }
 
-function entryText({ kind, payload }: StoredEntry): string {
+function entryText({ kind, data }: StoredEntry): string {
   if (kind === EntryKind.noop) return "no-op";
   if (kind === EntryKind.configuration) return "members";
   try {
-    const decoded = decodePayload(payload);
+    const decoded = decodeEntryData(data);
     return decoded.type === "commands" ? decoded.commands.slice(0, 3).map(commandText).join(", ") : decoded.type;
   } catch {
     return "invalid"; // A client can send any bytes.

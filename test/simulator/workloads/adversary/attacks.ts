@@ -16,7 +16,7 @@ import {
   MAX_KEY_TTL_MS,
   MAX_LIST_LIMIT,
   MAX_TRANSACTION_LENGTH,
-} from "../../../../src/features/key-value/payloads.ts";
+} from "../../../../src/features/key-value/commands.ts";
 import { RATE_LIMITS } from "../../../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import { FIELDS } from "../../../../src/features/rate-limit/machine.ts";

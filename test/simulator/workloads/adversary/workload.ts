@@ -5,7 +5,7 @@
 
 import { actors, type SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../../src/features/actors/machine/state.ts";
-import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
+import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { encodeBatch, encodeList } from "../../../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../../../src/transport/protocol/node.ts";
 import type { Worker } from "../../workload.ts";
@@ -72,9 +72,9 @@ class AdversaryWorkload implements FeatureWorkload {
     this.#user = createUser(report);
     this.#delegations = new DelegationAttacks(report);
     this.#ensureHost = createSingleHost(this.#user);
-    timeline.onPayload = (payload) => {
+    timeline.onEntry = (data) => {
       // The commands are left out, because the save of an actor names the tokens of its callers.
-      const text = JSON.stringify({ ...payload, commands: undefined });
+      const text = JSON.stringify({ ...data, commands: undefined });
       if (text.includes(INTRUDER)) report("log-protected", `the adversary has caused the entry ${text}`);
     };
     log.on("actors", (event) => {

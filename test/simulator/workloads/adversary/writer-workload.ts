@@ -22,8 +22,8 @@ export const createWriterWorkload: CreateFeatureWorkload = ({ report, timeline }
   const adversaries = new Map<Worker, Adversary>();
   let created = 0;
 
-  timeline.onPayload = (payload) => {
-    if (payload.type !== "commands" || payload.principal?.caller !== INTRUDER) return;
+  timeline.onEntry = (data) => {
+    if (data.type !== "commands" || data.principal?.caller !== INTRUDER) return;
     report("access-limited", "the log has commands with a caller that their client has chosen");
   };
 

@@ -5,8 +5,8 @@
 
 import { saveBackup } from "../../../../src/backup.ts";
 import { decodePage } from "../../../../src/features/key-value/answers.ts";
+import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
-import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
 import { ReplicatedState } from "../../../../src/machine/replicated-state.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";

@@ -5,7 +5,7 @@
 
 import type { Emission } from "../../../../src/client/machine-client.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/answers.ts";
-import { encodeQuery } from "../../../../src/features/key-value/payloads.ts";
+import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import type { ApplyContext, MachineWarning, RawMachine } from "../../../../src/machine/index.ts";
 import { OverQuota } from "../../../../src/machine/quota.ts";

@@ -4,7 +4,7 @@
  * key has changed.
  */
 
-import { decodeQuery } from "../../../../src/features/key-value/payloads.ts";
+import { decodeQuery } from "../../../../src/features/key-value/commands.ts";
 import type { RawMachine } from "../../../../src/machine/index.ts";
 import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
 import { observeCommands } from "../../checkers/observed-machine.ts";

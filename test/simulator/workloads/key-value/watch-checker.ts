@@ -10,7 +10,7 @@ import {
   keysOf,
   type Operation,
   type Value,
-} from "../../../../src/features/key-value/payloads.ts";
+} from "../../../../src/features/key-value/commands.ts";
 import type { ApplyContext, RawMachine } from "../../../../src/machine/index.ts";
 import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
 import type { Worker } from "../../workload.ts";

@@ -3,8 +3,8 @@
  */
 
 import * as fc from "fast-check";
-import { encodeCommand } from "../../src/features/key-value/payloads.ts";
-import { encodePayload } from "../../src/transport/protocol/entry.ts";
+import { encodeCommand } from "../../src/features/key-value/commands.ts";
+import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 
 /** Ids of sessions and numbers of commands. There are few, so that entries often refer to the same ones. */
 export const number = fc.integer({ min: 1, max: 8 });
@@ -15,11 +15,11 @@ const command = fc.oneof(
   fc.record({ op: fc.constant("delete" as const), key: fc.constantFrom("a", "b", "n") }),
 );
 
-/** The payload of an entry, or null for an entry of Raft itself. */
-export const payload: fc.Arbitrary<Uint8Array | null> = fc.oneof(
+/** The data of an entry, or null for an entry of Raft itself. */
+export const entryData: fc.Arbitrary<Uint8Array | null> = fc.oneof(
   fc.constant(null),
   fc.uint8Array({ maxLength: 20 }),
-  fc.constant(encodePayload({ type: "open-session" })),
+  fc.constant(encodeEntryData({ type: "open-session" })),
   fc
     .record({
       type: fc.constant("commands" as const),
@@ -28,11 +28,11 @@ export const payload: fc.Arbitrary<Uint8Array | null> = fc.oneof(
       first: number,
       commands: fc.array(command.map(encodeCommand), { maxLength: 4 }),
     })
-    .map(encodePayload),
+    .map(encodeEntryData),
   fc
     .record({
       type: fc.constant("expire-sessions" as const),
       sessions: fc.array(fc.record({ id: number, next: number }), { maxLength: 3 }),
     })
-    .map(encodePayload),
+    .map(encodeEntryData),
 );

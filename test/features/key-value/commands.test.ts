@@ -32,7 +32,7 @@ import {
   type TransactionCommand,
   type Value,
   valueBytes,
-} from "../../../src/features/key-value/payloads.ts";
+} from "../../../src/features/key-value/commands.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import {
@@ -43,7 +43,7 @@ import {
 } from "../../platform/codec/invalid-bytes.ts";
 import { runs, suite } from "../../support/suite.ts";
 
-const test = suite("key-value: payloads");
+const test = suite("key-value: commands");
 
 const text = fc.string({ unit: "binary", maxLength: 12 });
 const value: fc.Arbitrary<Value> = fc.oneof(text, fc.uint8Array({ maxLength: 12 }));
