@@ -3,6 +3,7 @@
 import { existsSync, globSync, readFileSync, statSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
+import jsr from "../jsr.json" with { type: "json" };
 import manifest from "../package.json" with { type: "json" };
 import { parseConfig } from "../src/platform/config/index.ts";
 import { ERROR_CODES } from "../src/platform/errors.ts";
@@ -107,6 +108,23 @@ test("each guarantee has an assumption, and names invariants and a test that exi
     const [, invariants = "", testName = "", file = ""] = checks;
     for (const name of matchesIn(invariants, /`(.+?)`/g)) assert.ok(name in INVARIANTS, `no invariant ${name}`);
     assert.ok(textOf(file).includes(testName), `${file} has no test ${testName}`);
+  }
+});
+
+test("the guide to stability classifies each entry point as its doc comment does", () => {
+  const rows = [...textOf("src/guides/reference/stability.md").matchAll(/^\| (`conclave.+?) \| (\w+)/gm)];
+  const statuses = new Map(
+    rows.flatMap(([, names = "", status]) => matchesIn(names, /`conclave(.*?)`/g).map((name) => [`.${name}`, status])),
+  );
+  // jsr.json names each adapter, for which package.json has a pattern.
+  const {
+    "./adapters/*": _adapters,
+    "./package.json": _manifest,
+    ...entries
+  } = { ...manifest.exports, ...jsr.exports };
+  assert.equal([...statuses.keys()].sort(), Object.keys(entries).sort());
+  for (const [entry, file] of Object.entries(jsr.exports)) {
+    assert.is(statuses.get(entry), textOf(file).includes("@experimental") ? "experimental" : "stable", entry);
   }
 });
 

@@ -2,6 +2,8 @@
  * An adapter for the package `croner`. If several processes schedule the same job, each run happens in only one of
  * them.
  *
+ * @experimental Any release can change or remove this API.
+ *
  * @example
  * ```ts
  * import { Cron } from "croner";
@@ -52,6 +54,8 @@ const METHODS = ["currentRun", "isRunning", "nextRun", "previousRuns", "schedule
  *
  * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. With the option
  * `protect`, a run is also skipped while the previous run is still in progress in another process.
+ *
+ * @experimental Any release can change or remove this API.
  *
  * @example
  * ```ts

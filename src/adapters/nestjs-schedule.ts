@@ -2,6 +2,8 @@
  * An adapter for the package `@nestjs/schedule`. If several processes run an application, each run of a scheduled
  * method happens in only one of them.
  *
+ * @experimental Any release can change or remove this API.
+ *
  * @example
  * ```ts
  * import { ScheduleModule, SchedulerRegistry } from "@nestjs/schedule";
@@ -88,6 +90,8 @@ const SCHEDULER = Symbol.for("conclave.oneProcessModule");
 /**
  * Returns the module that `@InOneProcess` needs. Import it once, in the root module of the application.
  *
+ * @experimental Any release can change or remove this API.
+ *
  * @example
  * ```ts
  * import { ScheduleModule, SchedulerRegistry } from "@nestjs/schedule";
@@ -153,6 +157,8 @@ const metadata = Reflect as unknown as {
  * If a process can't reach the cluster, it starts the run later, unless the next run is due by then. With the option
  * `waitForCompletion` of `@Cron`, a run is also skipped while the previous run is still in progress in another process.
  * With `@Interval`, this decorator accepts only the option `onError`.
+ *
+ * @experimental Any release can change or remove this API.
  *
  * @example
  * ```ts

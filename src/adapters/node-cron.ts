@@ -2,6 +2,8 @@
  * An adapter for the package `node-cron`. If several processes schedule the same task, each run happens in only one of
  * them.
  *
+ * @experimental Any release can change or remove this API.
+ *
  * @example
  * ```ts
  * import cron from "node-cron";
@@ -74,6 +76,8 @@ const KEY = /^(.+):(\d{4}-\d\d-\d\dT[\d:.]+Z)$/s;
  *
  * Do not use `repeat` or `noOverlap` for a task that is in a file of its own. `node-cron` skips the run of such a task
  * after waiting for 5 seconds, and does not report a crash of the task's process.
+ *
+ * @experimental Any release can change or remove this API.
  *
  * @example
  * ```ts

@@ -1,6 +1,8 @@
 /**
  * The same client over an existing etcd cluster: `conclave/etcd`. Runs on Node, Deno and Bun.
  *
+ * @experimental Any release can change or remove this API.
+ *
  * @example
  * ```ts
  * import { connect } from "conclave/etcd";
@@ -18,6 +20,8 @@ export type { EtcdClient, EtcdOptions } from "./client.ts";
 
 /**
  * Connects to an etcd cluster. Resolves at once: calls wait, within their deadline, for a member to answer.
+ *
+ * @experimental Any release can change or remove this API.
  *
  * @example
  * ```ts
