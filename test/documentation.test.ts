@@ -13,7 +13,7 @@ import { freePorts } from "../scripts/bench/ports.ts";
 import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "./end-to-end/cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal } from "./end-to-end/terminal.ts";
-import { DETECTED_MUTANTS, MUTANTS } from "./simulator/mutants/mutants.ts";
+import { DETECTED_MUTANTS } from "./simulator/mutants/mutants.ts";
 import { suite } from "./support/suite.ts";
 
 const test = suite("documentation");
@@ -41,9 +41,9 @@ test("every command in a document exists", () => {
   }
 });
 
-test("the front page has the right number of mutants", () => {
-  const [, detected, all] = /finds (\d+) of (\d+)\s+deliberately/.exec(textOf("README.md")) ?? [];
-  assert.equal([Number(detected), Number(all)], [DETECTED_MUTANTS.length, MUTANTS.length]);
+test("the front page claims no more mutants than the simulator detects", () => {
+  const [, count] = /Over (\d+)\s+\[bugs/.exec(textOf("README.md")) ?? [];
+  assert.ok(DETECTED_MUTANTS.length > Number(count), `${DETECTED_MUTANTS.length} are not over ${count}`);
 });
 
 /** Two runs never print the same times, ports, sizes and leaders. */

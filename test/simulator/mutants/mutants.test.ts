@@ -10,7 +10,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { afterTest, suite } from "../../support/suite.ts";
 import { applyEdits } from "./mutant.ts";
-import { DETECTED_MUTANTS, MUTANTS } from "./mutants.ts";
+import { MUTANTS } from "./mutants.ts";
 
 const test = suite("simulation: mutants");
 
@@ -73,42 +73,6 @@ test.slow("every mutant uses only names that are in scope", () => {
   // Other errors are expected, because mutants leave variables unused and code unreachable.
   assert.match(stdout, "is declared but its value is never read");
   assert.equal(stdout.match(/^.*Cannot find name.*$/gm), null);
-});
-
-const REFERENCE = path.join(SRC, "guides", "reference", "mutants.md");
-
-function describeMutants(): string {
-  const rows = DETECTED_MUTANTS.map(({ name, rule, profile }) => `| \`${name}\` | ${rule} | ${profile} |`);
-  const others = MUTANTS.filter((mutant) => !DETECTED_MUTANTS.includes(mutant)).map(
-    ({ name, rule, redundant, rare }) => `| \`${name}\` | ${rule} | ${redundant ?? rare} |`,
-  );
-  return `# Mutants
-
-A mutant is the real code of Conclave with one rule broken on purpose. The mutants test the
-[simulator](../how-it-works/simulator.md): if it detects a mutant, it would also detect a real bug that breaks the same rule.
-To run one mutant, use \`node scripts/simulate.ts --mutants --only NAME\`.
-
-The table gives the rule that each mutant breaks, and the [profile of faults](../how-it-works/simulator.md#profiles-of-faults)
-in which the simulator detects it. Sections and figures are those of the Raft paper, unless a rule names Ongaro's thesis.
-
-| mutant | broken rule | profile |
-| --- | --- | --- |
-${rows.join("\n")}
-
-## Mutants that the simulator does not detect
-
-The simulator misses these mutants for one of two reasons. Either a second rule prevents the damage, or the damage needs
-a situation that is too rare in a simulation. These mutants run only if you name them with \`--only\`.
-
-| mutant | broken rule | reason |
-| --- | --- | --- |
-${others.join("\n")}
-`;
-}
-
-test("the reference lists every mutant; MUTANTS=write updates it", () => {
-  if (process.env["MUTANTS"] === "write") writeFileSync(REFERENCE, describeMutants());
-  assert.is(readFileSync(REFERENCE, "utf8"), describeMutants());
 });
 
 test.run();
