@@ -225,11 +225,11 @@ const MACHINE_EXCEPTIONS: Readonly<Record<string, string>> = {
 
 /** The two folders of a feature whose code runs in clients. */
 const SIDES = [
-  ["features/actors/host/", "features/actors/caller/"],
+  ["features/actors/executor/", "features/actors/caller/"],
   ["features/queue/worker/", "features/queue/caller/"],
 ] as const;
 
-test("replicated machines import no clock, no I/O, and no code of clients or hosts", () => {
+test("replicated machines import no clock, no I/O, and no code of clients or executors", () => {
   const replicated = new Set(files.filter((file) => /(^|\/)machine(\/|s?\.ts$)/.test(file)));
   assert.ok(replicated.has("features/actors/machine/pages.ts") && replicated.has("features/lock/machine.ts"));
   for (const file of replicated) {
@@ -242,7 +242,7 @@ test("replicated machines import no clock, no I/O, and no code of clients or hos
   }
 });
 
-test("the callers of actors and queues, and their hosts and workers, import only types from each other", () => {
+test("the callers of actors and queues, and their executors and workers, import only types from each other", () => {
   for (const [runner, caller] of SIDES) {
     for (const file of files.filter((name) => isIn(name, [runner, caller]))) {
       const other = file.startsWith(runner) ? caller : runner;

@@ -36,7 +36,7 @@ const values = createCommand("npm run bench:actors --")
   .option("--failures <n>", "how often a process with 10,000 awake actors is killed", integer(1, 1_000), 5)
   .option("--sleeping <n>", "the number of actors that sleep", integer(1, 100_000_000), 1_000_000)
   // Internal options for the child processes that run actors: the cluster's configuration, and their `idleAfterMs`.
-  .addOption(new Option("--host <file>").hideHelp())
+  .addOption(new Option("--executor <file>").hideHelp())
   .addOption(new Option("--idle <ms>").default("600000").hideHelp())
   .parse()
   .opts();
@@ -109,7 +109,7 @@ class ActorBench {
 
   /** Starts another process that runs actors. */
   async addProcess(idleAfterMs = 600_000): Promise<void> {
-    const child = fork(import.meta.filename, ["--host", this.#cluster.config, "--idle", `${idleAfterMs}`]);
+    const child = fork(import.meta.filename, ["--executor", this.#cluster.config, "--idle", `${idleAfterMs}`]);
     await once(child, "message");
     this.processes.push(child);
   }
@@ -138,7 +138,7 @@ class ActorBench {
   }
 }
 
-/** Measures calls per second: with and without a save, to one actor and to many, and with 1 to 4 host processes. */
+/** Measures calls per second: with and without a save, to one actor and to many, and with 1 to 4 executors. */
 async function measureSpeed(bench: ActorBench, seconds: number): Promise<string> {
   const rows: string[][] = [];
   while (bench.processes.length < MAX_PROCESSES) {
@@ -247,7 +247,7 @@ const bytesIn = (directory: string): number =>
 const folder = path.join(os.tmpdir(), `conclave-bench-actors-${process.pid}`);
 
 /** Runs actors in a child process, until the parent ends. */
-async function runHost(file: string): Promise<void> {
+async function runExecutor(file: string): Promise<void> {
   const { nodes, directories, cluster } = await readConfig(file);
   const [first] = directories;
   await connect({
@@ -278,5 +278,5 @@ async function main(): Promise<void> {
   }
 }
 
-if (values.host === undefined) await runProgram(main);
-else await runHost(values.host).catch(fail);
+if (values.executor === undefined) await runProgram(main);
+else await runExecutor(values.executor).catch(fail);

@@ -10,7 +10,7 @@ import type { FollowOptions, JoinOptions } from "../../join/options.ts";
 import type { StorageOptions } from "../../join/storage.ts";
 import { followNode } from "../../join/takeover/client.ts";
 import { type CommandOptions, noDataError } from "../../join/takeover/data.ts";
-import { hostingOf, NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
+import { describeSharedNode, NODE_ID, sharedConfigOf, withRemedy } from "../../join/takeover/node.ts";
 import { Participant } from "../../join/takeover/participant.ts";
 import type { StartNode } from "../../join/takeover/takeover.ts";
 import { requireThread } from "../../join/thread/start.ts";
@@ -191,10 +191,10 @@ const nodeStarter =
     };
     const ofNode = { ...rest, id: NODE_ID, dataDir: `${schema}.files`, host: direct?.host, onEvent } as JoinOptions;
     const downtime = { hostId: await findHostId(environment.resolver ?? realResolver), idleMs: held.idleMs };
-    const hosting = hostingOf(`${tables.driver.data.name}, schema ${schema}`, environment);
+    const sharedNode = describeSharedNode(`${tables.driver.data.name}, schema ${schema}`, environment);
     const node = await startEmbeddedNode(shapeOf(tables), {
       options: { ...ofNode, ...ofHolder },
-      hooks: { port: direct?.port ?? 0, downtime, hosting },
+      hooks: { port: direct?.port ?? 0, downtime, sharedNode },
       config,
       environment,
       readSecret,

@@ -1,6 +1,6 @@
 /**
- * The messages between callers and hosts, which are the processes that run actors. The leader forwards these messages,
- * and they can get lost.
+ * The messages between callers and executors, which are the processes that run actors. The leader forwards these
+ * messages, and they can get lost.
  */
 
 import * as v from "valibot";
@@ -30,7 +30,7 @@ export interface Sending {
   cancel(reason: ConclaveError): void;
 }
 
-/** A call as its host runs it. A *user* is a caller with an access token. All other callers are trusted. */
+/** A call as its executor runs it. A *user* is a caller with an access token. All other callers are trusted. */
 export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "user" | "secretIds"> {
   /** The actor, such as `room/lobby`. */
   readonly name: string;
@@ -45,11 +45,11 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "user
 /** The fields of a call that no other process has sent. */
 export const FROM_THIS_PROCESS = { user: null, secretIds: [], receivedAtMs: 0, usage: null } as const;
 
-/** Counts the work of a host toward the limits of one user, see `remote-calls.ts`. */
+/** Counts the work of an executor toward the limits of one user, see `remote-calls.ts`. */
 export interface CallUsage {
   /** Whether another method may start for the user. */
   readonly canStart: boolean;
-  /** The time until the host works for the user again; 0 or less if the user need not wait. */
+  /** The time until the executor works for the user again; 0 or less if the user need not wait. */
   readonly waitMs: number;
   addTime(workMs: number): void;
   /** Adds the time that it takes to encode or send this many bytes. */
@@ -74,7 +74,9 @@ export type CallPlace = readonly [position: number, first: number, after: string
 /** The maximum number of calls that one caller sends to one actor before the first of them has its answer. */
 export const SEQUENCE_WINDOW = 256;
 
-/** The fields of a call that the caller sends. The leader adds the fields of `Forwarded`, which the host can trust. */
+/**
+ * The fields of a call that the caller sends. The leader adds the fields of `Forwarded`, which the executor can trust.
+ */
 export interface CallMessage extends CallAttempt {
   /** `cancel`: the caller no longer waits for this call. `abort`: an operator aborts the actor's running methods. */
   readonly kind: "call" | "cancel" | "abort";
@@ -162,7 +164,7 @@ export function failed(error: unknown, where = ""): ActorAnswer {
   return { type: "failed", error: { isRejection, isPublic, code: messageOf(error.code), message, details } };
 }
 
-/** Whether an error, or its cause, comes from a call that was given up because it might have crashed its hosts. */
+/** Whether an error, or its cause, comes from a call that was given up because it might have crashed its executors. */
 export const isCrashError = (error: unknown): boolean =>
   [error, (error as Error | null)?.cause].some((one) => hasCode(one, "UNKNOWN_OUTCOME") && "crashes" in one.details);
 
@@ -214,9 +216,9 @@ const urgencyOf = ({ running, lastError }: AwakeActorStatus): number =>
 export const sortByWork = (all: readonly AwakeActorStatus[]): AwakeActorStatus[] =>
   [...all].sort((a, b) => b.waiting - a.waiting || urgencyOf(b) - urgencyOf(a) || b.calls - a.calls);
 
-/** The answer of a host to the request `ask-host`, which `client.actors.status` sends. */
+/** The answer of an executor to the request `ask-executor`, which `client.actors.status` sends. */
 export interface StatusAnswer {
-  readonly host: string;
+  readonly executor: string;
   readonly awake: number;
   readonly busiest: readonly AwakeActorStatus[];
 }
@@ -225,10 +227,10 @@ export const DEFAULT_TIMEOUT_MS = 30_000;
 
 /** Messages may be lost, so a call without an answer is sent again after this time. */
 export const REPEAT_MS = 1_000;
-/** A call is repeated at least this often, so that its host knows that the caller still waits. */
+/** A call is repeated at least this often, so that its executor knows that the caller still waits. */
 export const MAX_REPEAT_MS = 10 * REPEAT_MS;
 
-/** A host broadcasts this value after a broadcast might have been lost, so that subscribers get `onGap`. */
+/** An executor broadcasts this value after a broadcast might have been lost, so that subscribers get `onGap`. */
 export const GAP = null;
 
 /** The maximum length of `StatusAnswer.busiest`. */
@@ -250,7 +252,7 @@ export const ANSWER = v.variant("type", [
   }),
 ]);
 
-/** Hosts are other processes, so their answers are checked like all input. */
+/** Executors are other processes, so their answers are checked like all input. */
 const answerSchema = v.object({
   call: v.string(),
   attempt: COUNT,
@@ -260,7 +262,7 @@ const answerSchema = v.object({
 const text = v.nullable(v.string());
 const actorStatusSchema = v.object({ name: v.string(), running: text, waiting: COUNT, calls: COUNT, lastError: text });
 const statusSchema = v.object({
-  host: v.string(),
+  executor: v.string(),
   awake: COUNT,
   busiest: v.pipe(v.array(actorStatusSchema), v.maxLength(MAX_BUSIEST)),
 });

@@ -1,7 +1,7 @@
 /**
- * The messages of streams. The host, which is the process that runs the actor, answers the call of a streaming method
- * with `STREAM`, before the method's code runs. The caller then asks that host for items, and the host sends them as
- * they are produced. Both sides count the items, so that lost items are sent again.
+ * The messages of streams. The executor, which is the process that runs the actor, answers the call of a streaming
+ * method with `STREAM`, before the method's code runs. The caller then asks that executor for items, and the executor
+ * sends them as they are produced. Both sides count the items, so that lost items are sent again.
  */
 
 import * as v from "valibot";

@@ -8,7 +8,7 @@ import { startEmbeddedNode, startOnThisThread } from "../embedded-node.ts";
 import { environmentOf } from "../environment.ts";
 import { withoutGateway } from "../gateway.ts";
 import type { Shape } from "../node-interface.ts";
-import { hostingOf, NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
+import { describeSharedNode, NODE_ID, sharedConfigOf, withRemedy } from "../takeover/node.ts";
 import type { StartNode } from "../takeover/takeover.ts";
 import { warnOfFailures } from "../warnings.ts";
 import type { HeldFolder, HostFolder } from "./folder.ts";
@@ -66,7 +66,10 @@ export const nodeStarter =
     const options = { ...rest, id: NODE_ID, dataDir: folder.path, secret, onOffer, onEvent };
     const config = sharedConfigOf(given);
     const environment = environmentOf(options, config);
-    const hooks = { downtime: { hostId: folder.id, idleMs: 0 }, hosting: hostingOf(folder.path, environment) };
+    const hooks = {
+      downtime: { hostId: folder.id, idleMs: 0 },
+      sharedNode: describeSharedNode(folder.path, environment),
+    };
     for (let attempt = 1; ; attempt++) {
       try {
         const node = await startEmbeddedNode(ONE_HOST, { options, hooks, config, environment, onFatal });

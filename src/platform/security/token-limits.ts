@@ -4,7 +4,7 @@
  * itself, in memory.
  *
  * A node applies these limits in `transport/mailbox/token-usage.ts`. Only the process that runs an actor knows when a
- * call ends, so that process applies the limits of calls, in `features/actors/host/remote-calls.ts`.
+ * call ends, so that process applies the limits of calls, in `features/actors/executor/remote-calls.ts`.
  */
 
 import type { Clock } from "../runtime/environment.ts";

@@ -6,14 +6,14 @@ import type { Recording } from "../../transport/protocol/recording.ts";
 import type { NodeContext } from "../context.ts";
 import type { Peers } from "../membership/peers.ts";
 
-type RecordingContext = Pick<NodeContext, "cluster" | "raft" | "recorder" | "getHosting"> & {
+type RecordingContext = Pick<NodeContext, "cluster" | "raft" | "recorder" | "getSharedNode"> & {
   readonly peers: Pick<Peers, "isLinked">;
   readonly replicated?: QuotaSizes;
 };
 
 /** Returns a `Recording` with the records after the number `after`, as JSON. */
 export function getRecording(
-  { cluster, raft, peers, recorder, replicated, getHosting }: RecordingContext,
+  { cluster, raft, peers, recorder, replicated, getSharedNode }: RecordingContext,
   members: readonly MemberView[],
   after: number,
 ): string {
@@ -32,7 +32,7 @@ export function getRecording(
       recordingUrl: `${httpUrlOf(url)}/ui/recording`,
       isLinked: id === ownId || peers.isLinked(id),
     })),
-    hosting: getHosting?.(),
+    sharedNode: getSharedNode?.(),
     quotas: replicated && describeQuotas(replicated),
     next,
     hasMore,

@@ -1,7 +1,7 @@
 /**
  * The leader's actor for messages that are not stored in the log: publish/subscribe, presence, and the calls of virtual
- * actors. It sends each message to the present subscribers of its topic. It sends each call to the host, which is the
- * process that runs the virtual actor, and each answer back to the caller.
+ * actors. It sends each message to the present subscribers of its topic. It sends each call to the executor, which is
+ * the process that runs the virtual actor, and each answer back to the caller.
  *
  * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader.
  */
@@ -216,7 +216,7 @@ export class Topics {
       case "call":
         if (!ACTOR_NAME.test(name)) throw invalidArgument("The name of an actor is its type, a slash, and its id.");
         return yield* this.#forward(id, name, value, peer);
-      case "ask-host":
+      case "ask-executor":
         return yield* this.#forward(id, null, NO_VALUE, peer);
       case "answer": {
         const caller = this.#byAddress.get(name);
@@ -261,14 +261,14 @@ export class Topics {
   }
 
   /**
-   * Sends a call to a host, the process that runs the virtual actor. The leader adds the caller's identity and the
-   * address for the answer, because the host can't trust the caller to state them. @throws ConclaveError `BUSY`
+   * Sends a call to an executor, the process that runs the virtual actor. The leader adds the caller's identity and the
+   * address for the answer, because the executor can't trust the caller to state them. @throws ConclaveError `BUSY`
    */
-  *#forward(host: string, name: string | null, body: Uint8Array, peer: Peer): Work<number> {
+  *#forward(executor: string, name: string | null, body: Uint8Array, peer: Peer): Work<number> {
     const { identity } = peer;
-    const [receiver] = this.#topics.get(idOf("call", host))?.subscribers ?? [];
-    // Rejects an end user before the host's buffer is full. Otherwise the host would count as slow, and would get
-    // no calls from other clients either.
+    const [receiver] = this.#topics.get(idOf("call", executor))?.subscribers ?? [];
+    // Rejects an end user before the executor's buffer is full. Otherwise the executor would count as slow, and would
+    // get no calls from other clients either.
     if (identity.token !== null && receiver !== undefined && receiver.peer.bufferedBytes > this.#maxBufferedBytes / 2) {
       throw busy("Too many calls wait for the process that runs the actor.", BUFFER_CHECK_MS);
     }
@@ -282,7 +282,7 @@ export class Topics {
       quotaBytes: this.#options.replicated.quotaBytes,
       body,
     };
-    return yield* this.#publish("call", host, encodeValue(call));
+    return yield* this.#publish("call", executor, encodeValue(call));
   }
 
   /** Subscribes a client. Returns the number of all clients with subscriptions, whatever their topics. */

@@ -3,8 +3,8 @@
  * actors. All have the same fields:
  *
  *     u8         type
- *     short text topic: or the name of an actor, the id of a host, the address of a caller
- *     short text id: of a member, or of the host that is called; "" if the type has none
+ *     short text topic: or the name of an actor, the id of an executor, the address of a caller
+ *     short text id: of a member, or of the executor that is called; "" if the type has none
  *     the rest   value: a message, or the value of a member. The leader does not decode it
  */
 
@@ -44,11 +44,11 @@ export const TOPIC_RIGHTS = {
   /** Adds a member, or replaces the one with that id, until the link is lost. */
   join: "write",
   leave: "write",
-  /** Sends a call of an actor to a host (a process that runs virtual actors), as a `Forwarded`. */
+  /** Sends a call of an actor to an executor (a process that runs virtual actors), as a `Forwarded`. */
   call: "write",
-  /** Asks the host in `id` for the status of its actors. */
-  "ask-host": "read",
-  /** Sends the answer of a host to `Forwarded.replyTo`. */
+  /** Asks the executor in `id` for the status of its actors. */
+  "ask-executor": "read",
+  /** Sends the answer of an executor to `Forwarded.replyTo`. */
   answer: "write",
   broadcast: "write",
   "subscribe-calls": "write",
@@ -80,20 +80,20 @@ export const ANSWERS = "answers";
 
 /** Whether a request sends a message, and so must not be repeated. All other requests are safe to repeat. */
 export const isSending = (type: TopicRequestType): boolean =>
-  type === "publish" || type === "call" || type === "ask-host" || type === "answer" || type === "broadcast";
+  type === "publish" || type === "call" || type === "ask-executor" || type === "answer" || type === "broadcast";
 
 /**
- * The value of a `call` as its host gets it. The leader writes all fields except `body`, so the host can trust these
- * fields.
+ * The value of a `call` as its executor gets it. The leader writes all fields except `body`, so the executor can trust
+ * these fields.
  */
 export interface Forwarded extends Principal {
-  /** The name of the actor. The leader has checked that the sender is allowed to call it. Null for `ask-host`. */
+  /** The name of the actor. The leader has checked that the sender is allowed to call it. Null for `ask-executor`. */
   readonly name: string | null;
   /** The address of the sender's link, for the answer. */
   readonly replyTo: string;
   /** The subject of the sender's token; null if the sender has a secret. */
   readonly user: string | null;
-  /** The quota of the cluster, by which the host limits the saved results of users' calls. */
+  /** The quota of the cluster, by which the executor limits the saved results of users' calls. */
   readonly quotaBytes: number;
   /** The value that the sender has sent. */
   readonly body: Uint8Array;

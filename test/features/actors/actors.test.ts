@@ -488,13 +488,13 @@ test("a scheduled call that is repeated gets new answers from the actors that it
 });
 
 /** Runs actors of one type in a process whose messages pass through `send`. */
-async function withHost(
+async function withExecutor(
   client: Client,
   definition: AnyActor,
   send: Messenger["send"],
   body: () => Promise<void>,
 ): Promise<void> {
-  const host = new Actors({
+  const executor = new Actors({
     environment: await createClientEnvironment({}),
     messenger: { send, listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options) },
     definitions: [definition],
@@ -502,7 +502,7 @@ async function withHost(
     leases: client.leases,
     machine: () => client.machine(actors),
   });
-  await body().finally(() => host.close());
+  await body().finally(() => executor.close());
 }
 
 test("subscribers of an actor learn that messages may be missing after one could not be published", () =>
@@ -514,7 +514,7 @@ test("subscribers of an actor learn that messages may be missing after one could
       }
       return client.messenger.send(route, message);
     };
-    await withHost(client, room, send, async () => {
+    await withExecutor(client, room, send, async () => {
       const lobby = client.actor(room, "lobby");
       const heard: string[] = [];
       const gap = new Promise<void>((onGap) => void lobby.subscribe<string>((line) => heard.push(line), { onGap }));
@@ -541,7 +541,7 @@ test("a call that changes nothing runs once, even if its answer is lost", () =>
     let answers = 0;
     const send: Messenger["send"] = async (route, message) =>
       route.type === "answer" && ++answers === 1 ? 1 : client.messenger.send(route, message);
-    await withHost(client, mail, send, () => client.actor(mail, "a").send());
+    await withExecutor(client, mail, send, () => client.actor(mail, "a").send());
     assert.equal([runs, answers], [1, 2]);
   }));
 

@@ -26,8 +26,8 @@ for (const [what, method, actors] of [
       interleave: ["preview"],
     });
     await using cluster = await testCluster({ nodes: 1 });
-    const host = await cluster.connect({ actors: [renderer] });
-    const all = Array.from({ length: 15 }, (_, i) => host.actor(renderer, `${i % actors}`));
+    const executor = await cluster.connect({ actors: [renderer] });
+    const all = Array.from({ length: 15 }, (_, i) => executor.actor(renderer, `${i % actors}`));
     await Promise.all(all.map((one) => one.wake()));
     await Promise.all(all.map((one) => one[method]()));
     assert.is(runs, all.length);

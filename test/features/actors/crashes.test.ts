@@ -23,7 +23,7 @@ async function startMailer(cluster: TestCluster) {
         await sleep(to === "bad" ? 50 : 200);
         if (to !== "bad" || world.isCorrected) return void state.mails.push(to);
         world.crashes++;
-        host.leases.loseAll("the process has crashed");
+        executor.leases.loseAll("the process has crashed");
       },
       hang: () => new Promise(() => {}),
       planHang: ({ schedule }: Context) => schedule({ delayMs: 0 }, "hang"),
@@ -31,7 +31,7 @@ async function startMailer(cluster: TestCluster) {
       read: ({ state }: Context) => state.mails,
     },
   });
-  const host: Client = await cluster.connect({ actors: [mailer] });
+  const executor: Client = await cluster.connect({ actors: [mailer] });
   return { world, mailer, get: (id: string) => cluster.client.actor(mailer, id) };
 }
 

@@ -141,16 +141,16 @@ test("a cycle is found while one of its processes hands its actors over", async 
   });
   await using cluster = await testCluster({ nodes: 1, actors: [other] });
   const { client } = cluster;
-  const host = await cluster.connect({ actors: [one] });
+  const executor = await cluster.connect({ actors: [one] });
   await Promise.all([client.actor(one, "a").read(), client.actor(other, "a").read()]);
   const errors = errorsOf([one, other].map((type) => client.actor(type, "a", { timeoutMs: 2_000 }).call()));
   await sleep(50);
-  await Promise.all([host.close(), cluster.connect({ actors: [one] })]);
+  await Promise.all([executor.close(), cluster.connect({ actors: [one] })]);
   assert.equal(
     (await errors).map(({ code }) => code),
     ["CALL_CYCLE"],
   );
-  assert.is((await client.machine(actors).hosts()).length, 2);
+  assert.is((await client.machine(actors).executors()).length, 2);
 });
 
 test("calls that wait without a cycle succeed, and so does a call of its own actor that a method does not wait for", async () => {

@@ -1,9 +1,9 @@
-/** Users who choose the ids and numbers in their messages to a host. */
+/** Users who choose the ids and numbers in their messages to an executor. */
 
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
-import { CallOrder } from "../../../src/features/actors/host/call-order.ts";
-import { RemoteCalls } from "../../../src/features/actors/host/remote-calls.ts";
+import { CallOrder } from "../../../src/features/actors/executor/call-order.ts";
+import { RemoteCalls } from "../../../src/features/actors/executor/remote-calls.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import { decodeSlots, slotOf, splitName } from "../../../src/features/actors/machine/state.ts";
@@ -51,9 +51,9 @@ const READ: Required<StreamRequest> = { stream: "a.1", action: "repeat", receive
 
 interface Scene {
   readonly server: Client;
-  /** The names of the commands and queries that the host has sent. */
+  /** The names of the commands and queries that the executor has sent. */
   readonly requests: string[];
-  /** Sends a message of the user to the host, with the fencing token of the actor. */
+  /** Sends a message of the user to the executor, with the fencing token of the actor. */
   send(name: string, message: object): Promise<void>;
 }
 
@@ -68,7 +68,7 @@ const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): P
     );
     const { messenger, leases } = server;
     const environment = await createClientEnvironment({});
-    const host = new Actors({
+    const executor = new Actors({
       environment,
       messenger,
       leases,
@@ -94,7 +94,7 @@ const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): P
     await body({ server, requests, send });
     const count = await server.actor(room, "lobby").add(0);
     await stream.return?.();
-    await host.close();
+    await executor.close();
     assert.equal([await reading, count], ["done", lobbyRuns]);
   });
 
@@ -136,7 +136,7 @@ test("no extreme value in a field of a call or of a request for items disturbs a
     assert.ok(lobbyRuns > 30, `${lobbyRuns} calls have reached the lobby`);
   }));
 
-test("the highest number of an attempt does not make a host repeat the calls of its method without end", () =>
+test("the highest number of an attempt does not make an executor repeat the calls of its method without end", () =>
   withForger(["room/eve"], async ({ requests, send }) => {
     await send("room/eve", { ...CALL, method: "hold", attempt: Number.MAX_SAFE_INTEGER });
     await sleep(2_500);
@@ -145,7 +145,7 @@ test("the highest number of an attempt does not make a host repeat the calls of 
     assert.equal(requests, []);
   }));
 
-test("a host does not watch the owners of types that a user invents", () =>
+test("an executor does not watch the owners of types that a user invents", () =>
   withForger([""], async ({ requests, send }) => {
     requests.length = 0;
     await send("invented/1", CALL);
@@ -181,7 +181,7 @@ test("the streams of a user count toward one rate, whenever they have begun", as
   assert.ok((calls[1]?.usage?.waitMs ?? 0) > 0);
 });
 
-test("a host forgets the sequences of a user who acknowledges no answers, and keeps those of other users", async () => {
+test("an executor forgets the sequences of a user who acknowledges no answers, and keeps those of other users", async () => {
   const order = new CallOrder(realEnvironment.clock);
   const actor = Symbol();
   const run = (user: string, lane: string, number: number): boolean => {

@@ -11,11 +11,11 @@ const test = virtualSuite("actors: handover");
 
 const LONG_MS = 12_000;
 
-function createAgent(host: string, runs: string[] = [], options: { maxCloseMs?: number } = {}) {
+function createAgent(executor: string, runs: string[] = [], options: { maxCloseMs?: number } = {}) {
   const work = async ({ id }: { id: string }, durationMs: number): Promise<string> => {
     runs.push(id);
     await sleep(durationMs);
-    return host;
+    return executor;
   };
   return defineActor({
     name: "agent",
@@ -23,8 +23,8 @@ function createAgent(host: string, runs: string[] = [], options: { maxCloseMs?: 
     methods: {
       think: work,
       watch: work,
-      where: () => host,
-      peek: () => host,
+      where: () => executor,
+      peek: () => executor,
       plan: ({ schedule }) => void schedule({ delayMs: 1_000 }, "ring"),
       ring: ({ state }) => ++state.rings,
       async ask(context): Promise<unknown> {

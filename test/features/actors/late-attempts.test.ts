@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
 import type { Route } from "../../../src/client/topics.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
-import { Attempts, MAX_REPEATED } from "../../../src/features/actors/host/attempts.ts";
+import { Attempts, MAX_REPEATED } from "../../../src/features/actors/executor/attempts.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import type { ActorCall, Messenger } from "../../../src/features/actors/messages.ts";
@@ -221,7 +221,7 @@ test("a call that can't be repeated has an unknown outcome, because its first at
   assert.is(await codeOf(caller.get(counter, "a", {}).add()), "FORBIDDEN");
 });
 
-test("a host that has forgotten a repeated call still does not run its first attempt", async () => {
+test("an executor that has forgotten a repeated call still does not run its first attempt", async () => {
   const result = new Uint8Array();
   const attempts = new Attempts({
     clock: standardClock,

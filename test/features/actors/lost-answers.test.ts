@@ -13,8 +13,8 @@ import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("actors: lost answers");
 
-/** Starts a host whose first answer reaches no caller. */
-async function startHost(cluster: TestCluster, definition: AnyActor): Promise<Actors> {
+/** Starts an executor whose first answer reaches no caller. */
+async function startExecutor(cluster: TestCluster, definition: AnyActor): Promise<Actors> {
   const client = await cluster.connect();
   let answers = 0;
   const send: Messenger["send"] = async (route, ...rest) =>
@@ -32,11 +32,11 @@ async function startHost(cluster: TestCluster, definition: AnyActor): Promise<Ac
 test("processes that close do not count as crashes of a call", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const slow = defineActor({ name: "slow", state: () => ({}), methods: { work: () => sleep(500) }, maxCloseMs: 10 });
-  const first = await startHost(cluster, slow);
+  const first = await startExecutor(cluster, slow);
   const working = cluster.client.actor(slow, "a").work();
   await sleep(200);
   await first.close();
-  const second = await startHost(cluster, slow);
+  const second = await startExecutor(cluster, slow);
   await sleep(200);
   await second.close();
   await cluster.connect({ actors: [slow] });
@@ -52,7 +52,7 @@ test("a process that closes waits for the caller of a failed method to ask again
     throw new Rejection("DECLINED");
   };
   const card = defineActor({ name: "card", state: () => ({}), methods: { charge } });
-  const first = await startHost(cluster, card);
+  const first = await startExecutor(cluster, card);
   const charging = cluster.client.actor(card, "a").charge();
   await sleep(200);
   await Promise.all([first.close(), cluster.connect({ actors: [card] }), charging.catch(() => {})]);

@@ -17,16 +17,16 @@ const test = suite("actors: machine");
 const newMachine = () => new TestMachine(actors);
 type Machine = ReturnType<typeof newMachine>;
 
-/** Each host has a lease with its name. */
-const join = (machine: Machine, host: string, { version = 1, zone = "", prefer = "" } = {}) =>
+/** Each executor has a lease with its name. */
+const join = (machine: Machine, executor: string, { version = 1, zone = "", prefer = "" } = {}) =>
   machine.command(
     "join",
     {
-      host,
+      executor,
       types: [{ name: "room", version, prefer: prefer || null }],
       zone: zone || null,
     },
-    host,
+    executor,
   );
 const slotsOf = (machine: Machine): readonly SlotOwner[] => decodeSlots(machine.query("placement", { name: "room/" }));
 const ownerOf = (machine: Machine, id: string): SlotOwner => {
@@ -39,11 +39,11 @@ const countsOf = (machine: Machine): Readonly<Record<string, number>> => {
   for (const { owner } of slotsOf(machine)) counts[`${owner}`] = (counts[`${owner}`] ?? 0) + 1;
   return counts;
 };
-/** Releases the slots that a host is asked for. Returns their number. */
-const releaseMoving = (machine: Machine, host: string): number => {
-  const moving = slotsOf(machine).filter(({ owner, isMoving }) => owner === host && isMoving);
+/** Releases the slots that an executor is asked for. Returns their number. */
+const releaseMoving = (machine: Machine, executor: string): number => {
+  const moving = slotsOf(machine).filter(({ owner, isMoving }) => owner === executor && isMoving);
   const slots = moving.map(({ slot, token }) => ({ type: "room", slot, token }));
-  if (slots.length > 0) machine.command("release", { host, slots });
+  if (slots.length > 0) machine.command("release", { executor, slots });
   return slots.length;
 };
 const saveRequest = (machine: Machine, given: Partial<SaveRequest> = {}): SaveRequest => ({
@@ -80,7 +80,7 @@ const nextGeneration = (machine: Machine, given: Partial<SaveRequest> = {}): voi
   save(machine, [], given);
 };
 
-test("the first host gets all slots, and each further host its share, a few at a time", () => {
+test("the first executor gets all slots, and each further executor its share, a few at a time", () => {
   const machine = newMachine();
   join(machine, "a");
   assert.equal(countsOf(machine), { a: SLOTS });
@@ -93,7 +93,7 @@ test("the first host gets all slots, and each further host its share, a few at a
   assert.ok(Math.max(...steps) <= 16, `${steps}`);
 });
 
-test("the slots of a host whose lease has ended go to the others at once, with new fencing tokens", () => {
+test("the slots of an executor whose lease has ended go to the others at once, with new fencing tokens", () => {
   const machine = newMachine();
   join(machine, "a");
   join(machine, "b");
@@ -220,10 +220,10 @@ const timerAt = (atMs: number, failures = 0) => ({
 });
 const withTimers = (...timers: ReturnType<typeof timerAt>[]) => ({ version: 1, state: Uint8Array.of(1), timers });
 
-/** Returns the ids of the calls that a host takes. */
-const take = (machine: Machine, host: string): string[] =>
+/** Returns the ids of the calls that an executor takes. */
+const take = (machine: Machine, executor: string): string[] =>
   machine
-    .command("takeCalls", { host, maxActors: MAX_TAKEN_ACTORS })
+    .command("takeCalls", { executor, maxActors: MAX_TAKEN_ACTORS })
     .actors.flatMap((calls) => calls.map(({ id }) => id));
 
 /** Saves an actor with calls that are due, or with none. The id of each call is its number. */
@@ -235,7 +235,7 @@ function saveDue(machine: Machine, id: string, ...numbers: number[]): void {
   machine.advance(0);
 }
 
-/** Ends the lease of the host "a", lets it join again, and returns the calls that it takes. */
+/** Ends the lease of the executor "a", lets it join again, and returns the calls that it takes. */
 function crash(machine: Machine): string[] {
   machine.endLease("a");
   join(machine, "a");
@@ -244,7 +244,7 @@ function crash(machine: Machine): string[] {
 
 const setAsideOf = (machine: Machine) => machine.query("setAside", { skip: 0 }).calls.map(({ id }) => id);
 
-test("a scheduled call is due after its delay by the clock of its host, until the actor saves its outcome", () => {
+test("a scheduled call is due after its delay by the clock of its executor, until the actor saves its outcome", () => {
   const machine = newMachine();
   join(machine, "a");
   save(machine, [], { actor: withTimers(timerAt(1_100), timerAt(1_050), timerAt(7), timerAt(5)), timeMs: 1_000 });
@@ -259,7 +259,7 @@ test("a scheduled call is due after its delay by the clock of its host, until th
   assert.equal([crash(machine), machine.timers], [[], 1]);
 });
 
-test("a host takes the due calls of a limited number of actors, also those that fell due without a host", () => {
+test("an executor takes the due calls of a limited number of actors, also those that fell due without an executor", () => {
   const machine = newMachine();
   join(machine, "a");
   for (let i = 0; i < MAX_TAKEN_ACTORS + 2; i++) saveDue(machine, `${i}`, i);
@@ -291,7 +291,7 @@ test("a suspect that has crashed beside other calls runs alone before it is set 
   assert.equal([setAsideOf(machine), crash(machine), setAsideOf(machine)], [[], ["2"], ["1"]]);
 });
 
-test("calls that are only due, or that a host has returned, are not blamed for crashes", () => {
+test("calls that are only due, or that an executor has returned, are not blamed for crashes", () => {
   const machine = newMachine();
   join(machine, "a");
   saveDue(machine, "x", 1);
@@ -299,14 +299,14 @@ test("calls that are only due, or that a host has returned, are not blamed for c
     machine.endLease("a");
     join(machine, "a");
     assert.equal(take(machine, "a"), ["1"]);
-    machine.command("returnCalls", { host: "a", name: "room/x", ids: ["1"] });
+    machine.command("returnCalls", { executor: "a", name: "room/x", ids: ["1"] });
     assert.equal(crash(machine), []);
     machine.advance(60_000);
   }
   assert.equal(setAsideOf(machine), []);
 });
 
-test("slots stay in the preferred zone as long as a host of it lives", () => {
+test("slots stay in the preferred zone as long as an executor of it lives", () => {
   const machine = newMachine();
   join(machine, "a", { zone: "eu", prefer: "us" });
   join(machine, "b", { zone: "us", prefer: "us" });
@@ -316,10 +316,10 @@ test("slots stay in the preferred zone as long as a host of it lives", () => {
   assert.equal(countsOf(machine), { a: SLOTS });
 });
 
-test("a type of actors is deleted when no host runs it and none of its actors was saved", () => {
+test("a type of actors is deleted when no executor runs it and none of its actors was saved", () => {
   const machine = newMachine();
   const joinWith = (name: string) =>
-    machine.command("join", { host: "a", types: [{ name, version: 1, prefer: null }], zone: null }, "a");
+    machine.command("join", { executor: "a", types: [{ name, version: 1, prefer: null }], zone: null }, "a");
   for (let i = 0; i < 200; i++) {
     joinWith(`type-${i}`);
     machine.endLease("a");
@@ -330,11 +330,11 @@ test("a type of actors is deleted when no host runs it and none of its actors wa
   assert.is(machine.query("load", { name: "room/lobby" }).revision, 1);
 });
 
-test("a host that leaves keeps its slots until it has released them, whatever other hosts do", () => {
+test("an executor that leaves keeps its slots until it has released them, whatever other executors do", () => {
   const machine = newMachine();
   join(machine, "a");
   const { token } = ownerOf(machine, "lobby");
-  machine.command("join", { host: "a", types: [], zone: null }, "a"); // Its present calls still run.
+  machine.command("join", { executor: "a", types: [], zone: null }, "a"); // Its present calls still run.
   join(machine, "b");
   machine.endLease("b");
   assert.equal([ownerOf(machine, "lobby").owner, ownerOf(machine, "lobby").token], ["a", token]);
@@ -371,7 +371,7 @@ test("a list continues after the last id of the previous page", () => {
 test("a one-way call is received once, and is set aside when it has failed too often", () => {
   const machine = newMachine();
   save(machine, [], { sent: [[name, "say", Uint8Array.of(1)]] });
-  const take = () => machine.command("takeCalls", { host: "a", maxActors: 256 }).actors.flat();
+  const take = () => machine.command("takeCalls", { executor: "a", maxActors: 256 }).actors.flat();
   for (let failures = 0; failures < MAX_FAILURES; failures++) {
     const receipts = take().map(({ id }) => ({ id, failures, repeatMs: 1_000 }));
     save(machine, [], { receipts });
@@ -391,7 +391,7 @@ test("the slots with due calls take turns, also after a rejected save and after 
   const [x1 = "", x2 = ""] = Array.from({ length: 2_000 }, (_, i) => `x${i}`).filter((id) => slotOf(id) === 0);
   for (const [i, id] of [x1, x2, "y", "z"].entries()) saveDue(machine, id, i);
   const takeUpTo = (maxActors: number) =>
-    machine.command("takeCalls", { host: "a", maxActors }).actors.map(([call]) => call?.name);
+    machine.command("takeCalls", { executor: "a", maxActors }).actors.map(([call]) => call?.name);
   assert.equal(takeUpTo(1), [`room/${x1}`]);
   const { content } = machine;
   const receipts = [{ id: "2", failures: 0, repeatMs: null }];
@@ -415,13 +415,13 @@ test("the memory of old calls is freed, even if they are too many for one comman
   assert.equal([machine.quotaBytes, machine.timers], [quotaBytes, 0]);
 });
 
-test("a host that takes the slots of an ended host needs no room for them", () => {
+test("an executor that takes the slots of an ended executor needs no room for them", () => {
   const machine = newMachine();
   save(machine, []);
   machine.endLease("a");
   machine.quota = { ...machine.quota, findShortage: () => ({ machine: "actors", name: "" }) };
   join(machine, "b");
-  assert.is(machine.query("hosts", undefined).length, 1);
+  assert.is(machine.query("executors", undefined).length, 1);
 });
 
 test.run();

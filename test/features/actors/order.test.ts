@@ -38,7 +38,7 @@ const list = defineActor({
 
 const range = (length: number): number[] => Array.from({ length }, (_, i) => i);
 
-/** Returns a caller, or a host, whose messages are lost if `isLost` says so. */
+/** Returns a caller, or an executor, whose messages are lost if `isLost` says so. */
 async function createLossy<T>(client: Client, isLost: (message: T) => boolean, definitions: AnyActor[] = []) {
   const send: Messenger["send"] = async (route, message, options) =>
     isLost(message as T) ? 1 : client.messenger.send(route, message, options);
@@ -74,24 +74,24 @@ test("the calls of a method keep their order if the first one is lost", async ()
   await using cluster = await testCluster({ nodes: 1 });
   let lost = 0;
   const pusher = { ...list, name: "pusher" };
-  const host = await createLossy<CallMessage>(cluster.client, ({ method }) => method === "push" && ++lost === 1, [
+  const executor = await createLossy<CallMessage>(cluster.client, ({ method }) => method === "push" && ++lost === 1, [
     pusher,
   ]);
   await cluster.connect({ actors: [list] });
   await cluster.client.actor(pusher, "1").pushTo("1", 5);
   assert.equal(await cluster.client.actor(list, "1").read(), range(5));
-  await host.close();
+  await executor.close();
 });
 
 test("a call that has changed nothing keeps its outcome, if its answer is lost and a later call is saved", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const isUnsaved = ({ answer }: AnswerMessage) => answer.type !== "done" || !answer.isSaved;
-  const host = await createLossy(cluster.client, isUnsaved, [list]);
+  const executor = await createLossy(cluster.client, isUnsaved, [list]);
   const one = cluster.client.actor(list, "1");
   const calls = Promise.all([outcomeOf(one.pop()), one.read(), outcomeOf(one.popOrPad())]);
   await one.push(7);
   await cluster.connect({ actors: [list] });
-  await host.close();
+  await executor.close();
   assert.equal([await calls, await one.read()], [["EMPTY", [], "ANSWER_TOO_LARGE"], [7]]);
 });
 
@@ -131,10 +131,10 @@ test(
         },
       },
     });
-    const host = await cluster.connect({ actors: [job], ttlMs });
+    const executor = await cluster.connect({ actors: [job], ttlMs });
     const result = cluster.client.actor(job, "1", { timeoutMs: Number.POSITIVE_INFINITY }).run();
     await sleep(2.6 * GENERATION_MS);
-    await host.leases.close();
+    await executor.leases.close();
     await cluster.connect({ actors: [job] });
     assert.equal([await result, runs, await cluster.client.actor(list, "1").read()], [1, 2, [1, 2]]);
   },

@@ -1,11 +1,11 @@
-/** The pages that hold the rows of an actor, in its host and in the state machine, compared with a plain Map. */
+/** The pages that hold the rows of an actor, in its executor and in the state machine, compared with a plain Map. */
 
 // @deno-in-full @bun-in-full
 
 import fc from "fast-check";
 import * as assert from "uvu/assert";
-import { CallRows } from "../../../src/features/actors/host/call-rows.ts";
-import { RowSet } from "../../../src/features/actors/host/row-set.ts";
+import { CallRows } from "../../../src/features/actors/executor/call-rows.ts";
+import { RowSet } from "../../../src/features/actors/executor/row-set.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
 import {
   DELETED,
@@ -68,10 +68,10 @@ test("the rows of a call behave like a sorted Map, and earlier versions of them 
   fc.assert(property, { numRuns: runs(1_000) });
 });
 
-/** A machine with one host, which saves the actors of the type "bank". */
+/** A machine with one executor, which saves the actors of the type "bank". */
 function newBank() {
   const machine = new TestMachine(actors);
-  machine.command("join", { host: "h", types: [{ name: "bank", version: 1, prefer: null }], zone: null }, "h");
+  machine.command("join", { executor: "h", types: [{ name: "bank", version: 1, prefer: null }], zone: null }, "h");
   const slots = decodeSlots(machine.query("placement", { name: "bank/" }));
   const save = (id: string, rows: Uint8Array, given: Partial<SaveRequest> = {}): void => {
     const name = `bank/${id}`;

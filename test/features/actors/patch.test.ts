@@ -29,8 +29,8 @@ function measure<State>(state: State, change: (state: State) => unknown): number
   return patch.length;
 }
 
-/** Starts a host that notes the size of each save. */
-async function startHost(cluster: TestCluster, definition: AnyActor, sizes: number[]): Promise<Actors> {
+/** Starts an executor that notes the size of each save. */
+async function startExecutor(cluster: TestCluster, definition: AnyActor, sizes: number[]): Promise<Actors> {
   const client = await cluster.connect();
   const machine = client.machine(actors);
   const save: typeof machine.save = (request) => {
@@ -122,18 +122,18 @@ test("a small change of a large actor has a small save, also with large timers a
     await sleep(500); // The call loads the state.
     return room.say(line);
   };
-  let host = await startHost(cluster, first, sizes);
+  let executor = await startExecutor(cluster, first, sizes);
   await room.fill();
   await room.say("a");
   assert.equal(await say("b"), [`line ${scramble(1)}`, "a", "b"]);
-  await host.close();
-  host = await startHost(cluster, second, sizes);
+  await executor.close();
+  executor = await startExecutor(cluster, second, sizes);
   assert.equal(await say("c"), ["b", `line ${scramble(2)}`, "c"]);
   assert.equal(await say("d"), ["a", "c", "d"]);
-  await host.close();
-  host = await startHost(cluster, first, sizes);
+  await executor.close();
+  executor = await startExecutor(cluster, first, sizes);
   assert.equal(await say("e"), ["d", `line ${scramble(2_999)}`, "e"]);
-  await host.close();
+  await executor.close();
   // The conversions reverse the lines.
   assert.equal(
     sizes.map((size) => size < 500),

@@ -17,7 +17,7 @@ test("a receiver can run the one-way calls that have filled the share of their s
     const { client } = await start("n1", { quotaBytes: 8 * MiB });
     const machine = client.machine(actors);
     const lease = await client.lease();
-    await machine.join({ host: "h", types: [{ name: "room", version: 1, prefer: null }], zone: null }, { lease });
+    await machine.join({ executor: "h", types: [{ name: "room", version: 1, prefer: null }], zone: null }, { lease });
     const slots = decodeSlots(await machine.placement({ name: "room/" }));
     const actor = { version: 1, state: new Uint8Array(1), timers: [] };
     const requestOf = (id: string, revision: number) => ({
@@ -33,7 +33,7 @@ test("a receiver can run the one-way calls that have filled the share of their s
     const send = () => outcomeOf(machine.save({ ...requestOf("a", sent), sent: [["room/b", "m", ARGS]] }));
     while (sent * ARGS.byteLength < 7 * MiB && (await send()) === "done") sent++;
     assert.is(await send(), "QUOTA_EXCEEDED");
-    const taken = await machine.takeCalls({ host: "h", maxActors: 256 });
+    const taken = await machine.takeCalls({ executor: "h", maxActors: 256 });
     const receipts = taken.actors.flat().map(({ id }) => ({ id, failures: 0, repeatMs: null }));
     await machine.save({ ...requestOf("b", 0), receipts });
     assert.is(await send(), "done");

@@ -56,7 +56,7 @@ const SECRETS = {
 };
 
 /** The actors run in a process that is not a node. `other` has another token of the same user. */
-const withHost = (
+const withExecutor = (
   nodes: number,
   secret: string,
   body: (clients: Record<"admin" | "eve" | "other", Client>) => Promise<void>,
@@ -71,7 +71,7 @@ const withHost = (
 
 for (const [kind, secret] of Object.entries(SECRETS)) {
   test(`the waiting calls of ${kind} do not start after its revocation, and those of other secrets do`, () =>
-    withHost(1, secret, async ({ admin, eve, other }) => {
+    withExecutor(1, secret, async ({ admin, eve, other }) => {
       for (let i = 0; i < 20; i++) void outcomeOf(eve.actor(room, "1").mail());
       await eventually("the first calls", () => steps >= 2);
       const behind = other.actor(room, "1").add();
@@ -82,7 +82,7 @@ for (const [kind, secret] of Object.entries(SECRETS)) {
 }
 
 test("a method that runs when a new leader revokes its secret saves nothing, but calls that were scheduled before run", () =>
-  withHost(3, SECRETS["a token"], async ({ admin, eve, other }) => {
+  withExecutor(3, SECRETS["a token"], async ({ admin, eve, other }) => {
     await eve.actor(room, "1").addInThreeWays(0);
     for (let i = 0; i < 5; i++) void outcomeOf(eve.actor(room, "1").addInThreeWays(400));
     await eventually("the next call", () => steps === 2);
@@ -96,7 +96,7 @@ test("a method that runs when a new leader revokes its secret saves nothing, but
   }));
 
 test("the streams of a revoked token end before their next item", () =>
-  withHost(1, SECRETS["a token"], async ({ admin, eve }) => {
+  withExecutor(1, SECRETS["a token"], async ({ admin, eve }) => {
     for (const method of ["follow", "occupy"] as const)
       await eve.actor(room, "1")[method]()[Symbol.asyncIterator]().next();
     await sleep(25);

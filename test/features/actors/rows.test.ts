@@ -9,7 +9,7 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { withObservedHost } from "./observed-host.ts";
+import { withObservedExecutor } from "./observed-executor.ts";
 
 const test = virtualSuite("actors: rows");
 
@@ -57,7 +57,7 @@ function storeOf(client: Client, id = "1") {
 }
 
 const withStore = (body: (actor: ReturnType<typeof storeOf>) => Promise<void>): Promise<void> =>
-  withObservedHost(store, ({ program }) => body(storeOf(program)));
+  withObservedExecutor(store, ({ program }) => body(storeOf(program)));
 
 test("a method that throws, or whose result is too large, changes no row", () =>
   withStore(async ({ run, read }) => {
@@ -121,7 +121,7 @@ test("calls that each reach the limits of state, rows and result can be made tog
   }));
 
 test("a save has only the rows that were changed, and a call that changes none is not saved", () =>
-  withObservedHost(store, async ({ program, saves }) => {
+  withObservedExecutor(store, async ({ program, saves }) => {
     const { run } = storeOf(program);
     await run(({ rows }) => Array.from({ length: 10_000 }, (_, i) => rows.set(`${i}`, i)).length);
     await run(({ rows }) => rows.set("7", 8));
@@ -133,8 +133,8 @@ test("a save has only the rows that were changed, and a call that changes none i
   }));
 
 test("a change that destroy would drop fails its call, but a one-way call after destroy arrives", () =>
-  withObservedHost(store, async (host) => {
-    const { run, read } = storeOf(host.program);
+  withObservedExecutor(store, async (executor) => {
+    const { run, read } = storeOf(executor.program);
     await run(({ rows }) => rows.set("old", 1));
     const setRow = ({ rows }: Context) => rows.set("new", 1);
     for (const change of [
@@ -158,27 +158,27 @@ test("a change that destroy would drop fails its call, but a one-way call after 
   }));
 
 test("destroy deletes all rows, also if later calls share its save", () =>
-  withObservedHost(store, async (host) => {
-    const { run, read } = storeOf(host.program);
+  withObservedExecutor(store, async (executor) => {
+    const { run, read } = storeOf(executor.program);
     await run(({ rows }) => rows.set("old", 1));
-    host.beforeSave = () => sleep(SAVE_MS);
+    executor.beforeSave = () => sleep(SAVE_MS);
     await Promise.all([
       run(({ rows }) => rows.set("saving", 1)),
       run(({ rows }) => rows.set("unsaved", 1)),
       run(({ rows, destroy }) => [rows.set("destroyed", 1), destroy()]),
       run(({ rows }) => rows.set("new", rows.size)),
     ]);
-    assert.is(host.saves.at(-1)?.results.length, 3);
+    assert.is(executor.saves.at(-1)?.results.length, 3);
     assert.equal(await read(), { new: 0 });
     await run(({ destroy }) => destroy());
     assert.equal(await read(), {});
   }));
 
 test("a method that interleaves reads the rows of the last save, and can't change them", () =>
-  withObservedHost(store, async (host) => {
-    const { run, peek } = storeOf(host.program);
+  withObservedExecutor(store, async (executor) => {
+    const { run, peek } = storeOf(executor.program);
     await run(({ rows }) => rows.set("a", 1));
-    host.beforeSave = () => sleep(SAVE_MS);
+    executor.beforeSave = () => sleep(SAVE_MS);
     const saved = run(({ rows }) => rows.set("a", 2));
     await sleep(SAVE_MS / 2);
     const slow = peek(async ({ rows }) => [rows.get("a"), await saved, rows.get("a")]);
@@ -198,7 +198,7 @@ test("a stream saves its rows at each item, and keeps them if it fails later", (
   }));
 
 test("writes after a method has returned, or was aborted, change no row", () =>
-  withObservedHost(store, async ({ program }) => {
+  withObservedExecutor(store, async ({ program }) => {
     const { run, read } = storeOf(program);
     const writeLater = ({ rows }: Context) => sleep(SAVE_MS).then(() => rows.set("late", 1));
     await run((context) => [context.rows.set("a", 1), void writeLater(context)]);
@@ -211,16 +211,16 @@ test("writes after a method has returned, or was aborted, change no row", () =>
   }));
 
 test("a load starts again if the actor is saved between two of its queries", () =>
-  withObservedHost(store, async (host) => {
-    const { run } = storeOf(host.program);
+  withObservedExecutor(store, async (executor) => {
+    const { run } = storeOf(executor.program);
     for (const key of ["a", "b", "c"]) await run(({ rows }) => rows.set(key, "x".repeat(200 * KiB)));
     await sleep(3 * IDLE_MS);
-    const last = host.saves.at(-1);
+    const last = executor.saves.at(-1);
     assert.ok(last?.actor);
     const actor = { ...last.actor, baseId: last.saveId };
     const rows = packRows(["a", "c"].map((key) => [key, encodeValue(key)]));
     const late = { ...last, revision: last.revision + 1, saveId: 1, actor, rows, results: [] };
-    host.beforePages = (start) => start !== "" && host.program.machine(actors).save(late);
+    executor.beforePages = (start) => start !== "" && executor.program.machine(actors).save(late);
     assert.equal(await run(({ rows }) => [rows.get("a"), rows.get("c")].map((one) => `${one}`[0])), ["a", "c"]);
   }));
 
@@ -266,11 +266,11 @@ test("calls that replace rows by as many others can't use up all room, so deleti
   }));
 
 test("the rows that a user's call reads count toward the rate of that user", () =>
-  withObservedHost(store, async (host) => {
-    const { run } = storeOf(host.program);
+  withObservedExecutor(store, async (executor) => {
+    const { run } = storeOf(executor.program);
     await run(({ rows }) => rows.set("a", new Uint8Array(250 * KiB)));
     const readOften = bodies.push(({ rows }) => Array.from({ length: 100 }, () => rows.get("a")).length) - 1;
-    const call = async (user: string) => (await host.call(user, "run", { args: encodeValue([readOften]) })).type;
+    const call = async (user: string) => (await executor.call(user, "run", { args: encodeValue([readOften]) })).type;
     assert.is(await call("eve"), "done");
     assert.is.not(await call("eve"), "done");
     assert.is(await call("ann"), "done");
@@ -302,9 +302,9 @@ test("rows keep their declared types, and stay as they are through an upgrade an
   await using cluster = await testCluster({ nodes: 1 });
   const left: number[] = [];
   for (const shop of [shop1, shop2, shop1]) {
-    await using host = await cluster.connect({ actors: [shop] });
-    left.push(await host.actor(shop, "main").order(`${left.length}`, "tea"));
-    assert.is((await host.actor(shop, "main").items()).length, left.length);
+    await using executor = await cluster.connect({ actors: [shop] });
+    left.push(await executor.actor(shop, "main").order(`${left.length}`, "tea"));
+    assert.is((await executor.actor(shop, "main").items()).length, left.length);
   }
   assert.equal(left, [9, 8, 7]);
 });

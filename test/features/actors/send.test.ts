@@ -130,11 +130,11 @@ test("one-way calls take turns with other calls, and keep their order when the r
   const { sender, run } = createSender();
   await using cluster = await testCluster({ nodes: 1, actors: [sender] });
   const { client } = cluster;
-  const host = await cluster.connect({ actors: [inbox] });
+  const executor = await cluster.connect({ actors: [inbox] });
   await run(client, ({ send }) => range(20).map((i) => send(inbox, "a").addSlowly(i)));
   await sleep(250);
   assert.ok((await client.actor(inbox, "a").read()).length < 10);
-  await host.close();
+  await executor.close();
   await cluster.connect({ actors: [inbox] });
   await untilReceived(client);
   assert.equal(await client.actor(inbox, "a").read(), range(20));

@@ -1,4 +1,4 @@
-/** The calls of different users to one actor, which its host saves together. */
+/** The calls of different users to one actor, which its executor saves together. */
 
 import * as assert from "uvu/assert";
 import { defineActor } from "../../../src/index.ts";
@@ -6,7 +6,7 @@ import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { outcomeOf } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { withObservedHost } from "./observed-host.ts";
+import { withObservedExecutor } from "./observed-executor.ts";
 
 const test = virtualSuite("actors: shared saves");
 
@@ -26,26 +26,26 @@ const room = defineActor({
 });
 
 test("the calls of different users and of the program that end during a save share the next save", () =>
-  withObservedHost(room, async (host) => {
-    const users = await Promise.all(["ann", "bob", "cat", "dan"].map(host.connectUser));
-    const rooms = [...users, host.program].map((client) => client.actor(room, "1"));
+  withObservedExecutor(room, async (executor) => {
+    const users = await Promise.all(["ann", "bob", "cat", "dan"].map(executor.connectUser));
+    const rooms = [...users, executor.program].map((client) => client.actor(room, "1"));
     for (const one of rooms) await one.read();
-    host.beforeSave = () => sleep(SAVE_MS);
+    executor.beforeSave = () => sleep(SAVE_MS);
     assert.equal((await Promise.all(rooms.map((one) => one.add()))).sort(), [1, 2, 3, 4, 5]);
     assert.equal(
-      host.saves.map(({ results }) => results.length),
+      executor.saves.map(({ results }) => results.length),
       [1, 4],
     );
   }));
 
 test("if a user is revoked during a shared save, each call of the others takes effect once, and in order", () =>
-  withObservedHost(room, async (host) => {
-    const roomOf = async (subject: string) => (await host.connectUser(subject)).actor(room, "1");
-    const own = host.program.actor(room, "1");
+  withObservedExecutor(room, async (executor) => {
+    const roomOf = async (subject: string) => (await executor.connectUser(subject)).actor(room, "1");
+    const own = executor.program.actor(room, "1");
     const [eve, others] = [await roomOf("eve"), { ann: await roomOf("ann"), bob: await roomOf("bob"), null: own }];
     for (const one of [eve, ...Object.values(others)]) await one.read();
-    host.beforeSave = ({ secretIds }) =>
-      secretIds?.includes("eve") ? host.program.cluster.revokeSecret("eve") : sleep(SAVE_MS);
+    executor.beforeSave = ({ secretIds }) =>
+      secretIds?.includes("eve") ? executor.program.cluster.revokeSecret("eve") : sleep(SAVE_MS);
     const first = own.add();
     await sleep(SAVE_MS / 4);
     const numbers = [1, 2, 3];
@@ -53,7 +53,7 @@ test("if a user is revoked during a shared save, each call of the others takes e
     const positions = await Promise.all(
       Object.values(others).map((one) => Promise.all(numbers.map((number) => one.say(number)))),
     );
-    assert.equal(host.saves[1]?.secretIds?.toSorted(), ["ann", "bob", "eve"]);
+    assert.equal(executor.saves[1]?.secretIds?.toSorted(), ["ann", "bob", "eve"]);
     const { lines, count } = await own.read();
     assert.equal([await first, count, lines.length], [1, 1, 9]);
     for (const [i, caller] of Object.keys(others).entries()) {
@@ -70,14 +70,14 @@ test("if a user is revoked during a shared save, each call of the others takes e
   }));
 
 test("a user who forges calls whose saves are rejected is slowed down, so that few methods of others run again", () =>
-  withObservedHost(room, async (host) => {
-    const ann = (await host.connectUser("ann")).actor(room, "1");
-    host.beforeSave = () => sleep(20);
+  withObservedExecutor(room, async (executor) => {
+    const ann = (await executor.connectUser("ann")).actor(room, "1");
+    executor.beforeSave = () => sleep(20);
     runs = 0;
     let isAttacking = true;
     const attack = async (): Promise<void> => {
       for (let lane = 0; isAttacking && lane < 1_000; lane++) {
-        for (const number of [2, 1]) void host.call("eve", "add", { lane: `${lane}`, number });
+        for (const number of [2, 1]) void executor.call("eve", "add", { lane: `${lane}`, number });
         await sleep(10);
       }
     };
@@ -89,16 +89,18 @@ test("a user who forges calls whose saves are rejected is slowed down, so that f
   }));
 
 test.virtual.slow("thousands of users with the longest subjects on one actor do not make a save too large", () =>
-  withObservedHost(room, async (host) => {
-    host.beforeSave = () => sleep(SAVE_MS);
+  withObservedExecutor(room, async (executor) => {
+    executor.beforeSave = () => sleep(SAVE_MS);
     const subjects = Array.from({ length: 2_000 }, (_, i) => `${i}`.padEnd(200, "€"));
-    const answers = await Promise.all(subjects.map((subject) => host.call(subject, "add", { lane: "€".repeat(64) })));
+    const answers = await Promise.all(
+      subjects.map((subject) => executor.call(subject, "add", { lane: "€".repeat(64) })),
+    );
     assert.equal([...new Set(answers.map(({ type }) => type))], ["done"]);
-    assert.is((await host.program.actor(room, "1").read()).count, subjects.length);
-    const largestBytes = Math.max(...host.saves.map((save) => encodeValue(save).byteLength));
+    assert.is((await executor.program.actor(room, "1").read()).count, subjects.length);
+    const largestBytes = Math.max(...executor.saves.map((save) => encodeValue(save).byteLength));
     assert.ok(
-      largestBytes < 512 * 1024 && host.saves.length < 50,
-      `${host.saves.length} saves, up to ${largestBytes} bytes`,
+      largestBytes < 512 * 1024 && executor.saves.length < 50,
+      `${executor.saves.length} saves, up to ${largestBytes} bytes`,
     );
   }),
 );

@@ -133,10 +133,10 @@ test("a stream continues with a new leader, and ends with `LOST` if its process 
   const killLeader = async (item: number) => item === 5 && cluster.kill((await cluster.leader()).id);
   assert.equal(await collect(one.count(40, 10), killLeader), range(40));
   await using other = await testCluster({ nodes: 1 });
-  const host = await other.connect({ actors: [agent] });
+  const executor = await other.connect({ actors: [agent] });
   const items = await collect(
     other.client.actor(agent, "1").count(40, 100),
-    (item) => item === 2 && host.leases.close(),
+    (item) => item === 2 && executor.leases.close(),
   );
   assert.equal(items, [0, 1, 2, "LOST"]);
 });
@@ -144,8 +144,8 @@ test("a stream continues with a new leader, and ends with `LOST` if its process 
 test("a process that closes waits for a stream, but not for an endless one", async () => {
   const { agent } = createAgent({ maxRunMs: 1_000 });
   await using cluster = await testCluster({ nodes: 1 });
-  const host = await cluster.connect({ actors: [agent] });
-  const close = (item: number) => item === 1 && void host.close();
+  const executor = await cluster.connect({ actors: [agent] });
+  const close = (item: number) => item === 1 && void executor.close();
   const streams = [5, ENDLESS].map((length) =>
     collect(cluster.client.actor(agent, `${length}`).count(length, 100), close),
   );
@@ -155,11 +155,11 @@ test("a process that closes waits for a stream, but not for an endless one", asy
 test("a stream that begins while its process closes does not prolong that", async () => {
   const { agent } = createAgent({ maxRunMs: 1_000 });
   await using cluster = await testCluster({ nodes: 1 });
-  const host = await cluster.connect({ actors: [agent] });
+  const executor = await cluster.connect({ actors: [agent] });
   const watch = () => collect(cluster.client.actor(agent, "1").watch(ENDLESS, 100));
   const first = watch();
   await sleep(500);
-  void host.close();
+  void executor.close();
   await sleep(750);
   assert.equal([await watch(), (await first).at(-1)], [[0, 1, "LOST"], "LOST"]);
 });

@@ -1,4 +1,4 @@
-/** The limits that a host applies to one user, and to all users together. The program's own calls are exempt. */
+/** The limits that an executor applies to one user, and to all users together. The program's own calls are exempt. */
 
 // @slow
 
@@ -9,7 +9,7 @@ import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { type Maximum, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
-import { QUOTA_BYTES, withObservedHost } from "./observed-host.ts";
+import { QUOTA_BYTES, withObservedExecutor } from "./observed-executor.ts";
 
 const test = virtualSuite("actors: limits of tokens");
 
@@ -62,7 +62,7 @@ for (const scope of ["subject", "all"] as const) {
     Array.from({ length: max[scope] / perCall }, (_, i) => (isAll ? `${i}` : "0"));
 
   testWithManyCalls(`the open calls of ${users} are limited until they end, and the program can still call`, () =>
-    withObservedHost(room, async ({ program, call }) => {
+    withObservedExecutor(room, async ({ program, call }) => {
       const open = subjectsFor(TOKEN_LIMITS.calls).map((subject) => call(subject, "wait"));
       await program.actor(room, "1", { timeoutMs: 2_000 }).add();
       assert.is(describe(await call("0", "add")), "moved");
@@ -73,7 +73,7 @@ for (const scope of ["subject", "all"] as const) {
   );
 
   testWithManyCalls(`the streams of ${users} are limited until they end, and the program can still open one`, () =>
-    withObservedHost(room, async ({ program, call }) => {
+    withObservedExecutor(room, async ({ program, call }) => {
       for (const subjects = subjectsFor(TOKEN_LIMITS.streams); subjects.length > 0; ) {
         const opening = subjects.splice(0, TOKEN_LIMITS.calls.all).map((subject) => call(subject, "follow"));
         assert.equal(distinct(await Promise.all(opening)), ["stream"]);
@@ -83,13 +83,13 @@ for (const scope of ["subject", "all"] as const) {
       const items: string[] = [];
       for await (const item of program.actor(room, "1").follow()) items.push(item);
       assert.equal(items, ["item"]);
-      await sleep(15_000); // The host ends streams that have no reader.
+      await sleep(15_000); // The executor ends streams that have no reader.
       assert.is(describe(await call("0", "follow")), "stream");
     }),
   );
 
   test(`the results that ${users} can save in a minute are limited, and the program can still save its results`, () =>
-    withObservedHost(room, async ({ program, call, connectUser, warnings }) => {
+    withObservedExecutor(room, async ({ program, call, connectUser, warnings }) => {
       const subjects = subjectsFor(TOKEN_LIMITS.resultBytes(QUOTA_BYTES), RESULT_BYTES);
       for (const subject of subjects) assert.is(describe(await call(subject, "addWithLargeResult")), "done");
       const waiting = (await connectUser("0")).actor(room, "1", { timeoutMs: 90_000 }).add();
@@ -102,7 +102,7 @@ for (const scope of ["subject", "all"] as const) {
 }
 
 test("a user who sends many calls at once can't save much more than its limit of results", () =>
-  withObservedHost(room, async ({ call }) => {
+  withObservedExecutor(room, async ({ call }) => {
     const answers = await Promise.all(Array.from({ length: 50 }, () => call("eve", "addWithLargeResult")));
     const savedBytes = answers.filter(({ type }) => type === "done").length * RESULT_BYTES;
     const { subject: maxBytes } = TOKEN_LIMITS.resultBytes(QUOTA_BYTES);
@@ -110,7 +110,7 @@ test("a user who sends many calls at once can't save much more than its limit of
   }));
 
 test("methods that run at the same time save no results beyond their user's limit, and still take effect once", () =>
-  withObservedHost(room, async ({ program, call, saves }) => {
+  withObservedExecutor(room, async ({ program, call, saves }) => {
     const add = (id: number, attempt: number) => call("eve", "addSlowly", { lane: `${id}`, attempt }, `${id}`);
     const answers = await Promise.all(Array.from({ length: 50 }, (_, id) => add(id, 1)));
     assert.ok(answers.every((answer) => answer.type === "done" && answer.result.byteLength > RESULT_BYTES));
@@ -128,7 +128,7 @@ for (const source of ["arguments", "copies of the state"]) {
     ["follow", "stream", "BUSY"],
   ] as const) {
     test(`the memory of a user's ${source} is limited while "${method}" runs, however small they are when encoded`, () =>
-      withObservedHost(room, async ({ program, call }) => {
+      withObservedExecutor(room, async ({ program, call }) => {
         if (source !== "arguments") await program.actor(room, "1").grow();
         const args = encodeValue(source === "arguments" ? [MAPS] : []);
         const answers = await Promise.all(
@@ -145,7 +145,7 @@ for (const source of ["arguments", "copies of the state"]) {
 test.virtual.slow(
   "the items that a user does not read count toward the memory of its streams, until the streams end",
   () =>
-    withObservedHost(room, async ({ call, connectUser }) => {
+    withObservedExecutor(room, async ({ call, connectUser }) => {
       const eve = await connectUser("eve");
       for (let i = 0; i < 60; i++)
         await eve

@@ -224,7 +224,7 @@ test("a user gets the text of a rejection, and of no other error", () =>
     }
   }));
 
-test("the host warns of a method's wrong argument, whose reason a user does not get", () =>
+test("the executor warns of a method's wrong argument, whose reason a user does not get", () =>
   withRooms(async ({ user }) => {
     const warnings = collectWarningsStartingWith("room/1.closeWrongly");
     const own = (await user("ann", "room/")).actor(room, "1");
@@ -232,7 +232,7 @@ test("the host warns of a method's wrong argument, whose reason a user does not 
     assert.match(warnings.join(), "delayMs");
   }));
 
-test("a host ignores calls with invalid fields, and answers the next one", () =>
+test("an executor ignores calls with invalid fields, and answers the next one", () =>
   withRooms(async ({ user }) => {
     const ann = await user("ann", "room/");
     const wrong = [null, 1n, new Date(0), -1, "x".repeat(10_000), [null], new Map()];
@@ -251,7 +251,7 @@ test("a host ignores calls with invalid fields, and answers the next one", () =>
     await valid.close();
   }));
 
-test("a caller ignores invalid answers of a host, and a status an invalid status", () =>
+test("a caller ignores invalid answers of an executor, and a status an invalid status", () =>
   withSecureCluster(1, async ({ start }) => {
     const { client } = await start("n1");
     const wrong = [null, { answer: null }, { answer: { type: "failed" } }, { busiest: [null], awake: 1n }];
@@ -259,7 +259,7 @@ test("a caller ignores invalid answers of a host, and a status an invalid status
       for (const change of wrong) await client.messenger.send(route, change && { ...(message as object), ...change });
       return client.messenger.send(route, message);
     };
-    const host = new Actors({
+    const executor = new Actors({
       environment: await createClientEnvironment({}),
       messenger: { send, listen: (...args) => client.messenger.listen(...args) },
       definitions: [room],
@@ -272,7 +272,7 @@ test("a caller ignores invalid answers of a host, and a status an invalid status
       (await client.actors.status())[0]?.busiest.map(({ name }) => name),
       ["room/1"],
     );
-    await host.close();
+    await executor.close();
   }));
 
 test("a derived secret runs actors, and a token that may call all of them does not", () =>
@@ -293,7 +293,7 @@ test("a user's calls can't fill the queue of a room that others call", () =>
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 255);
   }));
 
-test.virtual.slow("a user's small calls with large answers get only a part of the host's time", () =>
+test.virtual.slow("a user's small calls with large answers get only a part of the executor's time", () =>
   withRooms(async ({ server, user }) => {
     await server.actor(room, "1").say("x".repeat(500_000));
     const [eve, ann] = [await user("eve", "room/1"), await user("ann", "room/1")];

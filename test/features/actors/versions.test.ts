@@ -47,9 +47,9 @@ async function addToAll(client: Client): Promise<{ versions: number[]; euros: nu
 }
 
 async function start(cluster: TestCluster, definition: AnyActor): Promise<Client> {
-  const host = await cluster.connect({ actors: [definition] });
+  const executor = await cluster.connect({ actors: [definition] });
   await sleep(500);
-  return host;
+  return executor;
 }
 
 test("with a downgrade both versions run actors, and the old one continues after all new processes are lost", async () => {

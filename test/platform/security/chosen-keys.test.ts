@@ -6,7 +6,7 @@
 // @own-process: it replaces methods of Map and Set.
 
 import * as assert from "uvu/assert";
-import { readCall } from "../../../src/features/actors/host/remote-calls.ts";
+import { readCall } from "../../../src/features/actors/executor/remote-calls.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
 import type { CallMessage } from "../../../src/features/actors/messages.ts";
@@ -84,7 +84,7 @@ for (const method of ["add", "read"]) {
       const { owner, token } = slots[0] ?? {};
       let id = "";
       for (const lane of NAMES) {
-        // All actors are in one slot, because a host has a map for each slot.
+        // All actors are in one slot, because an executor has a map for each slot.
         for (let i = 0; i === 0 || slotOf(id) !== 0; i++) id = `${lane}-${i}`;
         const call = { ...CALL, method, lane, token, attempt: 2, place: [1, 0, null] };
         await eve.messenger.send({ type: "call", topic: `room/${id}`, id: owner ?? "" }, call);
@@ -130,7 +130,7 @@ test("the arguments of a query have the limit of keys for users, because tokens 
   assert.is(decodeAs("command").type, "command");
 });
 
-test("a host reads all fields of a call, and creates no property for any other name", async () => {
+test("an executor reads all fields of a call, and creates no property for any other name", async () => {
   const call = { ...CALL, root: "a.1", timer: { name: "room/1", id: "1", failures: 0 } };
   const padding = Object.fromEntries(NAMES.map((name) => [name, 0]));
   assert.equal(readCall({ body: encodeValue({ ...call, ...padding }) } as never), call);

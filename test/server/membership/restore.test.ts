@@ -193,13 +193,13 @@ test(
       methods: { add: ({ state }) => ++state.sum },
     });
     const { client } = await prepare(hosts, ["a"]);
-    await using host = await connect({ nodes: [urlOf("a")], actors: [counter] });
+    await using executor = await connect({ nodes: [urlOf("a")], actors: [counter] });
     await client.register("search", { id: "1", address: "old" });
     const add = (): Promise<number> => client.actor(counter, "one", { timeoutMs: 60_000 }).add();
     await add();
     const backup = await backUp(client);
     assert.equal([await add(), await add()], [2, 3]);
-    const registration = await host.register("search", { id: "1", address: "new" });
+    const registration = await executor.register("search", { id: "1", address: "new" });
     await restore(hosts, backup, ["a"]);
     assert.is(await add(), 2);
     await client.register("search", { id: "2", address: "after" });

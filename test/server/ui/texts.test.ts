@@ -46,8 +46,8 @@ test("the verdict names the leader, or what is wrong", () => {
 
 test("the verdict of a shared node names its process and its storage, also in a replay and without a leader", () => {
   const history = healthyCluster();
-  const hosting = { storage: "/srv/shop", holder: "web-1, pid 7\n", processes: [], processCount: 0 };
-  history.add({ ...recording("n1", []), hosting }, 0, START_MS + 1_000);
+  const sharedNode = { storage: "/srv/shop", holder: "web-1, pid 7\n", processes: [], processCount: 0 };
+  history.add({ ...recording("n1", []), sharedNode }, 0, START_MS + 1_000);
   const moment = momentAt(history, START_MS + 500);
   const { title, details } = verdictOf(moment);
   assert.equal([title, details], ["Healthy.", "The data is in /srv/shop. The node runs in web-1, pid 7\\n."]);

@@ -118,7 +118,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [{ file: TOKEN_ACCESS, find: 'case "unsubscribe":', replace: 'case "unsubscribe": case "publish":' }],
   },
   {
-    name: "user-can-host",
+    name: "user-can-run-actors",
     rule: "A token can't subscribe to the calls of actors.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
@@ -313,12 +313,12 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "features/actors/host/remote-calls.ts",
+        file: "features/actors/executor/remote-calls.ts",
         find: "v.object({",
         replace: "v.object({\n  caller: v.optional(v.string()),",
       },
       {
-        file: "features/actors/host/host.ts",
+        file: "features/actors/executor/executor.ts",
         find: "{ ...message, name, caller, user, secretIds, receivedAtMs,",
         replace: "{ caller, ...message, name, user, secretIds, receivedAtMs,",
       },
@@ -331,7 +331,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["secrets-kept"],
     edits: [
       {
-        file: "features/actors/host/remote-calls.ts",
+        file: "features/actors/executor/remote-calls.ts",
         find: "{ ...call, lane, root",
         replace: "{ ...call, root",
       },
@@ -345,7 +345,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/remote-calls.ts",
+        file: "features/actors/executor/remote-calls.ts",
         find: "{ ...call, lane, root",
         replace: "{ ...call, lane: lane + call.attempt, root",
       },
@@ -358,7 +358,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "features/actors/host/remote-calls.ts",
+        file: "features/actors/executor/remote-calls.ts",
         find: "place, chain: [], timer: null",
         replace: "place, timer: null",
       },
@@ -385,7 +385,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["secrets-kept"],
     edits: [
       {
-        file: "features/actors/host/remote-calls.ts",
+        file: "features/actors/executor/remote-calls.ts",
         find: "return withoutInternals(answer, call);",
         replace: "return answer;",
       },

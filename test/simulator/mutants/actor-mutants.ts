@@ -76,12 +76,12 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "late-first-attempt-runs-method",
-    rule: "A host does not run the method for a first attempt that a later one has overtaken.",
+    rule: "An executor does not run the method for a first attempt that a later one has overtaken.",
     profile: "calm",
     features: ["actors"],
-    faultKinds: ["directory-crash"], // The actor has to stay on its host between the two attempts.
+    faultKinds: ["directory-crash"], // The actor has to stay on its executor between the two attempts.
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/host/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
+    edits: [{ file: "features/actors/executor/attempts.ts", find: " || this.#repeated.has(id)", replace: "" }],
   },
   {
     name: "actor-answers-before-save",
@@ -91,7 +91,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "    this.#pendingAnswers.push(ended);\n",
         replace: "    this.#pendingAnswers.push(ended);\n    ended.resolve(ended.answer);\n",
       },
@@ -105,7 +105,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "    this.#state = null;\n    return state;",
         replace: "    this.#state = state;\n    return state;",
       },
@@ -119,7 +119,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "this.#state = copyOfPlain(state) as object;",
         replace: "this.#state = state;",
       },
@@ -133,7 +133,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "sent: this.#sent.splice(0)",
         replace: "sent: [...this.#sent]",
       },
@@ -161,7 +161,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "hasFailed ? repeatDelayMs(failures) : null",
         replace: "null",
       },
@@ -175,7 +175,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/actors/host/awake-actor.ts",
+        file: "features/actors/executor/awake-actor.ts",
         find: "    if (mayDeadlock) this.deadlocks.add(call, answer);\n",
         replace: "",
       },
@@ -189,7 +189,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/deadlocks.ts",
+        file: "features/actors/executor/deadlocks.ts",
         find: "    if (!method?.openCalls?.size) return;\n    const { id",
         replace:
           "    if (waiting !== undefined) this.#owner.reject(waiting, errorOf(waiting, probe));\n    if (!method?.openCalls?.size) return;\n    const { id",
@@ -204,7 +204,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/awake-actor.ts",
+        file: "features/actors/executor/awake-actor.ts",
         find: "this.#waiting.splice(index, 1)[0]?.resolve(failed(error));",
         replace: "this.#waiting[index]?.resolve(failed(error));",
       },
@@ -218,7 +218,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "this.#hasChanged ||= hasChanged;",
         replace: "this.#hasChanged = hasChanged;",
       },
@@ -232,7 +232,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["mutual-exclusion", "actors-exact"],
     edits: [
       {
-        file: "features/actors/host/running-slots.ts",
+        file: "features/actors/executor/running-slots.ts",
         find: "kept: [...kept.keys()]",
         replace: "kept: []",
       },
@@ -260,7 +260,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/awake-actor.ts",
+        file: "features/actors/executor/awake-actor.ts",
         find: "this.#store.timers.filter((other) => other !== timer);",
         replace: "this.#store.timers;",
       },
@@ -274,7 +274,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/awake-actor.ts",
+        file: "features/actors/executor/awake-actor.ts",
         find: "else await this.#run(next.call,",
         replace: "else void this.#run(next.call,",
       },
@@ -288,7 +288,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "this.#isDestroyed = this.#savedBytes === null;",
         replace: "this.#isDestroyed = this.#savedBytes === null || this.#revision > 0;",
       },
@@ -302,7 +302,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "    const state = this.#bytes;",
         replace: "    const state = this.savedBytes;",
       },
@@ -318,21 +318,21 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/machine/slots.ts",
-        find: "if (owner === null || state.hosts.get(NO_NAME, owner) === undefined) free.push(record);",
+        find: "if (owner === null || state.executors.get(NO_NAME, owner) === undefined) free.push(record);",
         replace: "if (owner === null) free.push(record);",
       },
     ],
   },
   {
-    name: "host-outlives-its-lease",
-    rule: "A host of actors is removed when its lease ends.",
+    name: "executor-outlives-its-lease",
+    rule: "An executor of actors is removed when its lease ends.",
     profile: "calm",
     features: ["actors"],
     caughtBy: ["resources-released", "calls-answered"],
     edits: [
       {
         file: "features/actors/machine/machine.ts",
-        find: '      context.attach(host, "leave", { host });\n',
+        find: '      context.attach(executor, "leave", { executor });\n',
         replace: "",
       },
     ],
@@ -354,7 +354,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "due-calls-not-read-by-next-owner",
-    rule: "A host that gets a slot runs the calls that fell due before.",
+    rule: "An executor that gets a slot runs the calls that fell due before.",
     profile: "faulty",
     features: ["actors"],
     faultKinds: ["client-crash", "client-pause", "kill"],
@@ -369,7 +369,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "this.timers = this.#stored?.timers ?? [];",
         replace: "this.timers = [];",
       },
@@ -383,7 +383,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/method-run.ts",
+        file: "features/actors/executor/method-run.ts",
         find: "    this.#reason = reason; //",
         replace: '    if (reason.code !== "LOST") return;\n    this.#reason = reason; //',
       },
@@ -395,7 +395,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/host/method-run.ts", find: "(hasTimedOut || this", replace: "(this" }],
+    edits: [{ file: "features/actors/executor/method-run.ts", find: "(hasTimedOut || this", replace: "(this" }],
   },
   {
     name: "rejected-save-keeps-state",
@@ -405,7 +405,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/awake-actor.ts",
+        file: "features/actors/executor/awake-actor.ts",
         find: "this.#store.rollBack();",
         replace: "this.#store.phase = 'ready';",
       },
@@ -427,7 +427,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-streams.ts",
+        file: "features/actors/executor/actor-streams.ts",
         find: "resolve: stream.add }, accepted);",
         replace: "resolve: () => {} }, accepted);\n      stream.add(answer);",
       },
@@ -441,7 +441,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/call-order.ts",
+        file: "features/actors/executor/call-order.ts",
         find: "const after = call.place?.[2] ?? null;",
         replace: "const after = null;",
       },

@@ -1,7 +1,7 @@
 /** All mutants. */
 
 import { ACCESS_MUTANTS } from "./access-mutants.ts";
-import { ACTOR_HOST_MUTANTS } from "./actor-host-mutants.ts";
+import { ACTOR_EXECUTOR_MUTANTS } from "./actor-executor-mutants.ts";
 import { ACTOR_MUTANTS } from "./actor-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
@@ -63,7 +63,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...FLOW_MUTANTS,
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
-  ...ACTOR_HOST_MUTANTS,
+  ...ACTOR_EXECUTOR_MUTANTS,
   ...ROW_MUTANTS,
   ...ACCESS_MUTANTS,
   ...GATEWAY_MUTANTS,

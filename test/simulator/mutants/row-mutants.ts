@@ -2,7 +2,7 @@
 
 import type { Mutant } from "./mutant.ts";
 
-const STORE = "host/actor-store.ts";
+const STORE = "executor/actor-store.ts";
 
 const mutantOf = (name: string, rule: string, file: string, find: string, replace: string): Mutant => ({
   name,
@@ -17,7 +17,7 @@ export const ROW_MUTANTS: readonly Mutant[] = [
   mutantOf(
     "rows-changed-in-place",
     "A call that fails, or that is not saved yet, does not change the rows that other calls read.",
-    "host/row-set.ts",
+    "executor/row-set.ts",
     "this.#pages.clone()",
     "this.size === 0 ? this.#pages.clone() : this.#pages",
   ),
@@ -73,7 +73,7 @@ export const ROW_MUTANTS: readonly Mutant[] = [
   mutantOf(
     "only-first-pages-loaded",
     "An actor runs no method until it has loaded all pages.",
-    "host/load-actor.ts",
+    "executor/load-actor.ts",
     "start = part.next;",
     "start = null;",
   ),

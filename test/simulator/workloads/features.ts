@@ -306,7 +306,7 @@ async function waitForRelease(
     return log.timers.findPending();
   };
   // Only the time between the checks counts. A check itself can take long: for actors, it closes the processes that
-  // host them, which wait for their running methods.
+  // run them, which wait for their running methods.
   for (let waitedMs = 0; ; ) {
     const found = await findUnreleased();
     if (found === null) return;

@@ -199,7 +199,7 @@ for (const fault of ["kill", "partition"] as const) {
   );
 }
 
-test.virtual.slow("the scheduled calls of actors run on time after their host is killed", async () => {
+test.virtual.slow("the scheduled calls of actors run on time after their executor is killed", async () => {
   await using cluster = await testCluster({ actors: [cart] });
   const carts = ["a", "b", "c", "d", "e", "f"].map((id) => cluster.client.actor(cart, id));
   for (const one of carts) await one.add();

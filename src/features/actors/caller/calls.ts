@@ -17,8 +17,8 @@ import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { ANSWERS } from "../../../transport/protocol/topics.ts";
-import type { ActorHost } from "../host/host.ts";
-import type { MethodRun } from "../host/method-run.ts";
+import type { ActorExecutor } from "../executor/executor.ts";
+import type { MethodRun } from "../executor/method-run.ts";
 import type { actors } from "../machine/machine.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
@@ -39,7 +39,7 @@ import {
 import type { Placement } from "../placement.ts";
 import { isStreamItems, type StreamRequest } from "../stream-messages.ts";
 import { Lanes } from "./lanes.ts";
-import { describeMissingHost, MissingHosts } from "./missing-hosts.ts";
+import { describeMissingExecutor, MissingExecutors } from "./missing-executors.ts";
 import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
 import { holdBack, Sequences } from "./sequences.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";
@@ -49,7 +49,7 @@ export interface ActorCallsOptions {
   readonly placement: Placement;
   readonly messenger: Messenger;
   /** Runs actors in this process; null if it runs none. */
-  getHost(): ActorHost | null;
+  getExecutor(): ActorExecutor | null;
   machine(): ClientOf<typeof actors>;
 }
 
@@ -77,11 +77,11 @@ export class ActorCalls implements CallOwner {
   readonly #open = new Map<string, Call>();
   readonly #alarm: Alarm;
   readonly #lanes: Lanes;
-  readonly #missingHosts: MissingHosts;
+  readonly #missingExecutors: MissingExecutors;
   readonly #sequences = new Sequences();
   /**
-   * The methods, such as `room/read`, that a host has reported as interleaving although the caller's definition does
-   * not say so.
+   * The methods, such as `room/read`, that an executor has reported as interleaving although the caller's definition
+   * does not say so.
    */
   readonly #interleaving = new Set<string>();
   /** The open streams, by the id of their call. */
@@ -94,8 +94,8 @@ export class ActorCalls implements CallOwner {
    */
   readonly #preparations = new Map<string, AbortController>();
   /**
-   * For each unreachable host, which is a process that runs actors, the one call that is repeated soon to test it. The
-   * other calls to that host are sent when the test call has reached it.
+   * For each unreachable executor, which is a process that runs actors, the one call that is repeated soon to test it.
+   * The other calls to that executor are sent when the test call has reached it.
    */
   readonly #probes = new Map<string, Call>();
 
@@ -105,7 +105,7 @@ export class ActorCalls implements CallOwner {
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
     this.#lanes = new Lanes(environment, machine);
-    this.#missingHosts = new MissingHosts(options, (type) => this.#waitsForOtherHost(type));
+    this.#missingExecutors = new MissingExecutors(options, (type) => this.#waitsForOtherExecutor(type));
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
   }
 
@@ -172,7 +172,7 @@ export class ActorCalls implements CallOwner {
     this.#open.delete(call.id);
     this.#removeFromSequence(call);
     if (this.#open.size > 0) return;
-    this.#missingHosts.endChecks();
+    this.#missingExecutors.endChecks();
     if (this.#preparations.size === 0) return;
     for (const controller of this.#preparations.values()) controller.abort();
     this.#preparations.clear();
@@ -193,21 +193,21 @@ export class ActorCalls implements CallOwner {
   }
 
   /** Whether a call waits for actors of a type that this process does not run. */
-  #waitsForOtherHost(type: string): boolean {
-    if (this.#options.getHost()?.runs(type) === true) return false;
+  #waitsForOtherExecutor(type: string): boolean {
+    if (this.#options.getExecutor()?.runs(type) === true) return false;
     return [...this.#open.values()].some((call) => !call.hasEnded && splitName(call.fields.name)[0] === type);
   }
 
   timeoutError({ fields: { name }, timeoutMs }: Call): ConclaveError {
     const [type] = splitName(name);
-    const { placement, getHost } = this.#options;
+    const { placement, getExecutor } = this.#options;
     const error = placement.errorOf(type);
     // `MACHINE_INACTIVE` is not passed on, because it only means that no process has run actors so far.
     if (error instanceof ConclaveError && error.code !== "MACHINE_INACTIVE" && error.code !== "TIMEOUT") return error;
     const time = `${Math.round(timeoutMs)} ms`;
-    let message = `${describeMissingHost(type)} The call has waited for ${time}, and was not sent.`;
+    let message = `${describeMissingExecutor(type)} The call has waited for ${time}, and was not sent.`;
     if (placement.find(name)?.owner != null) message = `"${name}" could not be reached, within ${time}.`;
-    else if (error !== undefined || getHost()?.runs(type) === true)
+    else if (error !== undefined || getExecutor()?.runs(type) === true)
       message = `The cluster has not said which process runs "${name}", within ${time}.`;
     return new ConclaveError("TIMEOUT", message);
   }
@@ -225,20 +225,20 @@ export class ActorCalls implements CallOwner {
 
   /** Sends a call to the owner of the actor. If the actor has no owner, the call waits until the placement changes. */
   #sendAttempt(call: Call): void {
-    const { environment, placement, getHost } = this.#options;
-    const host = getHost();
+    const { environment, placement, getExecutor } = this.#options;
+    const executor = getExecutor();
     const { id, fields } = call;
     const { owner, token } = placement.find(fields.name) ?? { owner: null, token: 0 };
     call.withdraw?.();
     call.token = null;
-    call.deadHost = null;
+    call.deadExecutor = null;
     call.repeatMs = Number.POSITIVE_INFINITY;
     call.isHeldBack = false;
-    if (owner === null && !call.hasEnded) this.#missingHosts.check(fields.name);
+    if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
     // As long as no attempt can have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#lanes.sinceMs;
-    const isLocal = host?.id === owner;
+    const isLocal = executor?.id === owner;
     if (call.sinceMs === null) {
       void this.#prepare("generation", call, (signal) => this.#lanes.readGeneration(fields.name, signal));
       return;
@@ -250,7 +250,7 @@ export class ActorCalls implements CallOwner {
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
     call.token = token;
-    call.host = owner;
+    call.executor = owner;
     this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, MAX_REPEAT_MS));
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
@@ -259,8 +259,8 @@ export class ActorCalls implements CallOwner {
       call.sent++;
       this.#markReceived(call, token);
       const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
-      void host.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
-    } else void this.#sendToHost(call, owner, message);
+      void executor.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
+    } else void this.#sendToExecutor(call, owner, message);
   }
 
   /**
@@ -282,7 +282,7 @@ export class ActorCalls implements CallOwner {
     for (const waiting of [...this.#open.values()]) if (waiting.isWaiting) this.#send(waiting);
   }
 
-  /** Subscribes to the answers of hosts. The signal only cancels the setup, and does not end the subscription. */
+  /** Subscribes to the answers of executors. The signal only cancels the setup, and does not end the subscription. */
   async #subscribe(signal: AbortSignal): Promise<void> {
     const receive = (message: unknown): void => {
       if (isAnswerMessage(message)) this.#receive(message);
@@ -299,7 +299,7 @@ export class ActorCalls implements CallOwner {
     if (!pending.signal.aborted) this.#isSubscribed = true;
   }
 
-  async #sendToHost(call: Call, host: string, message: CallMessage): Promise<void> {
+  async #sendToExecutor(call: Call, executor: string, message: CallMessage): Promise<void> {
     let isSent = true;
     call.sent++;
     const markUnsent = (): void => {
@@ -314,16 +314,17 @@ export class ActorCalls implements CallOwner {
     };
     try {
       const options = { timeoutMs: Number.POSITIVE_INFINITY, onOpen };
-      const route = { type: "call", topic: call.fields.name, id: host } as const;
+      const route = { type: "call", topic: call.fields.name, id: executor } as const;
       if ((await this.#options.messenger.send(route, message, options)) > 0) {
         this.#markReceived(call, message.token);
-        return this.#received(host);
+        return this.#received(executor);
       }
       markUnsent();
-      if (call.attempt === message.attempt) this.#notReceived(call, host);
+      if (call.attempt === message.attempt) this.#notReceived(call, executor);
     } catch (error) {
       if (outcomeOf(error) !== "unknown") markUnsent();
-      // Counts the call as received, because the host might also be the leader, and this call might have crashed it.
+      // Counts the call as received, because the executor might also be the leader, and this call might have crashed
+      // it.
       else this.#markReceived(call, message.token);
       if (error === WITHDRAWN || call.attempt !== message.attempt) return;
       if (isRetryable(error)) this.#repeatSoon(call, message.attempt);
@@ -335,21 +336,21 @@ export class ActorCalls implements CallOwner {
     if (this.#options.placement.find(call.fields.name)?.token === token) call.receivedBy = token;
   }
 
-  #received(host: string): void {
-    if (!this.#probes.delete(host)) return;
-    for (const call of [...this.#open.values()]) if (call.deadHost === host) this.#send(call);
+  #received(executor: string): void {
+    if (!this.#probes.delete(executor)) return;
+    for (const call of [...this.#open.values()]) if (call.deadExecutor === executor) this.#send(call);
   }
 
   /**
    * Handles a call that the leader could not deliver. The owner is either reconnecting, or has crashed. After a crash,
    * its actors get a new owner only when its lease has expired.
    */
-  #notReceived(call: Call, host: string): void {
+  #notReceived(call: Call, executor: string): void {
     if (call.isWaiting || holdBack(call)) return;
-    call.deadHost = host;
-    const probe = this.#probes.get(host) ?? call;
+    call.deadExecutor = executor;
+    const probe = this.#probes.get(executor) ?? call;
     if (probe !== call && !probe.isReleased) return;
-    this.#probes.set(host, call);
+    this.#probes.set(executor, call);
     this.#repeatSoon(call, call.attempt);
   }
 
@@ -395,12 +396,12 @@ export class ActorCalls implements CallOwner {
 
   /** Resolves the call of a streaming method with a reader for its items. */
   #read(call: Call): void {
-    const { environment, placement, messenger, getHost } = this.#options;
-    const { id, host, from, timeoutMs } = call;
+    const { environment, placement, messenger, getExecutor } = this.#options;
+    const { id, executor, from, timeoutMs } = call;
     const { name, method } = call.fields;
-    const local = getHost()?.id === host ? getHost()?.streams : null;
+    const local = getExecutor()?.id === executor ? getExecutor()?.streams : null;
     const send = (request: StreamRequest): Promise<unknown> | undefined => {
-      if (!local) return messenger.send({ type: "call", topic: name, id: host }, request);
+      if (!local) return messenger.send({ type: "call", topic: name, id: executor }, request);
       return void local.read({ name, user: null }, request, (items) => void this.#readers.get(id)?.receive(items));
     };
     const reader = new StreamReader({
@@ -409,7 +410,7 @@ export class ActorCalls implements CallOwner {
       title: `${name}.${method}`,
       timeoutMs,
       signals: [call.signal, from?.signal, from?.getLostSignal()].filter((signal) => signal !== undefined),
-      hasMoved: () => placement.find(name)?.owner !== host,
+      hasMoved: () => placement.find(name)?.owner !== executor,
       send,
       onClose: () => {
         if (this.#readers.get(id) === reader) this.#readers.delete(id);
@@ -424,11 +425,11 @@ export class ActorCalls implements CallOwner {
 
   /** Sends each open call again whose actor has a new owner. */
   #ownersChanged(isAfterCrash: boolean): void {
-    this.#missingHosts.forget((type) => this.#options.placement.find(`${type}/`)?.owner != null);
-    for (const [host, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(host);
+    this.#missingExecutors.forget((type) => this.#options.placement.find(`${type}/`)?.owner != null);
+    for (const [executor, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(executor);
     for (const call of [...this.#open.values()]) {
       const present = this.#options.placement.find(call.fields.name);
-      if (present?.owner == null && !call.hasEnded) this.#missingHosts.check(call.fields.name);
+      if (present?.owner == null && !call.hasEnded) this.#missingExecutors.check(call.fields.name);
       if (call.receivedBy !== null && call.receivedBy !== present?.token) {
         call.receivedBy = null;
         if (isAfterCrash && !call.countCrash()) continue;

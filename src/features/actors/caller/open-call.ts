@@ -1,7 +1,7 @@
 /**
  * One open call to an actor, on the caller's side. If the caller gives up after an attempt was sent, the call turns
- * into a request to cancel it. Once the host, which is the process that runs the actor, has answered that request, the
- * method has ended, and no attempt can take effect any longer.
+ * into a request to cancel it. Once the executor, which is the process that runs the actor, has answered that request,
+ * the method has ended, and no attempt can take effect any longer.
  */
 
 import { type CallStart, OpenCall } from "../../../client/call.ts";
@@ -9,7 +9,7 @@ import { abortedError } from "../../../client/errors.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import type { Backoff } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
-import type { MethodRun } from "../host/method-run.ts";
+import type { MethodRun } from "../executor/method-run.ts";
 import { type ActorCall, type FROM_THIS_PROCESS, idOf } from "../messages.ts";
 
 /** The fields that all attempts of a call share. */
@@ -33,7 +33,7 @@ export interface CallOwner {
   remove(call: Call): void;
 }
 
-/** A call is not repeated after this many hosts have crashed while they were handling it. */
+/** A call is not repeated after this many executors have crashed while they were handling it. */
 const MAX_CRASHES = 2;
 
 export class Call extends OpenCall<unknown> {
@@ -54,14 +54,14 @@ export class Call extends OpenCall<unknown> {
   sinceMs: number | null;
   /** The fencing token with which the latest attempt was sent; null while the call waits to be sent. */
   token: number | null = null;
-  /** The id of the host to which the latest attempt was sent. */
-  host = "";
+  /** The id of the executor to which the latest attempt was sent. */
+  executor = "";
   /** The time at which the call is sent again. */
   repeatMs = Number.POSITIVE_INFINITY;
   /** Delays the attempts while the owner does not accept the call. It is reset when the owner or the leader changes. */
   backoff: Backoff | null = null;
-  /** The id of the host if the leader could not deliver the latest attempt to it; otherwise null. */
-  deadHost: string | null = null;
+  /** The id of the executor if the leader could not deliver the latest attempt to it; otherwise null. */
+  deadExecutor: string | null = null;
   /** The number of attempts that might have reached an actor. */
   sent = 0;
   /** The fencing token of an owner that has received an attempt, and has not answered; otherwise null. */
@@ -84,8 +84,8 @@ export class Call extends OpenCall<unknown> {
     this.signal = signal;
     if (from !== null) from.openCalls = (from.openCalls ?? new Map()).set(this.id, fields.name);
     this.from = from;
-    // If the calling method is itself a repetition, this call counts as a repetition too, so that the host looks for a
-    // saved result.
+    // If the calling method is itself a repetition, this call counts as a repetition too, so that the executor looks
+    // for a saved result.
     this.attempt = (from?.attempt ?? 1) - 1;
     this.sinceMs = from?.sinceMs ?? null;
     this.#removeListeners =
@@ -100,7 +100,7 @@ export class Call extends OpenCall<unknown> {
   holdBack(): void {
     this.isHeldBack = true;
     this.token = null;
-    this.deadHost = null;
+    this.deadExecutor = null;
     this.repeatMs = Number.POSITIVE_INFINITY;
   }
 

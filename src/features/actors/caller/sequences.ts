@@ -4,7 +4,7 @@
  * actor's side.
  */
 
-import type { MethodRun } from "../host/method-run.ts";
+import type { MethodRun } from "../executor/method-run.ts";
 import { type CallPlace, SEQUENCE_WINDOW } from "../messages.ts";
 import type { Call, SequenceLink } from "./open-call.ts";
 

@@ -11,7 +11,7 @@ import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { ANSWERS } from "../../../transport/protocol/topics.ts";
 import type { Actor } from "../definition.ts";
-import type { actors, HostRequest } from "../machine/machine.ts";
+import type { actors, ExecutorRequest } from "../machine/machine.ts";
 import { SLOTS } from "../machine/state.ts";
 import { type AwakeActorStatus, isStatusAnswer, type Messenger, type StatusAnswer } from "../messages.ts";
 
@@ -103,9 +103,9 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
 
   status: async (options = {}) => {
     checkOptions("actors.status", options, READ_OPTIONS);
-    const hosts = await machine().hosts(undefined, options);
-    const answers = await askHosts(environment, messenger, hosts);
-    return hosts.map(({ host: id, process: name = null, zone, types }) => {
+    const executors = await machine().executors(undefined, options);
+    const answers = await askExecutors(environment, messenger, executors);
+    return executors.map(({ executor: id, process: name = null, zone, types }) => {
       const { awake = null, busiest = [] } = answers.get(id) ?? {};
       return { id, name, zone, types: types.map(({ name }) => name), awake, busiest };
     });
@@ -144,23 +144,24 @@ function decodeArgs(bytes: Uint8Array | null): readonly unknown[] {
   }
 }
 
-/** Returns the answers that arrive in time, by host. */
-async function askHosts(
+/** Returns the answers that arrive in time, by executor. */
+async function askExecutors(
   { clock }: ClientEnvironment,
   messenger: Messenger,
-  hosts: readonly HostRequest[],
+  executors: readonly ExecutorRequest[],
 ): Promise<ReadonlyMap<string, StatusAnswer>> {
   const answers = new Map<string, StatusAnswer>();
-  if (hosts.length === 0) return answers;
+  if (executors.length === 0) return answers;
   const ended = new AbortController();
   const { signal } = ended;
   const receive = (answer: unknown): void => {
-    if (isStatusAnswer(answer)) answers.set(answer.host, answer);
-    if (hosts.every(({ host }) => answers.has(host))) ended.abort();
+    if (isStatusAnswer(answer)) answers.set(answer.executor, answer);
+    if (executors.every(({ executor }) => answers.has(executor))) ended.abort();
   };
   try {
     await messenger.listen({ kind: "answer", topic: ANSWERS }, receive, { signal });
-    for (const { host } of hosts) messenger.send({ type: "ask-host", topic: host, id: host }, null).catch(() => {});
+    for (const { executor } of executors)
+      messenger.send({ type: "ask-executor", topic: executor, id: executor }, null).catch(() => {});
     await sleep(clock, MAX_ANSWER_MS, signal);
     return answers;
   } finally {

@@ -1,5 +1,5 @@
 /**
- * The caller's side of a stream. See `stream-messages.ts`, and `streams.ts` for the side of the host, which is the
+ * The caller's side of a stream. See `stream-messages.ts`, and `streams.ts` for the side of the executor, which is the
  * process that runs the actor.
  */
 
@@ -23,7 +23,7 @@ export interface StreamReaderOptions {
   /** The longest wait for an item. */
   readonly timeoutMs: number;
   readonly signals: readonly AbortSignal[];
-  /** Whether the actor has moved away from the host that produces the stream. */
+  /** Whether the actor has moved away from the executor that produces the stream. */
   hasMoved(): boolean;
   send(request: StreamRequest): Promise<unknown> | undefined;
   /** Called when the reader no longer needs messages. */
@@ -38,8 +38,8 @@ interface Waiter {
 
 const DONE: IteratorResult<unknown> = { done: true, value: undefined };
 /**
- * The reader reports to the host each time it has consumed this fraction of `WINDOW_ITEMS` or `WINDOW_BYTES`, so that
- * the host sends more.
+ * The reader reports to the executor each time it has consumed this fraction of `WINDOW_ITEMS` or `WINDOW_BYTES`, so
+ * that the executor sends more.
  */
 const REPORTED_SHARE = 1 / 4;
 
@@ -92,7 +92,7 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
     this.#close(error);
   }
 
-  /** Asks for all items that have not arrived. That also tells the host that this caller is alive. */
+  /** Asks for all items that have not arrived. That also tells the executor that this caller is alive. */
   repeat(): void {
     this.#repeatsAtMs = this.#options.clock.nowMs() + REPEAT_MS;
     this.#alarm.setFor(this.#repeatsAtMs);

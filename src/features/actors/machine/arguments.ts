@@ -69,7 +69,7 @@ const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) }
 
 export const ACTOR_ARGS = {
   join: args({
-    host: NAME,
+    executor: NAME,
     types: list(
       fields({ name: TYPE, version: VERSION, hasDowngrade: v.optional(BOOLEAN), prefer: v.nullable(NAME) }),
       MAX_TYPES,
@@ -77,7 +77,7 @@ export const ACTOR_ARGS = {
     zone: v.nullable(NAME),
     process: PROCESS,
   }),
-  release: args({ host: NAME, slots: list(RELEASED_SLOT, MAX_TYPES * SLOTS) }),
+  release: args({ executor: NAME, slots: list(RELEASED_SLOT, MAX_TYPES * SLOTS) }),
   save: args({
     name: ACTOR,
     token: COUNT,
@@ -111,13 +111,13 @@ export const ACTOR_ARGS = {
   pages: args({ name: ACTOR, start: text(MAX_ROW_KEY_LENGTH), maxBytes: integer(1, MAX_LOADED_BYTES) }),
   generation: args({ name: ACTOR }),
   status: args({ name: ACTOR, call: CALL }),
-  takeCalls: args({ host: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),
-  returnCalls: args({ host: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
+  takeCalls: args({ executor: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),
+  returnCalls: args({ executor: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
   setAside: args({ skip: COUNT }),
   revokedSecrets: args({ skip: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, after: v.optional(text(MAX_ACTOR_NAME_LENGTH)) }),
-  hosts: declare(v.undefined("there must be no arguments")),
+  executors: declare(v.undefined("there must be no arguments")),
   sentCounts: declare(v.undefined("there must be no arguments")),
   counts: declare(v.undefined("there must be no arguments")),
 };

@@ -1,12 +1,12 @@
 /**
- * The part of the state machine that hands due calls to hosts, which are the processes that run actors. A call is due
- * if it is a one-way call, or a scheduled call whose time has come. A host takes due calls in batches, and they count
- * as taken until the actor saves their outcomes. When a host crashes, the cluster therefore knows which calls were
- * running, and counts a crash for each.
+ * The part of the state machine that hands due calls to executors, which are the processes that run actors. A call is
+ * due if it is a one-way call, or a scheduled call whose time has come. An executor takes due calls in batches, and
+ * they count as taken until the actor saves their outcomes. When an executor crashes, the cluster therefore knows which
+ * calls were running, and counts a crash for each.
  *
  * The first crash changes nothing, because most crashes are not caused by a call. After its second crash, a call is a
- * suspect, and each host runs only one suspect at a time. From its third crash on, a call is set aside if it was the
- * only due call on its host. Otherwise it runs alone the next time.
+ * suspect, and each executor runs only one suspect at a time. From its third crash on, a call is set aside if it was
+ * the only due call on its executor. Otherwise it runs alone the next time.
  */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
@@ -25,7 +25,7 @@ import {
 
 type Context = CommandContext<DueNotice>;
 
-/** The maximum number of actors whose due calls one host runs at a time. */
+/** The maximum number of actors whose due calls one executor runs at a time. */
 export const MAX_TAKEN_ACTORS = 256;
 /** Once the answer to `takeCalls` has about this size, no further batch of calls is added to it. */
 const MAX_TAKEN_BYTES = 1024 * 1024;
@@ -40,16 +40,16 @@ export const MAX_CRASHES = 3;
 const MAX_POSTPONED_MS = 60_000;
 
 /**
- * Returns the topic that notifies a host of due calls. It begins with "/", so it can't be the topic of a type of
+ * Returns the topic that notifies an executor of due calls. It begins with "/", so it can't be the topic of a type of
  * actors.
  */
-export const dueTopic = (host: string): string => `/${host}`;
+export const dueTopic = (executor: string): string => `/${executor}`;
 
 export interface TakenCalls {
   /** For each actor, its calls in their order. */
   readonly actors: readonly (readonly TakenCall[])[];
   /**
-   * Null if no due call is left. Otherwise the host gets no notice for the remaining calls, and has to ask again:
+   * Null if no due call is left. Otherwise the executor gets no notice for the remaining calls, and has to ask again:
    * `now`, or `later` when one of its running calls has ended.
    */
   readonly more: "now" | "later" | null;
@@ -78,30 +78,32 @@ export function setCallAside(state: State, call: DueCall, { loggedAt }: Pick<Con
   state.setAside.put(NO_NAME, { ...call, setAsideAt: loggedAt });
 }
 
-/** Gives a host the due calls of its actors, until it runs the calls of `maxActors` actors. The slots take turns. */
-export function takeDueCalls(state: State, host: string, maxActors: number): TakenCalls {
+/**
+ * Gives an executor the due calls of its actors, until it runs the calls of `maxActors` actors. The slots take turns.
+ */
+export function takeDueCalls(state: State, executor: string, maxActors: number): TakenCalls {
   const actors: TakenCall[][] = [];
-  if (state.hosts.get(NO_NAME, host) === undefined) return { actors, more: null };
+  if (state.executors.get(NO_NAME, executor) === undefined) return { actors, more: null };
   let bytes = 0;
-  const countTaken = (): number => state.taken.countOf(host);
+  const countTaken = (): number => state.taken.countOf(executor);
   const isFull = (): boolean => countTaken() >= maxActors || bytes >= MAX_TAKEN_BYTES;
   const take = (name: string, calls: DueCall[]): void => {
     removeWaiting(state, name);
-    state.taken.put(host, { id: name, callIds: calls.map(({ id }) => id) });
+    state.taken.put(executor, { id: name, callIds: calls.map(({ id }) => id) });
     const batch = calls.map((call) => toTakenCall(state, call));
     for (const { sent } of batch) bytes += TAKEN_CALL_BYTES + name.length + (sent?.args.byteLength ?? 0);
     actors.push(batch);
   };
-  const suspect = [...state.suspects.valuesOf(NO_NAME)].find(({ id }) => mayTake(state, host, id))?.id;
-  if (suspect !== undefined && mostCrashes(state, host) < CRASHES_OF_SUSPECT) {
+  const suspect = [...state.suspects.valuesOf(NO_NAME)].find(({ id }) => mayTake(state, executor, id))?.id;
+  if (suspect !== undefined && mostCrashes(state, executor) < CRASHES_OF_SUSPECT) {
     const calls = firstCalls(state, suspect);
     const mustRunAlone = calls.some(({ crashes }) => crashes >= MAX_CRASHES);
     if (mustRunAlone && countTaken() > 0) return { actors, more: "later" };
     take(suspect, calls);
   }
-  if (mostCrashes(state, host) >= MAX_CRASHES) return { actors, more: "later" };
+  if (mostCrashes(state, executor) >= MAX_CRASHES) return { actors, more: "later" };
   for (const key of state.slotsByTurn.valuesArray()) {
-    if (!mayTake(state, host, firstReady(state, key))) continue;
+    if (!mayTake(state, executor, firstReady(state, key))) continue;
     for (const { id: name } of state.ready.valuesOf(key)) {
       if (isFull()) break;
       take(name, firstCalls(state, name));
@@ -125,27 +127,28 @@ function toTakenCall(state: State, { name, id, failures, isDiscarded }: DueCall)
 }
 
 /**
- * Takes back calls that a host could not run. If the host returns the same calls again, they wait for a growing time.
+ * Takes back calls that an executor could not run. If the executor returns the same calls again, they wait for a
+ * growing time.
  */
 export function returnDueCalls(
   state: State,
-  { host, name, ids }: { readonly host: string; readonly name: string; readonly ids: readonly string[] },
+  { executor, name, ids }: { readonly executor: string; readonly name: string; readonly ids: readonly string[] },
   context: Context,
 ): void {
-  const callIds = state.taken.get(host, name)?.callIds;
+  const callIds = state.taken.get(executor, name)?.callIds;
   const call = state.due.get(name, ids.find((id) => callIds?.includes(id)) ?? "");
   if (call === undefined) return;
-  state.taken.delete(host, name);
+  state.taken.delete(executor, name);
   const { returns } = call;
   state.due.put(name, { ...call, returns: returns + 1 });
   const delayMs = returns === 0 ? 0 : Math.min(500 * 2 ** returns, MAX_POSTPONED_MS);
   context.setTimer(`resume ${name}`, delayMs, "resumeCalls", { name });
 }
 
-/** Counts a crash for each call that a host has taken. */
-export function countCrashes(state: State, host: string, context: Context): void {
-  for (const { id: name, callIds } of state.taken.valuesOf(host)) {
-    const isAlone = state.taken.countOf(host) === 1 && callIds.length === 1;
+/** Counts a crash for each call that an executor has taken. */
+export function countCrashes(state: State, executor: string, context: Context): void {
+  for (const { id: name, callIds } of state.taken.valuesOf(executor)) {
+    const isAlone = state.taken.countOf(executor) === 1 && callIds.length === 1;
     for (const id of callIds) {
       const before = state.due.get(name, id);
       if (before === undefined) continue;
@@ -165,21 +168,21 @@ export function resumeSetAside(state: State, id: string, isDiscarded: boolean, c
   state.setAside.delete(NO_NAME, id);
   const { setAsideAt: _, ...call } = record;
   // Lowers the crash count, so that the call need not run alone. Running alone would hold up all other due calls of its
-  // host until the longest running call has ended.
+  // executor until the longest running call has ended.
   const resumed: DueCall = { ...call, crashes: Math.min(call.crashes, CRASHES_OF_SUSPECT), isDiscarded };
   addDueCall(state, resumed, context);
   return true;
 }
 
 /**
- * Makes the calls that a host has taken available again, for each actor that the host no longer owns. If the host has
- * ended, does so for all of its calls.
+ * Makes the calls that an executor has taken available again, for each actor that the executor no longer owns. If the
+ * executor has ended, does so for all of its calls.
  */
-export function takeBackCalls(state: State, host: string): void {
-  const hasEnded = state.hosts.get(NO_NAME, host) === undefined;
-  for (const { id: name } of state.taken.valuesOf(host)) {
-    if (!hasEnded && ownerOf(state, name) === host) continue;
-    state.taken.delete(host, name);
+export function takeBackCalls(state: State, executor: string): void {
+  const hasEnded = state.executors.get(NO_NAME, executor) === undefined;
+  for (const { id: name } of state.taken.valuesOf(executor)) {
+    if (!hasEnded && ownerOf(state, name) === executor) continue;
+    state.taken.delete(executor, name);
     addWaiting(state, name);
   }
 }
@@ -259,25 +262,25 @@ function firstCalls({ due }: State, name: string): DueCall[] {
 }
 
 /**
- * Returns the highest crash count among the calls that a host has taken. Checking the first call of each actor is
+ * Returns the highest crash count among the calls that an executor has taken. Checking the first call of each actor is
  * enough, because a suspect is always a batch of its own.
  */
-function mostCrashes({ due, taken }: State, host: string): number {
+function mostCrashes({ due, taken }: State, executor: string): number {
   let most = 0;
-  for (const { id: name, callIds } of taken.valuesOf(host)) {
+  for (const { id: name, callIds } of taken.valuesOf(executor)) {
     most = Math.max(most, due.get(name, callIds[0] ?? "")?.crashes ?? 0);
   }
   return most;
 }
 
 /**
- * Whether a host may take the due calls of an actor. A host that is closing, or is releasing the actor's slot, must
- * not. A host that has the actor in `State.kept` may, because a long method that interleaves could otherwise delay
- * these calls.
+ * Whether an executor may take the due calls of an actor. An executor that is closing, or is releasing the actor's
+ * slot, must not. An executor that has the actor in `State.kept` may, because a long method that interleaves could
+ * otherwise delay these calls.
  */
-function mayTake(state: State, host: string, name: string): boolean {
+function mayTake(state: State, executor: string, name: string): boolean {
   const { slot, owner, isMoving } = findOwner(state, name);
-  return owner === host && (isKeptSlot(slot) || (!isMoving && !isClosing(state, host)));
+  return owner === executor && (isKeptSlot(slot) || (!isMoving && !isClosing(state, executor)));
 }
 
 const ownerOf = (state: State, name: string): string | null => findOwner(state, name).owner;

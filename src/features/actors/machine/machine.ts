@@ -1,9 +1,9 @@
 /**
  * The replicated state of virtual actors: which process runs them, and what they have saved.
  *
- * A hash of its id puts each actor into a slot of its type. Each slot belongs to one host, which is a process that runs
- * actors. A slot has a fencing token, which grows with each new owner. Every save carries that token, so that a former
- * owner can't save. A slot gets a new owner only after the old owner has released it, or has lost its lease.
+ * A hash of its id puts each actor into a slot of its type. Each slot belongs to one executor, which is a process that
+ * runs actors. A slot has a fencing token, which grows with each new owner. Every save carries that token, so that a
+ * former owner can't save. A slot gets a new owner only after the old owner has released it, or has lost its lease.
  *
  * `src/guides/how-it-works/actors.md` gives an overview.
  */
@@ -43,10 +43,10 @@ import { addType, deleteUnusedTypes, placeSlots, releaseKept, releaseSlot } from
 import {
   type DueCall,
   type DueNotice,
+  type Executor,
   encodeSlots,
   findActor,
   findOwner,
-  type Host,
   isClosing,
   type LastSave,
   type OwnedSlot,
@@ -60,9 +60,9 @@ import {
 import { type LoadedPages, NO_ROWS, readChanges } from "./stored-rows.ts";
 import { forgetOutdatedLater, raiseNeededVersion, rememberOutdated, willConvert } from "./versions.ts";
 
-export interface HostRequest extends Host {
-  /** The id of the host. A process creates a new id for each of its leases. */
-  readonly host: string;
+export interface ExecutorRequest extends Executor {
+  /** The id of the executor. A process creates a new id for each of its leases. */
+  readonly executor: string;
 }
 
 /** Everything that one or more calls of an actor have changed. It takes effect completely, or not at all. */
@@ -71,13 +71,13 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly name: string;
   /** The fencing token of the actor's slot. */
   readonly token: number;
-  /** The actor's revision that the host has most recently loaded or saved; 0 if there is none. */
+  /** The actor's revision that the executor has most recently loaded or saved; 0 if there is none. */
   readonly revision: number;
   /** The changes of the state and the scheduled calls. Null deletes the actor, with its rows. */
   readonly actor: ActorChange | null;
   /** The changed rows, packed as in `pages.ts`. */
   readonly rows?: Uint8Array | undefined;
-  /** The time of day at the host. The delay of a new scheduled call is its `atMs` minus this time. */
+  /** The time of day at the executor. The delay of a new scheduled call is its `atMs` minus this time. */
   readonly timeMs: number;
   /** The ids by which the secrets of these calls can be revoked. The save is rejected if one of the ids is revoked. */
   readonly secretIds?: readonly string[] | undefined;
@@ -105,7 +105,7 @@ interface PagesRequest extends Pick<SaveRequest, "name"> {
   readonly maxBytes: number;
 }
 
-const MAX_HOSTS = 1_000;
+const MAX_EXECUTORS = 1_000;
 const MAX_PAGE_SIZE = 1_000;
 
 /** The state machine of `client.actor`. */
@@ -114,7 +114,7 @@ export const actors = defineMachine({
   version: 1,
   state: () => new State(),
   key: "name",
-  timerCommands: ["callDue", "resumeCalls", "forgetCalls", "deleteRows", "leave", "forgetHost"],
+  timerCommands: ["callDue", "resumeCalls", "forgetCalls", "deleteRows", "leave", "forgetExecutor"],
   changes: defineChanges<SlotChange | DueNotice>({ maxCount: 65_536 }),
   args: ACTOR_ARGS,
   kinds: {
@@ -125,7 +125,7 @@ export const actors = defineMachine({
     callDue: "accepted",
     release: "bookkeeping",
     leave: "bookkeeping",
-    forgetHost: "bookkeeping",
+    forgetExecutor: "bookkeeping",
     forgetCalls: "bookkeeping",
     deleteRows: "bookkeeping",
     takeCalls: "bookkeeping",
@@ -135,52 +135,54 @@ export const actors = defineMachine({
   },
   commands: {
     /**
-     * Adds a host until the lease that was sent with this command ends, or changes the host's types. The host gets its
-     * share of the slots. Returns the types for which this host will save states that earlier versions can't read.
+     * Adds an executor until the lease that was sent with this command ends, or changes the executor's types. The
+     * executor gets its share of the slots. Returns the types for which this executor will save states that earlier
+     * versions can't read.
      */
-    join(state, { host, types, zone, process }: HostRequest, context): readonly string[] {
-      for (const hosted of types) addType(state, hosted);
-      if (types.length === 0) rememberOutdated(state, host);
-      state.hosts.put(NO_NAME, { id: host, types, zone, process });
-      if (state.hosts.countOf(NO_NAME) > MAX_HOSTS) throw full("hosts of actors", { hosts: MAX_HOSTS });
-      context.attach(host, "leave", { host });
+    join(state, { executor, types, zone, process }: ExecutorRequest, context): readonly string[] {
+      for (const supported of types) addType(state, supported);
+      if (types.length === 0) rememberOutdated(state, executor);
+      state.executors.put(NO_NAME, { id: executor, types, zone, process });
+      if (state.executors.countOf(NO_NAME) > MAX_EXECUTORS)
+        throw full("processes that run actors", { processes: MAX_EXECUTORS });
+      context.attach(executor, "leave", { executor });
       placeSlots(state, context);
-      return types.filter((hosted) => willConvert(state, hosted)).map(({ name }) => name);
+      return types.filter((supported) => willConvert(state, supported)).map(({ name }) => name);
     },
 
     /**
-     * Takes slots from a host, and gives them to the hosts with the fewest slots. The host has either stopped each
-     * actor in these slots, or lists it as `kept`.
+     * Takes slots from an executor, and gives them to the executors with the fewest slots. The executor has either
+     * stopped each actor in these slots, or lists it as `kept`.
      */
     release(
       state,
-      { host, slots }: Pick<HostRequest, "host"> & { readonly slots: readonly OwnedSlot[] },
+      { executor, slots }: Pick<ExecutorRequest, "executor"> & { readonly slots: readonly OwnedSlot[] },
       context,
     ): void {
-      for (const slot of slots) releaseSlot(state, host, slot, context);
-      takeBackCalls(state, host);
+      for (const slot of slots) releaseSlot(state, executor, slot, context);
+      takeBackCalls(state, executor);
       placeSlots(state, context);
     },
 
-    /** Removes a host whose lease has ended. Other hosts get its slots at once. */
-    leave(state, { host }: Pick<HostRequest, "host">, context): void {
-      const isClosed = isClosing(state, host);
-      if (!isClosed) countCrashes(state, host, context);
-      rememberOutdated(state, host);
-      forgetOutdatedLater(state, host, isClosed, context);
-      state.hosts.delete(NO_NAME, host);
-      releaseKept(state, host, context);
-      takeBackCalls(state, host);
+    /** Removes an executor whose lease has ended. Other executors get its slots at once. */
+    leave(state, { executor }: Pick<ExecutorRequest, "executor">, context): void {
+      const isClosed = isClosing(state, executor);
+      if (!isClosed) countCrashes(state, executor, context);
+      rememberOutdated(state, executor);
+      forgetOutdatedLater(state, executor, isClosed, context);
+      state.executors.delete(NO_NAME, executor);
+      releaseKept(state, executor, context);
+      takeBackCalls(state, executor);
       placeSlots(state, context, !isClosed);
       deleteUnusedTypes(state);
     },
 
     /**
-     * Stops waiting for a host with an older version of a type to restart, so that hosts with newer versions can take
-     * over.
+     * Stops waiting for an executor with an older version of a type to restart, so that executors with newer versions
+     * can take over.
      */
-    forgetHost(state, { host }: Pick<HostRequest, "host">, context): void {
-      state.outdatedHosts.delete(NO_NAME, host);
+    forgetExecutor(state, { executor }: Pick<ExecutorRequest, "executor">, context): void {
+      state.outdatedExecutors.delete(NO_NAME, executor);
       placeSlots(state, context);
     },
 
@@ -211,7 +213,7 @@ export const actors = defineMachine({
       // If no earlier save is known, any revision is accepted, because a destroyed actor can stay awake for longer than
       // its deletion is remembered.
       const last = before ?? state.deleted.get(type, id);
-      // The host has sent the same save again.
+      // The executor has sent the same save again.
       if (last?.revision === revision + 1 && last.saveId === saveId) return last.revision;
       if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
@@ -247,23 +249,27 @@ export const actors = defineMachine({
     },
 
     /**
-     * Gives a host due calls to run. When more calls are due, a change after `revision` is emitted on the host's
-     * `dueTopic`.
+     * Gives an executor due calls to run. When more calls are due, a change after `revision` is emitted on the
+     * executor's `dueTopic`.
      */
-    takeCalls(state, { host, maxActors }: Pick<HostRequest, "host"> & { readonly maxActors: number }, context) {
+    takeCalls(
+      state,
+      { executor, maxActors }: Pick<ExecutorRequest, "executor"> & { readonly maxActors: number },
+      context,
+    ) {
       return {
-        ...takeDueCalls(state, host, maxActors),
+        ...takeDueCalls(state, executor, maxActors),
         revision: context.revision,
         setAsideCount: state.setAside.countOf(NO_NAME),
       };
     },
 
-    /** Takes back the calls of an actor, because the host could not run some of them. */
+    /** Takes back the calls of an actor, because the executor could not run some of them. */
     returnCalls(state, request: Parameters<typeof returnDueCalls>[1], context): void {
       returnDueCalls(state, request, context);
     },
 
-    /** Runs when the delay of `returnCalls` has passed, and lets the host take the returned calls again. */
+    /** Runs when the delay of `returnCalls` has passed, and lets the executor take the returned calls again. */
     resumeCalls(state, { name }: Pick<DueCall, "name">, context): void {
       updateActor(state, name, context);
     },
@@ -298,17 +304,19 @@ export const actors = defineMachine({
   queries: {
     /**
      * Returns the owners of the slots of a type, such as `room/`. The list is empty if no process has run the type. To
-     * follow later changes, subscribe after `revision`. `hasHost` is true if a process runs the type, even if that
+     * follow later changes, subscribe after `revision`. `hasExecutor` is true if a process runs the type, even if that
      * process owns no slots yet.
      */
     placement(
       state,
       { name }: Pick<SaveRequest, "name">,
       { revision },
-    ): SlotChange & { readonly revision: number; readonly hasHost: boolean } {
+    ): SlotChange & { readonly revision: number; readonly hasExecutor: boolean } {
       const [type] = splitName(name);
-      const hasHost = [...state.hosts.valuesOf(NO_NAME)].some(({ types }) => types.some((one) => one.name === type));
-      return { ...encodeSlots([...state.slots.valuesOf(type), ...state.kept.valuesOf(type)]), revision, hasHost };
+      const hasExecutor = [...state.executors.valuesOf(NO_NAME)].some(({ types }) =>
+        types.some((one) => one.name === type),
+      );
+      return { ...encodeSlots([...state.slots.valuesOf(type), ...state.kept.valuesOf(type)]), revision, hasExecutor };
     },
 
     /** Returns the most recent save of an actor. If it has saved nothing, `actor` is null. */
@@ -332,7 +340,7 @@ export const actors = defineMachine({
      */
     generation: (state, _: Pick<SaveRequest, "name">): number => state.generations.youngMs,
 
-    /** Returns the status of an attempt of a call. The host decides by it whether to run the method. */
+    /** Returns the status of an attempt of a call. The executor decides by it whether to run the method. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
 
     /** Returns a page of the ids of the revoked secrets, oldest first. */
@@ -365,18 +373,20 @@ export const actors = defineMachine({
       return { ids, more: false };
     },
 
-    hosts: (state) =>
-      [...state.hosts.valuesOf(NO_NAME)].map(({ id, ...described }): HostRequest => ({ ...described, host: id })),
+    executors: (state) =>
+      [...state.executors.valuesOf(NO_NAME)].map(
+        ({ id, ...described }): ExecutorRequest => ({ ...described, executor: id }),
+      ),
 
     /** Returns the number of saved actors of each type. */
     counts: (state) => countActors(state),
   },
   metrics: (state): readonly Metric[] => [
     {
-      name: "conclave_actor_hosts",
+      name: "conclave_actor_processes",
       type: "gauge",
       help: "Processes that run virtual actors.",
-      samples: [{ value: state.hosts.countOf(NO_NAME) }],
+      samples: [{ value: state.executors.countOf(NO_NAME) }],
     },
     {
       name: "conclave_actors",

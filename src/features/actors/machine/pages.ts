@@ -1,7 +1,7 @@
 /**
- * The storage of an actor's rows, in the state machine and in the host. Rows are packed into pages of about 2 KiB, as in
- * the leaves of a B-tree. A small row then takes little more memory than its bytes, and a snapshot, a load or a deletion
- * of the actor handles a hundred rows at a time.
+ * The storage of an actor's rows, in the state machine and in the executor. Rows are packed into pages of about 2 KiB,
+ * as in the leaves of a B-tree. A small row then takes little more memory than its bytes, and a snapshot, a load or a
+ * deletion of the actor handles a hundred rows at a time.
  *
  * A page is a sequence of rows in the order of their keys. Each row is its key and its encoded value, both after their
  * length. A page is never empty, and never changes. A save lists its changes in the same format.

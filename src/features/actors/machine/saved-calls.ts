@@ -12,8 +12,8 @@
  * `timerCalls`, and enter a generation only when it can no longer run again.
  *
  * A *long call* has a long timeout, or comes from a user with an access token. It stays valid after its generation has
- * expired, as long as its host reports in each generation that it is still open. The calls that its method has made are
- * kept too, because the method repeats them if it runs again.
+ * expired, as long as its executor reports in each generation that it is still open. The calls that its method has made
+ * are kept too, because the method repeats them if it runs again.
  */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";

@@ -1,4 +1,4 @@
-/** Decides which host owns which slots. `machine.ts` explains both terms. */
+/** Decides which executor owns which slots. `machine.ts` explains both terms. */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
@@ -8,7 +8,6 @@ import { notifyOwners, regroupWaiting } from "./due-actors.ts";
 import {
   type DueNotice,
   encodeSlots,
-  type HostedType,
   isClosing,
   isKeptSlot,
   type OwnedSlot,
@@ -16,6 +15,7 @@ import {
   type SlotChange,
   type SlotOwner,
   type State,
+  type SupportedType,
 } from "./state.ts";
 import { selectByVersion } from "./versions.ts";
 
@@ -24,8 +24,8 @@ const MAX_MOVES = 16;
 
 type Context = CommandContext<SlotChange | DueNotice>;
 
-/** Records that a host runs a type. A new type gets its slots, without owners. */
-export function addType({ types, slots }: State, { name, version }: HostedType): void {
+/** Records that an executor runs a type. A new type gets its slots, without owners. */
+export function addType({ types, slots }: State, { name, version }: SupportedType): void {
   const type = types.get(NO_NAME, name) ?? { id: name, neededVersion: 0, newestVersion: 0 };
   types.put(NO_NAME, { ...type, newestVersion: Math.max(type.newestVersion, version) });
   if (types.countOf(NO_NAME) > MAX_TYPES) throw full("types of actors", { types: MAX_TYPES });
@@ -35,13 +35,15 @@ export function addType({ types, slots }: State, { name, version }: HostedType):
 }
 
 /**
- * Deletes the types that no host runs, and that have no saved actors. A closing host lists no types, but still runs
- * actors until it releases its slots.
+ * Deletes the types that no executor runs, and that have no saved actors. A closing executor lists no types, but still
+ * runs actors until it releases its slots.
  */
-export function deleteUnusedTypes({ hosts, types, slots, kept, actors }: State): void {
-  const hosted = new Set([...hosts.valuesOf(NO_NAME)].flatMap((host) => host.types.map(({ name }) => name)));
+export function deleteUnusedTypes({ executors, types, slots, kept, actors }: State): void {
+  const supported = new Set(
+    [...executors.valuesOf(NO_NAME)].flatMap((executor) => executor.types.map(({ name }) => name)),
+  );
   for (const { id: type } of types.valuesOf(NO_NAME)) {
-    if (hosted.has(type) || kept.countOf(type) > 0 || actors.countOf(type) > 0) continue;
+    if (supported.has(type) || kept.countOf(type) > 0 || actors.countOf(type) > 0) continue;
     if ([...slots.valuesOf(type)].some(({ owner }) => owner !== null)) continue;
     for (const { id } of slots.valuesOf(type)) slots.delete(type, id);
     types.delete(NO_NAME, type);
@@ -49,10 +51,10 @@ export function deleteUnusedTypes({ hosts, types, slots, kept, actors }: State):
 }
 
 /** Releases a slot, unless it has another owner by now. */
-export function releaseSlot(state: State, host: string, released: OwnedSlot, context: Context): void {
+export function releaseSlot(state: State, executor: string, released: OwnedSlot, context: Context): void {
   const { type, slot, token, kept = [] } = released;
   const present = (isKeptSlot(slot) ? state.kept : state.slots).get(type, `${slot}`);
-  if (present?.owner !== host || present.token !== token) return;
+  if (present?.owner !== executor || present.token !== token) return;
   if (isKeptSlot(slot)) {
     state.kept.delete(type, slot);
     context.emit(encodeSlots([{ ...present, owner: null, token: 0 }]), `${type}/`);
@@ -60,7 +62,7 @@ export function releaseSlot(state: State, host: string, released: OwnedSlot, con
     state.slots.put(type, { ...present, owner: null });
     const added = kept
       .filter((id) => id.startsWith(`${slot}-`) && state.kept.get(type, id) === undefined)
-      .map((id) => ({ id, slot: id, owner: host, token, isMoving: true }));
+      .map((id) => ({ id, slot: id, owner: executor, token, isMoving: true }));
     if (added.length === 0) return;
     for (const record of added) state.kept.put(type, record);
     // Emitted before the slot's next owner, so that no caller sends a call for a kept actor to that owner.
@@ -69,14 +71,15 @@ export function releaseSlot(state: State, host: string, released: OwnedSlot, con
   regroupWaiting(state, `${type}/${slot}`);
 }
 
-/** Releases all actors that a host has in `State.kept`. */
-export function releaseKept(state: State, host: string, context: Context): void {
+/** Releases all actors that an executor has in `State.kept`. */
+export function releaseKept(state: State, executor: string, context: Context): void {
   for (const type of state.kept.names()) {
-    for (const { slot, token } of state.kept.valuesOf(type)) releaseSlot(state, host, { type, slot, token }, context);
+    for (const { slot, token } of state.kept.valuesOf(type))
+      releaseSlot(state, executor, { type, slot, token }, context);
   }
 }
 
-/** Gives slots without an owner to hosts, and asks hosts with too many slots to release some. */
+/** Gives slots without an owner to executors, and asks executors with too many slots to release some. */
 export function placeSlots(state: State, context: Context, isAfterCrash = false): void {
   for (const { id: type } of state.types.valuesOf(NO_NAME)) {
     const changed = placeSlotsOf(state, type, context);
@@ -93,13 +96,13 @@ function placeSlotsOf(state: State, type: string, context: Context): ReadonlyMap
     state.slots.put(type, record);
     changed.set(record.id, record);
   };
-  /** The number of slots that each host has, or will have when all moves are complete. */
-  const loads = new Map(findHosts(state, type).map((host) => [host, 0]));
+  /** The number of slots that each executor has, or will have when all moves are complete. */
+  const loads = new Map(findExecutors(state, type).map((executor) => [executor, 0]));
   const free = [];
   let moves = 0;
   for (const record of state.slots.valuesOf(type)) {
     const { owner, isMoving } = record;
-    if (owner === null || state.hosts.get(NO_NAME, owner) === undefined) free.push(record);
+    if (owner === null || state.executors.get(NO_NAME, owner) === undefined) free.push(record);
     else if (isMoving) moves++;
     else if (loads.has(owner)) loads.set(owner, (loads.get(owner) ?? 0) + 1);
   }
@@ -125,22 +128,27 @@ function placeSlotsOf(state: State, type: string, context: Context): ReadonlyMap
 }
 
 /**
- * Returns the hosts that may run actors of a type. If two hosts have the same load, the earlier host in this list gets
- * the next slot.
+ * Returns the executors that may run actors of a type. If two executors have the same load, the earlier executor in
+ * this list gets the next slot.
  */
-function findHosts(state: State, type: string): readonly string[] {
-  const found = [...state.hosts.valuesOf(NO_NAME)].flatMap(({ id: host, types, zone }) =>
-    types.filter(({ name }) => name === type).map((hosted) => ({ ...hosted, host, zone })),
+function findExecutors(state: State, type: string): readonly string[] {
+  const found = [...state.executors.valuesOf(NO_NAME)].flatMap(({ id: executor, types, zone }) =>
+    types.filter(({ name }) => name === type).map((supported) => ({ ...supported, executor, zone })),
   );
   const able = selectByVersion(state, type, found);
-  const preferred = able.filter(({ host, zone, prefer }) => prefer !== null && (prefer === zone || prefer === host));
-  return (preferred.length > 0 ? preferred : able).map(({ host }) => host);
+  const preferred = able.filter(
+    ({ executor, zone, prefer }) => prefer !== null && (prefer === zone || prefer === executor),
+  );
+  return (preferred.length > 0 ? preferred : able).map(({ executor }) => executor);
 }
 
-/** Adds one slot to the load of the host with the fewest slots, and returns that host; null if there is no host. */
+/**
+ * Adds one slot to the load of the executor with the fewest slots, and returns that executor; null if there is no
+ * executor.
+ */
 function addToLeast(loads: Map<string, number>): string | null {
   let least: string | null = null;
-  for (const [host, load] of loads) if (least === null || load < (loads.get(least) ?? 0)) least = host;
+  for (const [executor, load] of loads) if (least === null || load < (loads.get(least) ?? 0)) least = executor;
   if (least !== null) loads.set(least, (loads.get(least) ?? 0) + 1);
   return least;
 }

@@ -1,5 +1,5 @@
 /**
- * The state of the machine that places and stores virtual actors. `machine.ts` explains hosts and slots,
+ * The state of the machine that places and stores virtual actors. `machine.ts` explains executors and slots,
  * `saved-calls.ts` lanes and generations, and `due-actors.ts` due calls and suspects.
  *
  * The state consists of tables. This folder calls an entry of a table a *record*, because "rows" are the data that
@@ -13,28 +13,30 @@ import { emptyTree, type Tree } from "../../../platform/runtime/collections/tree
 import { type Generations, RecentTable } from "./generations.ts";
 import { StoredRows } from "./stored-rows.ts";
 
-/** A type of actors that a host can run. */
-export interface HostedType {
+/** A type of actors that an executor can run. */
+export interface SupportedType {
   readonly name: string;
   readonly version: number;
   /** Whether the previous version can read what this version saves. */
   readonly hasDowngrade?: boolean | undefined;
-  /** A zone, or the id of a host. Only matching hosts get slots of this type, as long as there are any. */
+  /** A zone, or the id of an executor. Only matching executors get slots of this type, as long as there are any. */
   readonly prefer: string | null;
 }
 
 /** A process that runs actors. */
-export interface Host {
-  readonly types: readonly HostedType[];
+export interface Executor {
+  readonly types: readonly SupportedType[];
   readonly zone: string | null;
-  /** The `processName` of the host, for operators. */
+  /** The `processName` of the executor, for operators. */
   readonly process?: string | undefined;
 }
 
 /** A method that an actor has scheduled. */
 export interface ActorTimer {
   readonly id: string;
-  /** The time at which the call is due, in milliseconds since 1970, by the clock of the host that has scheduled it. */
+  /**
+   * The time at which the call is due, in milliseconds since 1970, by the clock of the executor that has scheduled it.
+   */
   readonly atMs: number;
   readonly method: string;
   /** The encoded arguments. */
@@ -49,22 +51,22 @@ export interface DueCall extends Pick<ActorTimer, "id" | "failures"> {
   readonly name: string;
   /** How many processes have ended while it ran. */
   readonly crashes: number;
-  /** How many times a host has taken it, and could not run it. */
+  /** How many times an executor has taken it, and could not run it. */
   readonly returns: number;
   /** An operator has removed the call, so the actor deletes it without running the method. */
   readonly isDiscarded: boolean;
 }
 
-/** A due call as its host gets it. */
+/** A due call as its executor gets it. */
 export interface TakenCall extends Pick<DueCall, "name" | "id" | "failures" | "isDiscarded"> {
   /**
-   * The method and arguments of a one-way call. Null for a scheduled call, which the host finds among the actor's
+   * The method and arguments of a one-way call. Null for a scheduled call, which the executor finds among the actor's
    * timers.
    */
   readonly sent: Pick<ActorTimer, "method" | "args"> | null;
 }
 
-/** Tells a host that it can take due calls. */
+/** Tells an executor that it can take due calls. */
 export interface DueNotice {
   readonly isDue: true;
 }
@@ -100,13 +102,13 @@ export interface ActorContent {
 
 export interface SavedActor extends ActorContent, LastSave {}
 
-/** A type of actors. It exists while a host runs it, or while it has saved actors. */
+/** A type of actors. It exists while an executor runs it, or while it has saved actors. */
 export interface ActorType {
   /** The name of the type. */
   readonly id: string;
   /** The oldest version that can read everything that was ever saved; 0 before the first save. */
   readonly neededVersion: number;
-  /** The highest version of this type with which any host has ever joined. */
+  /** The highest version of this type with which any executor has ever joined. */
   readonly newestVersion: number;
 }
 
@@ -134,7 +136,9 @@ const EXEMPT = { isExempt: true };
 /** The memory of a tree in `State.idsBySlot`, and of each id in it. */
 const TREE_BYTES = 300;
 const TREE_ENTRY_BYTES = 16;
-/** The memory of a slot. It is the same without an owner, so that a full quota can't keep a host from taking slots. */
+/**
+ * The memory of a slot. It is the same without an owner, so that a full quota can't keep an executor from taking slots.
+ */
 const SLOT_BYTES = 256;
 const FIRST_GENERATIONS: Generations = { youngMs: 0, oldMs: 0 };
 
@@ -143,13 +147,13 @@ const FIRST_GENERATIONS: Generations = { youngMs: 0, oldMs: 0 };
  * its records under `NO_NAME`.
  */
 export class State extends Tables {
-  /** The hosts by id. A host without types is closing. */
-  readonly hosts = this.addTable<WithId<Host>>(EXEMPT);
+  /** The executors by id. An executor without types is closing. */
+  readonly executors = this.addTable<WithId<Executor>>(EXEMPT);
   /**
-   * The hosts that are closing or have just ended, by id, with those of their types for which a newer version exists.
-   * Such a host might restart, so newer hosts must not yet save states that it can't read.
+   * The executors that are closing or have just ended, by id, with those of their types for which a newer version
+   * exists. Such an executor might restart, so newer executors must not yet save states that it can't read.
    */
-  readonly outdatedHosts = this.addTable<WithId<Pick<Host, "types">>>(EXEMPT);
+  readonly outdatedExecutors = this.addTable<WithId<Pick<Executor, "types">>>(EXEMPT);
   /** The types by id. */
   readonly types = this.addTable<ActorType>(EXEMPT);
   /** The owners of all slots, by type and slot. */
@@ -198,7 +202,7 @@ export class State extends Tables {
   readonly sentCalls = this.addTable<PendingCall>();
   /** The due calls, by the name of the actor and id, in the order in which they fell due. */
   readonly due = this.addTable<DueCall>(EXEMPT);
-  /** The actors whose due calls wait for their host, by `type/slot` and the name of the actor. */
+  /** The actors whose due calls wait for their executor, by `type/slot` and the name of the actor. */
   readonly ready = this.addTable<WithId>(EXEMPT);
   /** The position in a queue of each `type/slot` that `ready` has. */
   readonly turns: Table<WithId<{ readonly turn: number }>> = this.addTable({
@@ -211,10 +215,11 @@ export class State extends Tables {
   /** An index: that queue. */
   readonly slotsByTurn = emptyTree<number, string>();
   /**
-   * The actors whose due calls wait for their host, and whose first due call is a suspect. The id is the actor's name.
+   * The actors whose due calls wait for their executor, and whose first due call is a suspect. The id is the actor's
+   * name.
    */
   readonly suspects = this.addTable<WithId>(EXEMPT);
-  /** The ids of the due calls that are running, by host and the name of the actor. */
+  /** The ids of the due calls that are running, by executor and the name of the actor. */
   readonly taken = this.addTable<WithId<{ readonly callIds: readonly string[] }>>(EXEMPT);
   /** The calls that are set aside, by id, oldest first. A scheduled call also stays among the timers of its actor. */
   readonly setAside = this.addTable<DueCall & { readonly setAsideAt: number }>(EXEMPT);
@@ -266,8 +271,11 @@ export interface SlotOwner {
  * The new owners of some slots of a type. The format is compact, because every client that calls the type receives it.
  */
 export interface SlotChange {
-  readonly hosts: readonly string[];
-  /** Four values for each slot: the slot, the position of its owner in `hosts` or -1, the token, and 1 if it is moving. */
+  readonly executors: readonly string[];
+  /**
+   * Four values for each slot: the slot, the position of its owner in `executors` or -1, the token, and 1 if it is
+   * moving.
+   */
   readonly slots: readonly (SlotId | number)[];
   /** The previous owner of these slots has lost its lease without closing. */
   readonly isAfterCrash?: true;
@@ -277,7 +285,7 @@ export interface OwnedSlot {
   readonly type: string;
   readonly slot: SlotId;
   readonly token: number;
-  /** In a release: the actors that the host keeps, by `keptSlotOf`. */
+  /** In a release: the actors that the executor keeps, by `keptSlotOf`. */
   readonly kept?: readonly string[] | undefined;
 }
 
@@ -286,26 +294,26 @@ export const MAX_STATE_BYTES = 1024 * 1024;
 /** The number of slots of each type. */
 export const SLOTS = 256;
 /**
- * The maximum number of actors that a host keeps when it releases a slot. One user can't reach this limit, because a
- * subject has at most 320 open calls and streams on a host.
+ * The maximum number of actors that an executor keeps when it releases a slot. One user can't reach this limit, because
+ * a subject has at most 320 open calls and streams on an executor.
  */
 export const MAX_KEPT = 10_000;
 
 export function encodeSlots(slots: Iterable<SlotOwner>): SlotChange {
-  const hosts: string[] = [];
+  const executors: string[] = [];
   const values: (SlotId | number)[] = [];
   for (const { slot, owner, token, isMoving } of slots) {
-    if (owner !== null && !hosts.includes(owner)) hosts.push(owner);
-    values.push(slot, owner === null ? -1 : hosts.indexOf(owner), token, Number(isMoving));
+    if (owner !== null && !executors.includes(owner)) executors.push(owner);
+    values.push(slot, owner === null ? -1 : executors.indexOf(owner), token, Number(isMoving));
   }
-  return { hosts, slots: values };
+  return { executors, slots: values };
 }
 
-export function decodeSlots({ hosts, slots }: SlotChange): SlotOwner[] {
+export function decodeSlots({ executors, slots }: SlotChange): SlotOwner[] {
   const decoded: SlotOwner[] = [];
   for (let i = 0; i < slots.length; i += 4) {
     const [slot, owner, token, isMoving] = slots.slice(i, i + 4) as [SlotId, number, number, number];
-    decoded.push({ slot, owner: hosts[owner] ?? null, token, isMoving: isMoving === 1 });
+    decoded.push({ slot, owner: executors[owner] ?? null, token, isMoving: isMoving === 1 });
   }
   return decoded;
 }
@@ -320,7 +328,8 @@ export function toSaved(
 
 export const findActor = ({ actors }: State, name: string): SavedActor | undefined => actors.get(...splitName(name));
 
-export const isClosing = ({ hosts }: State, host: string): boolean => hosts.get(NO_NAME, host)?.types.length === 0;
+export const isClosing = ({ executors }: State, executor: string): boolean =>
+  executors.get(NO_NAME, executor)?.types.length === 0;
 
 /** Whether an id is that of a one-way call, and not of a scheduled one. */
 export const isSentCall = (id: string): boolean => id.includes("/");

@@ -1,6 +1,5 @@
 /** Collects what the nodes have recorded, on one time axis. For a running cluster, it keeps the last ten minutes. */
 
-import type { Hosting } from "../../../transport/protocol/hosting.ts";
 import type {
   Quotas,
   RecordedMessage,
@@ -8,6 +7,7 @@ import type {
   Recording,
   TimedRecord,
 } from "../../../transport/protocol/recording.ts";
+import type { SharedNodeStatus } from "../../../transport/protocol/shared-node.ts";
 
 export const HISTORY_MS = 600_000;
 const MAX_RECORDS = 40_000;
@@ -130,7 +130,7 @@ export class History {
   /**
    * The process that runs the only node, according to the newest answer. That process started the node at `sinceMs`.
    */
-  hosting: (Hosting & { readonly sinceMs: number }) | null = null;
+  sharedNode: (SharedNodeStatus & { readonly sinceMs: number }) | null = null;
   oldestMs = Number.POSITIVE_INFINITY;
   /** Changes with every addition, so that views know when to compute again. */
   version = 0;
@@ -153,8 +153,8 @@ export class History {
     if (recording.startedMs !== node.startedMs) this.#beginProcess(node, recording.startedMs - aheadMs, answeredMs);
     node.startedMs = recording.startedMs;
     this.cluster = recording.cluster;
-    this.hosting =
-      recording.hosting === undefined ? null : { ...recording.hosting, sinceMs: recording.startedMs - aheadMs };
+    this.sharedNode =
+      recording.sharedNode === undefined ? null : { ...recording.sharedNode, sinceMs: recording.startedMs - aheadMs };
     this.version += 1;
     for (const record of recording.records) this.#addRecord(node, record, record.atMs - aheadMs);
     this.#endOutage(node, recording, aheadMs, answeredMs);

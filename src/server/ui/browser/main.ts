@@ -191,8 +191,8 @@ function drawText(moment: Moment, newestMs: number): void {
   const isAtNewest = playback.isPresent(newestMs);
   const { access } = server;
   if (view === "cluster") drawCluster(moment, isAtNewest);
-  if (view === "overview" && moment.hosting !== null) {
-    render(drawProcesses(moment.hosting, MAX_OVERVIEW_PROCESSES), element("overview-processes"));
+  if (view === "overview" && moment.sharedNode !== null) {
+    render(drawProcesses(moment.sharedNode, MAX_OVERVIEW_PROCESSES), element("overview-processes"));
     element("overview-processes").hidden = false;
   }
   if (view === "members") {

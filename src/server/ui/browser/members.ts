@@ -4,8 +4,8 @@
  */
 
 import { onOneLine } from "../../../platform/codec/escape.ts";
-import type { Hosting } from "../../../transport/protocol/hosting.ts";
 import type { Access } from "../../../transport/protocol/live-data.ts";
+import type { SharedNodeStatus } from "../../../transport/protocol/shared-node.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";
@@ -22,10 +22,10 @@ export interface MembersOptions {
 export function drawMembers(history: History, moment: Moment, { changes, access }: MembersOptions): void {
   const { nodes, voters, majority, commitIndex, atMs, leader } = moment;
   // If processes take turns to run a single node, there are no members to change.
-  for (const id of ["member-list", "add-member"]) element(id).hidden = moment.hosting !== null;
-  element("processes").hidden = moment.hosting === null;
-  if (moment.hosting !== null) {
-    render(drawProcesses(moment.hosting), element("processes"));
+  for (const id of ["member-list", "add-member"]) element(id).hidden = moment.sharedNode !== null;
+  element("processes").hidden = moment.sharedNode === null;
+  if (moment.sharedNode !== null) {
+    render(drawProcesses(moment.sharedNode), element("processes"));
     return;
   }
   const members = `${nodes.length} ${verb(nodes.length, "member", "members")}`;
@@ -68,7 +68,7 @@ export function drawMembers(history: History, moment: Moment, { changes, access 
   render(items.length === 0 ? none : items.reverse(), element("member-changes"));
 }
 
-export function drawProcesses({ holder, processes, processCount }: Hosting, limit?: number): TemplateResult {
+export function drawProcesses({ holder, processes, processCount }: SharedNodeStatus, limit?: number): TemplateResult {
   const rows = processes.slice(0, limit).map(
     ({ name, connectedAt }) =>
       html`<tr>

@@ -45,7 +45,7 @@ export interface Moment {
   readonly term: number;
   readonly lastIndex: number;
   readonly commitIndex: number;
-  readonly hosting: History["hosting"];
+  readonly sharedNode: History["sharedNode"];
 }
 
 const VOTING = ["voter", "demoting", "leaving"];
@@ -88,7 +88,7 @@ export function momentAt(history: History, atMs: number): Moment {
       .at(0) ?? null;
   return {
     atMs,
-    hosting: history.hosting,
+    sharedNode: history.sharedNode,
     nodes,
     voters,
     majority: Math.floor(voters.length / 2) + 1,

@@ -6,7 +6,7 @@
 import { inspect } from "node:util";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/caller/status.ts";
 import type { Actor } from "../../../features/actors/definition.ts";
-import { actors, type HostRequest } from "../../../features/actors/machine/machine.ts";
+import { actors, type ExecutorRequest } from "../../../features/actors/machine/machine.ts";
 import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/pages.ts";
 import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
 import { sortByWork } from "../../../features/actors/messages.ts";
@@ -136,10 +136,10 @@ function setAsideTable({ items, more }: Page<SetAsideCall>, context: ConsoleCont
   return { title, columns: ["id", "actor", "call", "crashes", "since"], rows, note };
 }
 
-function processTable(processes: readonly ActorProcess[], hosts: readonly HostRequest[]): Table {
+function processTable(processes: readonly ActorProcess[], executors: readonly ExecutorRequest[]): Table {
   const rows = processes.map((one) => {
     const awake = one.awake ?? { text: "does not answer", isBad: true };
-    const types = hosts.find(({ host }) => host === one.id)?.types ?? [];
+    const types = executors.find(({ executor }) => executor === one.id)?.types ?? [];
     const versions = types.map(({ name, version }) => `${name} (version ${version})`).join(", ");
     return row([processText(one), one.zone ?? NOTHING, textOf(versions, MAX_TEXT_LENGTH), awake]);
   });
@@ -181,10 +181,10 @@ const list = listingCommand({
     const [type = ""] = text.split("/");
     const prefix = text === "" || text.includes("/") ? text : `${text}/`;
     const limit = limitOf(args);
-    const [allTypes, allProcesses, hosts, setAside] = await Promise.all([
+    const [allTypes, allProcesses, executors, setAside] = await Promise.all([
       readTypes(context),
       client.actors.status({ signal }),
-      client.machine(actors).hosts(undefined, { signal }),
+      client.machine(actors).executors(undefined, { signal }),
       readSetAside(prefix, limit, context),
     ]);
     const types = allTypes.filter((one) => text === "" || one.type === type);
@@ -202,7 +202,7 @@ const list = listingCommand({
     const tables: Table[] = [
       ...(setAside.items.length > 0 ? [setAsideTable(setAside, context)] : []),
       { title: "Types", columns: ["type", "saved actors", "processes"], rows, note },
-      processTable(processes, hosts),
+      processTable(processes, executors),
       busiestTable(processes, prefix, limit),
     ];
     const search = { label: "Type, or type/start of the id", text, command: ["actors", "--", null] };

@@ -4,7 +4,7 @@
  * parts are replaced, or get extreme values.
  */
 
-import { callSchema } from "../../../../src/features/actors/host/remote-calls.ts";
+import { callSchema } from "../../../../src/features/actors/executor/remote-calls.ts";
 import { slotOf } from "../../../../src/features/actors/machine/state.ts";
 import type { CallMessage } from "../../../../src/features/actors/messages.ts";
 import { requestSchema } from "../../../../src/features/actors/stream-messages.ts";
@@ -103,7 +103,7 @@ const ATTEMPT = { lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
 /** The usual arguments of all commands and queries of each machine, apart from the key. */
 const ARGS: Readonly<Record<string, object>> = {
   actors: {
-    ...{ host: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [] },
+    ...{ executor: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [] },
     ...{ id: "a", ids: ["a"], isDiscarded: true, maxActors: 1 },
     ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), skip: 0 },
     ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [] },
@@ -372,9 +372,9 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
  * or answer another user's call.
  */
 export function createTopicRequest(prng: Prng, type: TopicRequest["type"], { term, find }: Knowledge): TopicRequest {
-  const host = find(prng.pick(VICTIMS))?.owner ?? "";
-  const aimed = { "subscribe-calls": host, answer: `${term}.${prng.below(10)}` }[type as string];
-  const id = prng.pick([host, host, "message", "call", "answer", "broadcast", "members", "", LONGEST_ID]);
+  const executor = find(prng.pick(VICTIMS))?.owner ?? "";
+  const aimed = { "subscribe-calls": executor, answer: `${term}.${prng.below(10)}` }[type as string];
+  const id = prng.pick([executor, executor, "message", "call", "answer", "broadcast", "members", "", LONGEST_ID]);
   return {
     type,
     topic: aimed ?? pickName(prng),

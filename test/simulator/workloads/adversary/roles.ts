@@ -45,7 +45,7 @@ const WRITING: readonly NodeMessage["type"][] = [
 ];
 const LISTENING: readonly TopicRequest["type"][] = [
   ...(["subscribe", "subscribe-answers", "subscribe-broadcasts", "unsubscribe"] as const),
-  ...(["watch-members", "unwatch-members", "ask-host"] as const),
+  ...(["watch-members", "unwatch-members", "ask-executor"] as const),
 ];
 
 const securityOf = (secret: Secret): Security => ({

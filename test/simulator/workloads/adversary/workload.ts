@@ -15,7 +15,7 @@ import {
   type FeatureWorkload,
   runInBackground,
 } from "../features/feature.ts";
-import { createSingleHost } from "../features/single-host.ts";
+import { createSingleExecutor } from "../features/single-executor.ts";
 import { CLIENT_GRANT, connectWith } from "../features/tokens.ts";
 import { Adversary } from "./adversary.ts";
 import {
@@ -60,7 +60,7 @@ class AdversaryWorkload implements FeatureWorkload {
   readonly limits = LIMITS;
   readonly #context: FeatureContext;
   readonly #user: User;
-  readonly #ensureHost: (worker: Worker) => void;
+  readonly #ensureExecutor: (worker: Worker) => void;
   readonly #delegations: DelegationAttacks;
   readonly #players = new Map<Worker, Adversary | Victim>();
   /** The most recently saved call of a victim. The adversary gets it as `Knowledge`, to impersonate the victim. */
@@ -71,7 +71,7 @@ class AdversaryWorkload implements FeatureWorkload {
     this.#context = context;
     this.#user = createUser(report);
     this.#delegations = new DelegationAttacks(report);
-    this.#ensureHost = createSingleHost(this.#user);
+    this.#ensureExecutor = createSingleExecutor(this.#user);
     timeline.onEntry = (data) => {
       // The commands are left out, because the save of an actor names the tokens of its callers.
       const text = JSON.stringify({ ...data, commands: undefined });
@@ -89,7 +89,7 @@ class AdversaryWorkload implements FeatureWorkload {
 
   async work(worker: Worker): Promise<void> {
     const { prng } = worker;
-    this.#ensureHost(worker);
+    this.#ensureExecutor(worker);
     const player = this.#players.get(worker) ?? this.#createPlayer(worker);
     if (!(player instanceof Adversary)) return void (await prng.pick(OPERATIONS)(player));
     const knowledge = await this.#learn(worker);
@@ -103,7 +103,7 @@ class AdversaryWorkload implements FeatureWorkload {
     for (const [{ process }, player] of this.#players) {
       if (process.isAlive) await (player instanceof Adversary ? player : player.client).close();
     }
-    this.#ensureHost(worker);
+    this.#ensureExecutor(worker);
     for (const role of [TOKEN, worker.prng.pick(READERS)]) {
       const adversary = new Adversary(worker, role, this.#context.report);
       if (role === TOKEN) await this.#checkAllowedCall(worker, adversary);

@@ -1,6 +1,6 @@
 /**
- * Actors that behave badly. Their methods crash their host (the process that runs them), still run after their slot has
- * moved, or never return. A user with a token also sends the same call twice.
+ * Actors that behave badly. Their methods crash their executor (the process that runs them), still run after their slot
+ * has moved, or never return. A user with a token also sends the same call twice.
  */
 
 import type { LeaseHandle } from "../../../../src/client/lease.ts";
@@ -16,7 +16,7 @@ import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 import { connectWith, hasSecrets } from "./tokens.ts";
 
 /** The process that runs the methods. */
-export interface HazardHost {
+export interface HazardExecutor {
   /** The lease with which it runs actors now. */
   lease: LeaseHandle | null;
   isClosing: boolean;
@@ -24,7 +24,7 @@ export interface HazardHost {
 
 const TYPE = "hazard";
 /**
- * The scheduled call of `POISON_ID` crashes its host. `INNOCENT_IDS` have harmless scheduled calls. `SLOW_IDS` have
+ * The scheduled call of `POISON_ID` crashes its executor. `INNOCENT_IDS` have harmless scheduled calls. `SLOW_IDS` have
  * slow methods and never save.
  */
 const POISON_ID = "poison";
@@ -45,13 +45,13 @@ const MAX_CRASHES = 4;
 
 export class Hazards {
   readonly #context: FeatureContext;
-  /** How often hosts have taken each scheduled call, by its id. */
+  /** How often executors have taken each scheduled call, by its id. */
   readonly #takes = new Map<string, number>();
-  /** The ids of the calls that the cluster has set aside, because their hosts have crashed repeatedly. */
+  /** The ids of the calls that the cluster has set aside, because their executors have crashed repeatedly. */
   #setAside = new Set<string>();
-  /** The host that has most recently taken the call `crash`, and all hosts that this call has crashed. */
-  #poisonedHost = "";
-  readonly #crashedHosts = new Set<string>();
+  /** The executor that has most recently taken the call `crash`, and all executors that this call has crashed. */
+  #poisonedExecutor = "";
+  readonly #crashedExecutors = new Set<string>();
   /** The highest fencing token with which each slow actor has run, by its id. */
   readonly #tokens = new Map<string, number>();
   #lastVisit = 0;
@@ -63,7 +63,7 @@ export class Hazards {
     context.log.on("actors", (event, machine) => this.#applied(event, machine));
   }
 
-  define(worker: Worker, host: HazardHost = { lease: null, isClosing: false }) {
+  define(worker: Worker, executor: HazardExecutor = { lease: null, isClosing: false }) {
     const { sleep } = worker;
     const definition = defineActor({
       name: TYPE,
@@ -75,10 +75,11 @@ export class Hazards {
           state.hasPoison = true;
         },
         crash: (): void => {
-          // A host that was already closing does not count as crashed.
-          if (!host.isClosing) this.#crashedHosts.add(this.#poisonedHost);
-          if (this.#crashedHosts.size > MAX_CRASHES) this.#report(`one call ends ${this.#crashedHosts.size} hosts`);
-          void host.lease?.release();
+          // An executor that was already closing does not count as crashed.
+          if (!executor.isClosing) this.#crashedExecutors.add(this.#poisonedExecutor);
+          if (this.#crashedExecutors.size > MAX_CRASHES)
+            this.#report(`one call ends ${this.#crashedExecutors.size} executors`);
+          void executor.lease?.release();
         },
         hang: async ({ state }): Promise<void> => {
           if (state.isStuck) this.#report("a method that was aborted has changed the state");
@@ -99,14 +100,14 @@ export class Hazards {
         plan: ({ schedule }, durationMs: number): void => void schedule({ delayMs: 0 }, "work", durationMs),
         work: (_context, durationMs: number) => sleep(durationMs),
         think: async ({ id, fencingToken, signal }, durationMs: number): Promise<void> => {
-          const { lease } = host;
+          const { lease } = executor;
           this.#tokens.set(id, Math.max(fencingToken, this.#tokens.get(id) ?? 0));
           await sleep(durationMs);
           if (this.#tokens.get(id) !== fencingToken && !signal.aborted && hasAllowedClock(this.#context, worker)) {
             this.#report(`a method of ${TYPE}/${id} is not aborted, although a later owner runs the actor`);
           }
           if (hasCode(signal.reason, "LOST") && lease?.isHeld === true) {
-            this.#report(`a method of ${TYPE}/${id} is aborted, although its host has its lease`);
+            this.#report(`a method of ${TYPE}/${id} is aborted, although its executor has its lease`);
           }
         },
       },
@@ -120,8 +121,8 @@ export class Hazards {
     if (hasSecrets(worker) && prng.chance(0.3)) return this.#repeatVisit(worker);
     if (prng.chance(0.3)) return this.#abortStuck(worker, actors);
     const durationMs = prng.between(0, MAX_DURATION_MS);
-    // Starts slow methods that might outlast a move of their slots. Slots move when `crash` has ended a host, and when
-    // that host has joined again.
+    // Starts slow methods that might outlast a move of their slots. Slots move when `crash` has ended an executor, and
+    // when that executor has joined again.
     for (const id of SLOW_IDS) {
       get(id)
         .think(durationMs)
@@ -180,18 +181,19 @@ export class Hazards {
     if (event.type === "command" && event.name === "takeCalls" && event.result.type === "done") {
       for (const { id, name } of (event.result.value as TakenCalls).actors.flat()) {
         this.#takes.set(id, (this.#takes.get(id) ?? 0) + 1);
-        if (name === `${TYPE}/${POISON_ID}`) this.#poisonedHost = (event.args as { host: string }).host;
+        if (name === `${TYPE}/${POISON_ID}`) this.#poisonedExecutor = (event.args as { executor: string }).executor;
       }
       return;
     }
     const { calls } = machine.query("setAside", { skip: 0 }) as { calls: { id: string; method: string }[] };
-    // Calls are set aside by a timer, when the lease of a host has ended. `event.id` is then the id of that host.
+    // Calls are set aside by a timer, when the lease of an executor has ended. `event.id` is then the id of that
+    // executor.
     for (const { id, method } of event.type === "timer" ? calls : []) {
       if (this.#setAside.has(id)) continue;
       const takes = this.#takes.get(id) ?? 0;
       if (takes < MIN_CRASHES) this.#report(`a call of ${method} is set aside after ${takes} runs`);
-      if (method !== "crash" && event.type === "timer" && this.#crashedHosts.has(event.id)) {
-        this.#report(`a call of ${method} is set aside, because another one has ended its host`);
+      if (method !== "crash" && event.type === "timer" && this.#crashedExecutors.has(event.id)) {
+        this.#report(`a call of ${method} is set aside, because another one has ended its executor`);
       }
     }
     this.#setAside = new Set(calls.map(({ id }) => id));

@@ -22,7 +22,7 @@ export interface Entry {
 type Context = ActorContext<JournalState>;
 
 /** The part of the methods that depends on the process that runs them. */
-export interface JournalHost {
+export interface JournalOptions {
   readonly version: number;
   readonly hasDowngrade: boolean;
   /** Called at the start of each method that can change the state. */
@@ -76,7 +76,7 @@ const OTHER = defineActor({
   methods: { add: (_context, call: string, _durationMs: number): Entry => ({ call, position: 0 }) },
 });
 
-export function createJournal({ version, hasDowngrade, onRun, getSavedLength, shouldRefuse, sleep }: JournalHost) {
+export function createJournal({ version, hasDowngrade, onRun, getSavedLength, shouldRefuse, sleep }: JournalOptions) {
   const append = ({ id, state }: Context, call: string): Entry => {
     const droppable = id === DESTROYED_ID ? 0 : getSavedLength(id) - CALLS_KEPT - state.dropped;
     state.dropped += state.calls.splice(0, Math.max(0, droppable)).length;

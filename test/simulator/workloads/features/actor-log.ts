@@ -1,6 +1,6 @@
 /** The owners of actors, and the calls that have taken effect, according to the log. */
 
-import type { HostRequest, SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
+import type { ExecutorRequest, SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
 import {
   decodeSlots,
   keptSlotOf,
@@ -84,7 +84,7 @@ export class ActorLog implements GrantLog {
       const keptSlot = keptSlotOf(id);
       const owner = slots.find(({ slot }) => slot === keptSlot) ?? slots[slotOf(id)];
       if (owner === undefined) {
-        // The machine deletes a type that has no hosts and no saved actors.
+        // The machine deletes a type that has no executors and no saved actors.
         if (this.#owners.delete(name)) this.onEnd(name);
         continue;
       }
@@ -94,18 +94,18 @@ export class ActorLog implements GrantLog {
   }
 
   /**
-   * Checks the version of a new owner while hosts of both versions run. Once an actor was converted, it must not move
-   * to version 1. Before that, it must not move to a version 2 without `downgrade`.
+   * Checks the version of a new owner while executors of both versions run. Once an actor was converted, it must not
+   * move to version 1. Before that, it must not move to a version 2 without `downgrade`.
    */
   #checkVersion(name: string, { slot, owner }: SlotOwner, machine: MachineReader): void {
     if (this.#owners.get(name)?.slot !== slot) return; // Checked only if the actor stays in the same slot.
-    const hosts = (machine.query("hosts") as HostRequest[]).flatMap(({ host, types }) =>
-      types.filter((type) => type.name === splitName(name)[0]).map((type) => ({ ...type, host })),
+    const executors = (machine.query("executors") as ExecutorRequest[]).flatMap(({ executor, types }) =>
+      types.filter((type) => type.name === splitName(name)[0]).map((type) => ({ ...type, executor })),
     );
-    const own = hosts.find(({ host }) => host === owner);
-    if (own === undefined || hosts.every(({ version }) => version === own.version)) return;
+    const own = executors.find(({ executor }) => executor === owner);
+    if (own === undefined || executors.every(({ version }) => version === own.version)) return;
     const isWrong = own.version === 1 ? this.#isConverted : !this.#isConverted && own.hasDowngrade !== true;
-    if (isWrong) this.#report(`${name} moves to version ${own.version}, although a host has the other one`);
+    if (isWrong) this.#report(`${name} moves to version ${own.version}, although an executor has the other one`);
   }
 
   #updateOwner(name: string, slot: SlotOwner): void {

@@ -1,5 +1,5 @@
 /**
- * Clients that run virtual actors (hosts), and clients that call these actors: one call after the other, or many at
+ * Clients that run virtual actors (executors), and clients that call these actors: one call after the other, or many at
  * once.
  */
 
@@ -12,7 +12,7 @@ import { Rejection } from "../../../../src/machine/typed/definition.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import { isUnavailable } from "../../expected-errors.ts";
 import type { Worker } from "../../workload.ts";
-import { HAZARD_NAMES, type HazardHost, Hazards } from "./actor-hazards.ts";
+import { HAZARD_NAMES, type HazardExecutor, Hazards } from "./actor-hazards.ts";
 import {
   createJournal,
   DESTROYED_ID,
@@ -39,7 +39,7 @@ const TIMEOUTS_MS = [150, 600, 3_000, 3_000];
 /** Each run picks one value from this list, and one from each of the next four lists. */
 const REFUSED_SHARES = [0.05, 0.1, 0.5];
 const ACTOR_COUNTS = [2, 3, KEPT_IDS.length];
-const HOST_COUNTS = [2, 2, 3, 5];
+const EXECUTOR_COUNTS = [2, 2, 3, 5];
 /** Few faults last long enough to end a lease with the default time to live. */
 const TTLS_MS = [600, 600, 1_200, 5_000];
 /** The share of messages that are late without a fault, as if they had waited at a former leader. */
@@ -47,10 +47,10 @@ const LATE_SHARES = [0, 0, 0.03, 0.2];
 /** The largest number of calls in one operation. */
 const MAX_CALLS = 12;
 /**
- * The share of operations after which a host or a caller leaves. Callers leave often, because the next calls of a
+ * The share of operations after which an executor or a caller leaves. Callers leave often, because the next calls of a
  * caller supersede its late attempts, which then test nothing.
  */
-const HOST_LEAVE_SHARE = 0.03;
+const EXECUTOR_LEAVE_SHARE = 0.03;
 const CALLER_LEAVE_SHARE = 0.3;
 /** The share of runs in which some processes have a second version of the actor type. */
 const VERSIONS_CHANCE = 0.2;
@@ -81,15 +81,15 @@ const SUBJECTS = ["ann", "bob"];
 type JournalClient = ActorClient<Journal["methods"]>;
 
 /**
- * An `Actors` instance of a client. It is separate from the instance in `Client`, so that a host can leave while its
- * client continues.
+ * An `Actors` instance of a client. It is separate from the instance in `Client`, so that an executor can leave while
+ * its client continues.
  */
 interface Member {
   readonly worker: Worker;
   readonly journal: Journal;
   readonly actors: Actors;
-  readonly isHost: boolean;
-  readonly host: HazardHost;
+  readonly isExecutor: boolean;
+  readonly executor: HazardExecutor;
   /** The client through which `actors` calls. It is the worker's client, or a client with a token. */
   readonly client: Worker["client"];
 }
@@ -116,7 +116,7 @@ class ActorWorkload implements FeatureWorkload {
   readonly #hasDowngrade: boolean;
   readonly #refusedShare: number;
   readonly #lateShare: number;
-  readonly #hostCount: number;
+  readonly #executorCount: number;
   readonly #ttlMs: number;
   readonly #ids: readonly string[];
   /** For each owner of each actor, the signal of the method that `GrantChecker` observes. */
@@ -134,7 +134,9 @@ class ActorWorkload implements FeatureWorkload {
   readonly #forwarded = new Set<string>();
   /** Scheduled calls, which have to take effect before the run ends. */
   readonly #scheduled = new Set<string>();
-  /** The time that `findUnreleased` has taken to close hosts, and the time at which the current closing has started. */
+  /**
+   * The time that `findUnreleased` has taken to close executors, and the time at which the current closing has started.
+   */
   #closedMs = 0;
   #closingSinceMs: number | null = null;
 
@@ -153,7 +155,7 @@ class ActorWorkload implements FeatureWorkload {
     this.#hazards = context.prng.chance(HAZARDS_SHARE) ? new Hazards(context) : null;
     this.#refusedShare = context.prng.pick(REFUSED_SHARES);
     this.#lateShare = context.prng.pick(LATE_SHARES);
-    this.#hostCount = context.prng.pick(HOST_COUNTS);
+    this.#executorCount = context.prng.pick(EXECUTOR_COUNTS);
     this.#ttlMs = context.prng.pick(TTLS_MS);
     this.#ids = KEPT_IDS.slice(0, context.prng.pick(ACTOR_COUNTS));
   }
@@ -166,12 +168,12 @@ class ActorWorkload implements FeatureWorkload {
 
   async work(worker: Worker): Promise<void> {
     const { client, prng } = worker;
-    const hosts = [...this.#members.values()].filter((one) => one.isHost && one.worker.process.isAlive);
-    const lacksHost = hosts.length < this.#hostCount;
-    const member = this.#members.get(client) ?? this.#join(worker, lacksHost);
-    if (member.isHost || !lacksHost) {
+    const executors = [...this.#members.values()].filter((one) => one.isExecutor && one.worker.process.isAlive);
+    const lacksExecutor = executors.length < this.#executorCount;
+    const member = this.#members.get(client) ?? this.#join(worker, lacksExecutor);
+    if (member.isExecutor || !lacksExecutor) {
       await this.#operate(worker, member);
-      if (!prng.chance(member.isHost ? HOST_LEAVE_SHARE : CALLER_LEAVE_SHARE)) return;
+      if (!prng.chance(member.isExecutor ? EXECUTOR_LEAVE_SHARE : CALLER_LEAVE_SHARE)) return;
     }
     if (this.#members.get(client) === member) this.#members.delete(client);
     await leave(member);
@@ -182,8 +184,8 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   /**
-   * Closing the hosts can be slow, because a host waits for its methods. A method that calls an actor which has no host
-   * left runs until its timeout.
+   * Closing the executors can be slow, because an executor waits for its methods. A method that calls an actor which
+   * has no executor left runs until its timeout.
    */
   getExcusedMs(): number {
     const nowMs = this.#context.nowMs();
@@ -191,7 +193,7 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   async findUnreleased(worker: Worker): Promise<string | null> {
-    // Faults might have crashed three hosts of a harmless call, which is then set aside. Retry it, as an operator
+    // Faults might have crashed three executors of a harmless call, which is then set aside. Retry it, as an operator
     // would.
     for await (const { id, actor } of worker.client.actors.listSetAside()) {
       if (NAMES.includes(actor)) await worker.client.actors.retry(id);
@@ -208,8 +210,8 @@ class ActorWorkload implements FeatureWorkload {
     for (const member of this.#members.values()) if (member.worker.process.isAlive) await leave(member);
     this.#closedMs = this.getExcusedMs();
     this.#closingSinceMs = null;
-    const hosts = await worker.client.machine(actors).hosts();
-    return hosts.length === 0 ? null : `${hosts.length} processes still run actors`;
+    const executors = await worker.client.machine(actors).executors();
+    return executors.length === 0 ? null : `${executors.length} processes still run actors`;
   }
 
   async finish(worker: Worker): Promise<void> {
@@ -239,25 +241,25 @@ class ActorWorkload implements FeatureWorkload {
     else for (let i = 0, isAnswered = true; i < count && isAnswered; i++) isAnswered = await this.#call(worker, member);
   }
 
-  #join(worker: Worker, isHost: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
+  #join(worker: Worker, isExecutor: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
     const { prng, process } = worker;
-    const hasToken = !isHost && hasSecrets(worker) && prng.chance(TOKEN_SHARE);
+    const hasToken = !isExecutor && hasSecrets(worker) && prng.chance(TOKEN_SHARE);
     const client = hasToken
       ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } })
       : worker.client;
     const journal = this.#createJournal(worker, version);
-    const host: HazardHost = { lease: null, isClosing: false };
-    const types = [journal, this.#wallets?.define(worker), this.#hazards?.define(worker, host)];
+    const executor: HazardExecutor = { lease: null, isClosing: false };
+    const types = [journal, this.#wallets?.define(worker), this.#hazards?.define(worker, executor)];
     const started = new Actors({
       environment: process.environment,
       messenger: createLateMessenger({ ...worker, client }, this.#lateShare),
-      definitions: isHost ? types.filter((type) => type !== undefined) : [],
+      definitions: isExecutor ? types.filter((type) => type !== undefined) : [],
       zone: null,
-      leases: { create: (...args) => (host.lease = client.leases.create(...args)) },
+      leases: { create: (...args) => (executor.lease = client.leases.create(...args)) },
       ttlMs: this.#ttlMs,
       machine: () => client.machine(actors),
     });
-    const member = { worker, journal, actors: started, isHost, host, client };
+    const member = { worker, journal, actors: started, isExecutor, executor, client };
     this.#members.set(worker.client, member);
     return member;
   }
@@ -326,7 +328,7 @@ class ActorWorkload implements FeatureWorkload {
         return true;
       }
       if (isUnavailable(error) || hasCode(error, "CLOSED", "ABORTED")) return false;
-      // `MACHINE_MISSING` is expected if all hosts of version 2 have left, and version 1 can't read the actor.
+      // `MACHINE_MISSING` is expected if all executors of version 2 have left, and version 1 can't read the actor.
       if (!this.#hasVersions || !hasCode(error, "MACHINE_MISSING")) throw error;
       if (this.#hasDowngrade) this.#report(`version 2 has a downgrade, but ${error.message}`);
       return false;
@@ -497,7 +499,7 @@ class ActorWorkload implements FeatureWorkload {
 }
 
 async function leave(member: Member): Promise<void> {
-  member.host.isClosing = true;
+  member.executor.isClosing = true;
   await member.actors.close();
   if (member.client !== member.worker.client) await member.client.close();
 }

@@ -4,14 +4,14 @@
  */
 
 import { defineActor } from "../../../../src/features/actors/definition.ts";
-import { readState } from "../../../../src/features/actors/host/saved-state.ts";
+import { readState } from "../../../../src/features/actors/executor/saved-state.ts";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import { decodeState } from "../../../../src/platform/codec/value-codec.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../../../src/platform/limits.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
-import { createSingleHost } from "./single-host.ts";
+import { createSingleExecutor } from "./single-executor.ts";
 import { connectWith } from "./tokens.ts";
 
 const QUOTA_BYTES = 200 * 1024;
@@ -34,7 +34,7 @@ const room = defineActor({
 });
 
 export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }) => {
-  const ensureHost = createSingleHost(room);
+  const ensureExecutor = createSingleExecutor(room);
   /** For each call with a known outcome, its position in the state; -1 if the call has failed. */
   const positions = new Map<number, number>();
   const filled: string[] = [];
@@ -76,7 +76,7 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
     limits: { maxMessageBytes: DEFAULT_LIMITS.maxMessageBytes },
     quotaOf: () => QUOTA_BYTES,
     work: async (worker) => {
-      ensureHost(worker);
+      ensureExecutor(worker);
       const choice = worker.prng.next();
       if (choice < 0.4) await Promise.all(SUBJECTS.map((subject) => visit(worker, subject)));
       else if (choice < 0.7)

@@ -1,6 +1,6 @@
 /**
  * Calls that read, write and destroy the rows of a few actors. The model runs the saved calls in the order of the log. It
- * never reads the changes in a save, so it checks both the host and the state machine.
+ * never reads the changes in a save, so it checks both the executor and the state machine.
  *
  * The actors soon fall asleep, and load one page at a time, so that faults often hit a load. In half of the runs, the
  * quota is too small for all rows, so that saves are rejected.
@@ -38,7 +38,7 @@ const QUOTAS_BYTES = [150 * 1024, 64 * 1024 * 1024];
 const TTL_MS = 1_200;
 const MAX_CALLS = 8;
 const PEEK_SHARE = 0.15;
-/** The chance that the host loses its lease after it has loaded a page. */
+/** The chance that the executor loses its lease after it has loaded a page. */
 const LOSS_CHANCE = 0.01;
 const OPTIONS = { timeoutMs: 3_000 };
 
@@ -58,7 +58,7 @@ class RowsWorkload implements FeatureWorkload {
   readonly #saved = new Map<number, string>();
   readonly #failed = new Set<number>();
   readonly #saveIds = new Set<number>();
-  #host: Worker | null = null;
+  #executor: Worker | null = null;
   /** The loads that have pages left, by the name of the actor. */
   readonly #loading = new Set<string>();
 
@@ -77,16 +77,16 @@ class RowsWorkload implements FeatureWorkload {
   }
 
   clientsAtRisk(): readonly string[] {
-    return this.#host === null ? [] : [this.#host.name];
+    return this.#executor === null ? [] : [this.#executor.name];
   }
 
   async work(worker: Worker): Promise<void> {
-    if (this.#host?.process.isAlive !== true) this.#startHost(worker);
+    if (this.#executor?.process.isAlive !== true) this.#startExecutor(worker);
     const id = worker.prng.pick(IDS);
     await Promise.all(Array.from({ length: 1 + worker.prng.below(MAX_CALLS) }, () => this.#call(worker, id)));
   }
 
-  #startHost(worker: Worker): void {
+  #startExecutor(worker: Worker): void {
     const { client, process, prng } = worker;
     const machine = client.machine(actors);
     let lease: LeaseHandle | null = null;
@@ -99,7 +99,7 @@ class RowsWorkload implements FeatureWorkload {
       return part;
     };
     const observed = { ...machine, pages };
-    this.#host = worker;
+    this.#executor = worker;
     new Actors({
       environment: process.environment,
       messenger: client.messenger,
@@ -117,7 +117,7 @@ class RowsWorkload implements FeatureWorkload {
     const steps = createSteps(prng, call, !interleaves);
     this.#calls.push(steps);
     const versions = this.#versions.get(id) ?? [];
-    // A method that interleaves may miss a save of which its host has not heard yet.
+    // A method that interleaves may miss a save of which its executor has not heard yet.
     const oldest = interleaves ? 0 : versions.length - 1;
     this.#context.count("actorCalls");
     try {
@@ -142,7 +142,7 @@ class RowsWorkload implements FeatureWorkload {
 
   /** Runs the calls of a save on the model, and compares what they have seen, and the stored rows. */
   #checkSave({ name, saveId, results }: SaveRequest, machine: MachineReader): void {
-    if (this.#saveIds.has(saveId)) return; // The host has sent the save again.
+    if (this.#saveIds.has(saveId)) return; // The executor has sent the save again.
     this.#saveIds.add(saveId);
     const versions = this.#versions.get(splitName(name)[1]) ?? [];
     for (const [, result] of results) {

@@ -99,11 +99,11 @@ test("actors shows the types, the processes, and the actors that are stuck or ha
 
 test("actor shows the saved state and the scheduled calls, also while no process runs the actor", () =>
   withPrompt(async ({ client, run, json, complete }, connect) => {
-    const host = await connect({ actors: [room] });
+    const executor = await connect({ actors: [room] });
     await client.actor(room, "a").add();
     assert.equal(await run("actor room/a"), ["version | 1", "state | { count: 1 }", "rows | 0"]);
     await client.actor(room, "a").addLater();
-    await host.client.close();
+    await executor.client.close();
     assert.match(
       (await run("actor room/a")).slice(-3).join("\n"),
       /^Scheduled calls\nid . method . due .*\n\S+ . add /,
@@ -144,16 +144,16 @@ test("actor shows the first rows, and rows lists those with a prefix, page by pa
 
 test("actors shows the calls that are set aside, which can be retried and removed", () =>
   withPrompt(async ({ client, run, complete }, connect) => {
-    const host = await connect({ actors: [room] });
+    const executor = await connect({ actors: [room] });
     const [first, second] = await Promise.all(["a", "b"].map((id) => client.actor(room, id).addLater()));
-    await host.client.close();
+    await executor.client.close();
     await sleep(2_000);
-    // Hosts take the calls, and end without a word.
+    // Executors take the calls, and end without a word.
     for (let i = 0; (await complete("retry-call ")).length < 2; i++) {
       await using lease = await client.lease();
       const types = [{ name: "room", version: 1, prefer: null }];
-      await client.machine(actors).join({ host: `${i}`, types, zone: null }, { lease });
-      await client.machine(actors).takeCalls({ host: `${i}`, maxActors: 256 });
+      await client.machine(actors).join({ executor: `${i}`, types, zone: null }, { lease });
+      await client.machine(actors).takeCalls({ executor: `${i}`, maxActors: 256 });
     }
     const [, columns, call = ""] = await run("actors room/a");
     assert.is(columns, "id | actor | call | crashes | since");

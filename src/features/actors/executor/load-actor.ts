@@ -1,4 +1,4 @@
-/** Loads a saved actor into its host. The rows take several queries, which all have to read the same save. */
+/** Loads a saved actor into its executor. The rows take several queries, which all have to read the same save. */
 
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";

@@ -9,7 +9,7 @@ import { stripVTControlCharacters } from "node:util";
 import pg from "pg";
 import * as assert from "uvu/assert";
 import { postgres } from "../../../src/backends/postgres/index.ts";
-import { type Client, connect, type Hosting, join } from "../../../src/index.ts";
+import { type Client, connect, join, type SharedNodeStatus } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { CLUSTER_COMMANDS } from "../../../src/tools/cli/console/cluster-commands.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
@@ -18,7 +18,7 @@ import { eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
 
-const test = suite("command line: hosting");
+const test = suite("command line: a shared node");
 const getServer = sharedPostgres(test);
 const folder = realpathSync(mkdtempSync(path.join(os.tmpdir(), "conclave-")));
 test.after(() => rmSync(folder, { recursive: true, force: true }));
@@ -33,15 +33,15 @@ async function connectAs(dataDir: string, name: string): Promise<Client> {
   return client;
 }
 
-/** Returns the text of the command `status`, and `hosting` of its JSON. */
-async function runStatus(client: Client): Promise<{ text: string; hosting: Hosting | undefined }> {
+/** Returns the text of the command `status`, and `sharedNode` of its JSON. */
+async function runStatus(client: Client): Promise<{ text: string; sharedNode: SharedNodeStatus | undefined }> {
   const lines: string[] = [];
   const { clock, disk } = realEnvironment;
   const context = { client, clock, disk, nodes: [], signal: new AbortController().signal };
   const command = CLUSTER_COMMANDS.find(({ name }) => name === "status");
   const args = { words: [], options: new Map() };
   const result = await command?.run(args, { ...context, print: (line) => lines.push(line) });
-  return { text: lines.join("\n"), hosting: (result as { hosting?: Hosting }[])[0]?.hosting };
+  return { text: lines.join("\n"), sharedNode: (result as { sharedNode?: SharedNodeStatus }[])[0]?.sharedNode };
 }
 
 test("on one host, status names the folder, the holder and each process while it is connected", async () => {
@@ -53,7 +53,7 @@ test("on one host, status names the folder, the holder and each process while it
   assert.match(text, `The data is in ${path.join(dataDir, "one-host")}.\nThe node runs in ${OWN_NAME}.`);
   assert.match(stripVTControlCharacters(text), /^\\x1b\[2J\\nx{195}… +\d{4}-/m);
   await other.close();
-  await eventually("one process", async () => (await runStatus(node.client)).hosting?.processCount === 1);
+  await eventually("one process", async () => (await runStatus(node.client)).sharedNode?.processCount === 1);
 });
 
 test.slow("status lists the 100 oldest processes, and counts the others", async () => {
@@ -61,9 +61,9 @@ test.slow("status lists the 100 oldest processes, and counts the others", async 
   await using node = await join({ oneHost: true, dataDir });
   const clients: Client[] = [];
   for (let i = 1; i <= 101; i++) clients.push(await connectAs(dataDir, `worker ${i}`));
-  const { text, hosting } = await runStatus(node.client);
+  const { text, sharedNode } = await runStatus(node.client);
   await Promise.all(clients.map((client) => client.close()));
-  assert.equal([hosting?.holder, hosting?.processCount], [OWN_NAME, 102]);
+  assert.equal([sharedNode?.holder, sharedNode?.processCount], [OWN_NAME, 102]);
   assert.match(text, /\nworker 99 .*\nand 2 more$/);
 });
 
@@ -76,8 +76,8 @@ test.slow("with PostgreSQL, status names the database without its password, and 
   await using next = await join({ storage: postgres(new pg.Pool({ connectionString: url.href })), environment });
   const read = async (): Promise<unknown[]> => {
     await next.client.get("key", { timeoutMs: 60_000 });
-    const { hosting } = await runStatus(next.client);
-    return [hosting?.storage, hosting?.holder, hosting?.processes.map(({ name }) => name)];
+    const { sharedNode } = await runStatus(next.client);
+    return [sharedNode?.storage, sharedNode?.holder, sharedNode?.processes.map(({ name }) => name)];
   };
   assert.equal(await read(), [storage, OWN_NAME, [OWN_NAME, "next"]]);
   await first.close();

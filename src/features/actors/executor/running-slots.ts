@@ -1,9 +1,9 @@
 /**
  * The slots that this process owns, with their awake actors, and the handover of slots to other processes. `machine.ts`
- * explains slots and hosts.
+ * explains slots and executors.
  *
- * A moving slot does not wait for calls that run for long. The host releases the slot, but keeps each actor that is
- * still in a call. A kept actor gets a special slot of its own, which the host releases when the call has ended.
+ * A moving slot does not wait for calls that run for long. The executor releases the slot, but keeps each actor that is
+ * still in a call. A kept actor gets a special slot of its own, which the executor releases when the call has ended.
  */
 
 import { type LeaseHandle, waitAtMost } from "../../../client/lease.ts";
@@ -20,7 +20,7 @@ import type { AwakeActor } from "./awake-actor.ts";
 
 export interface RunningSlotsOptions {
   readonly environment: ClientEnvironment;
-  readonly host: string;
+  readonly executor: string;
   readonly definitions: readonly AnyActor[];
   readonly placement: Placement;
   readonly lease: LeaseHandle;
@@ -97,11 +97,11 @@ export class RunningSlots {
    * get.
    */
   update(): void {
-    const { definitions, placement, host } = this.#options;
+    const { definitions, placement, executor } = this.#options;
     const idle: RunningSlot[] = [];
     for (const { name: type } of definitions) {
       for (const { slot: number, owner, token, isMoving } of placement.slotsOf(type).values()) {
-        if (owner !== host || isKeptSlot(number)) continue;
+        if (owner !== executor || isKeptSlot(number)) continue;
         let slot = this.#slots.get(`${type}/${number}`);
         if (slot === undefined || token > slot.token) slot = this.#add({ type, slot: number, token }, "open");
         if (!isMoving || token !== slot.token || slot.phase !== "open") continue;
@@ -179,11 +179,11 @@ export class RunningSlots {
   }
 
   async #release(drained: readonly OwnedSlot[]): Promise<void> {
-    const { environment, machine, host, lease } = this.#options;
+    const { environment, machine, executor, lease } = this.#options;
     const { signal } = lease;
     const slots = drained.map(({ type, slot, token, kept }) => ({ type, slot, token, ...(kept && { kept }) }));
     // If the command fails, ends the lease instead, which releases all slots.
-    await retryUntilAvailable(environment, () => machine().release({ host, slots }, { signal }), signal).catch(
+    await retryUntilAvailable(environment, () => machine().release({ executor, slots }, { signal }), signal).catch(
       () => void lease.release(),
     );
   }

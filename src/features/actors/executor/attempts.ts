@@ -1,8 +1,8 @@
 /**
- * Decides which attempts of calls a host runs. A host is a process that runs actors, and each sending of a call is an
- * attempt. The state machine already guarantees that a call is saved at most once. This class avoids running the method
- * of a repeated call again. It also ensures that a late attempt can't change the state after the caller was told that
- * its call has changed nothing.
+ * Decides which attempts of calls an executor runs. An executor is a process that runs actors, and each sending of a
+ * call is an attempt. The state machine already guarantees that a call is saved at most once. This class avoids running
+ * the method of a repeated call again. It also ensures that a late attempt can't change the state after the caller was
+ * told that its call has changed nothing.
  */
 
 import type { ClientOf } from "../../../client/machine-client.ts";
@@ -58,7 +58,7 @@ export class Attempts {
   readonly #recentAnswers: RecentAnswers;
   /**
    * The `sinceMs` of each call for which a repeated attempt has arrived, by id, oldest first. If the first attempt of
-   * such a call arrives late, the call might already have run, so the host asks the cluster for its status first.
+   * such a call arrives late, the call might already have run, so the executor asks the cluster for its status first.
    */
   readonly #repeated = new SeededMap<number>();
   /**
@@ -75,9 +75,9 @@ export class Attempts {
   /** Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
     if (call.attempt === 1) return this.#answer(call);
-    // `#repeated` makes the host read the status of a late first attempt before it runs the method. Two kinds of calls
-    // need no entry in it, because their status is always read: calls made by a scheduled or one-way method, which
-    // start at attempt 2, and calls that a user with an access token has caused.
+    // `#repeated` makes the executor read the status of a late first attempt before it runs the method. Two kinds of
+    // calls need no entry in it, because their status is always read: calls made by a scheduled or one-way method,
+    // which start at attempt 2, and calls that a user with an access token has caused.
     if (call.timer === null && !isCausedByUser(call)) this.#rememberRepeated(call);
     return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
   }

@@ -1,7 +1,7 @@
 /**
- * All rows of an actor at one moment, in its host. A `RowSet` never changes, and shares its unchanged pages with the set
- * that it was made from. So a call, a save and a running `list` each keep a version of their own at almost no cost, and a
- * rollback only returns to an earlier version.
+ * All rows of an actor at one moment, in its executor. A `RowSet` never changes, and shares its unchanged pages with
+ * the set that it was made from. So a call, a save and a running `list` each keep a version of their own at almost no
+ * cost, and a rollback only returns to an earlier version.
  */
 
 import { emptyTree } from "../../../platform/runtime/collections/tree.ts";

@@ -1,8 +1,8 @@
-/** Mutants of the hosts of actors: their crashes, handovers, versions, patches and users. */
+/** Mutants of the executors of actors: their crashes, handovers, versions, patches and users. */
 
 import type { Mutant } from "./mutant.ts";
 
-export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
+export const ACTOR_EXECUTOR_MUTANTS: readonly Mutant[] = [
   {
     name: "crashes-of-call-not-counted",
     rule: "A scheduled call that ends its process is set aside after at most four crashes.",
@@ -58,7 +58,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/running-slots.ts",
+        file: "features/actors/executor/running-slots.ts",
         find: "    const kept = this.#keepActors(slot);",
         replace:
           "    for (const actor of [...slot.actors.values()]) actor.stop();\n    const kept = this.#keepActors(slot);",
@@ -67,15 +67,15 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "canary-converts-actors",
-    rule: "Without a downgrade, a newer host gets no actors while an older one runs.",
+    rule: "Without a downgrade, a newer executor gets no actors while an older one runs.",
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/machine/versions.ts", find: " && readerOf(host) <= oldest", replace: "" }],
+    edits: [{ file: "features/actors/machine/versions.ts", find: " && readerOf(executor) <= oldest", replace: "" }],
   },
   {
-    name: "older-host-takes-converted-actors",
-    rule: "An older host gets no converted actors while a newer one runs.",
+    name: "older-executor-takes-converted-actors",
+    rule: "An older executor gets no converted actors while a newer one runs.",
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
@@ -93,7 +93,9 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/host/saved-state.ts", find: "saved.previous !== undefined", replace: "false" }],
+    edits: [
+      { file: "features/actors/executor/saved-state.ts", find: "saved.previous !== undefined", replace: "false" },
+    ],
   },
   {
     name: "patch-to-earlier-state",
@@ -103,7 +105,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "this.#stored = actor && toSaved(actor, {",
         replace: "this.#stored = actor && toSaved({ ...actor, state: this.#stored?.state ?? state }, {",
       },
@@ -117,7 +119,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/actor-store.ts",
+        file: "features/actors/executor/actor-store.ts",
         find: "this.#stored = actor;",
         replace: "this.#stored = actor && { ...actor, state: this.#savedBytes ?? actor.state };",
       },
@@ -141,7 +143,7 @@ export const ACTOR_HOST_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/host/attempts.ts",
+        file: "features/actors/executor/attempts.ts",
         find: "=== 1 && !isCausedByUser(call)",
         replace: "=== 1 && call.user === null",
       },

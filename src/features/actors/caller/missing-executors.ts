@@ -7,20 +7,20 @@ import { warn } from "../../../platform/runtime/process/warning.ts";
 import type { actors } from "../machine/machine.ts";
 import { splitName } from "../machine/state.ts";
 
-interface MissingHostsOptions {
+interface MissingExecutorsOptions {
   readonly environment: ClientEnvironment;
   machine(): ClientOf<typeof actors>;
 }
 
-/** The wait before the warning. It is enough for a host that starts together with the caller. */
+/** The wait before the warning. It is enough for an executor that starts together with the caller. */
 const WARN_AFTER_MS = 3_000;
 
-export const describeMissingHost = (type: string): string =>
+export const describeMissingExecutor = (type: string): string =>
   `No process runs actors of the type "${type}". Pass their definition to \`join\` or \`connect\` in the option ` +
   "`actors`, or start the process that does so.";
 
-export class MissingHosts {
-  readonly #options: MissingHostsOptions;
+export class MissingExecutors {
+  readonly #options: MissingExecutorsOptions;
   readonly #isWaiting: (type: string) => boolean;
   /** The running checks, by type. */
   readonly #checks = new Map<string, AbortController>();
@@ -28,7 +28,7 @@ export class MissingHosts {
   readonly #reported = new Set<string>();
 
   /** @param isWaiting whether a call waits for a type that this process does not run */
-  constructor(options: MissingHostsOptions, isWaiting: (type: string) => boolean) {
+  constructor(options: MissingExecutorsOptions, isWaiting: (type: string) => boolean) {
     this.#options = options;
     this.#isWaiting = isWaiting;
   }
@@ -62,15 +62,15 @@ export class MissingHosts {
     const { environment, machine } = this.#options;
     await sleep(environment.clock, WARN_AFTER_MS, signal);
     if (signal.aborted) return;
-    // Asks the leader, because a client that is cut off does not know of new hosts. Also, a host with a new version
-    // waits for some seconds before it becomes an owner.
+    // Asks the leader, because a client that is cut off does not know of new executors. Also, an executor with a new
+    // version waits for some seconds before it becomes an owner.
     const ask = () => machine().placement({ name: `${type}/` }, { signal });
     const answer = this.#isWaiting(type) ? await ask().catch(() => null) : null;
     if (signal.aborted) return;
     this.#checks.delete(type);
-    if (answer?.hasHost === false) {
+    if (answer?.hasExecutor === false) {
       this.#reported.add(type);
-      (environment.warn ?? warn)("actors-missing", `${describeMissingHost(type)} Calls wait until their timeout.`);
+      (environment.warn ?? warn)("actors-missing", `${describeMissingExecutor(type)} Calls wait until their timeout.`);
     } else if (this.#isWaiting(type)) this.check(`${type}/`);
   }
 }

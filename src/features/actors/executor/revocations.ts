@@ -1,10 +1,10 @@
 /**
- * The revoked secrets, as a host knows them. A host is a process that runs actors. A call can wait for minutes after
- * the leader has checked its secret. So the host checks the secret again before the method starts, and before each item
- * of a stream.
+ * The revoked secrets, as an executor knows them. An executor is a process that runs actors. A call can wait for
+ * minutes after the leader has checked its secret. So the executor checks the secret again before the method starts,
+ * and before each item of a stream.
  *
- * The host asks the cluster, because a notification could be lost. A secret can still be revoked just after the answer,
- * so the machine also checks each save.
+ * The executor asks the cluster, because a notification could be lost. A secret can still be revoked just after the
+ * answer, so the machine also checks each save.
  */
 
 import type { ClientOf } from "../../../client/machine-client.ts";
@@ -15,7 +15,7 @@ import type { ActorCall } from "../messages.ts";
 
 export interface RevocationsOptions {
   readonly environment: ClientEnvironment;
-  /** The host's lease. Releasing it stops all actors of the host. */
+  /** The executor's lease. Releasing it stops all actors of the executor. */
   readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
   machine(): ClientOf<typeof actors>;
 }
@@ -36,8 +36,8 @@ export class Revocations {
 
   /**
    * Returns null if the list is fresh enough for `check`. Otherwise returns a promise, after which this function has to
-   * be called again. A call waits for only one query, because on a busy host each answer could be outdated before the
-   * call has its turn.
+   * be called again. A call waits for only one query, because on a busy executor each answer could be outdated before
+   * the call has its turn.
    */
   wait(call: ActorCall): Promise<void> | null {
     const reading = this.refresh(call);

@@ -6,11 +6,11 @@ import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import type { Worker } from "../../workload.ts";
 
 /** Returns a function that lets the process of a worker run the actors, unless a living process already runs them. */
-export function createSingleHost(definition: AnyActor): (worker: Worker) => void {
-  let host: Worker["process"] | null = null;
+export function createSingleExecutor(definition: AnyActor): (worker: Worker) => void {
+  let executor: Worker["process"] | null = null;
   return ({ client, process }) => {
-    if (host?.isAlive === true) return;
-    host = process;
+    if (executor?.isAlive === true) return;
+    executor = process;
     const { messenger, leases } = client;
     const own = { definitions: [definition], zone: null, machine: () => client.machine(actors) };
     new Actors({ ...own, environment: process.environment, messenger, leases });

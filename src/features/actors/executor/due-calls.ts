@@ -16,7 +16,7 @@ import type { AwakeActor } from "./awake-actor.ts";
 
 export interface DueCallsOptions {
   readonly environment: ClientEnvironment;
-  readonly host: string;
+  readonly executor: string;
   /** When this lease ends, the cluster takes back all calls that this process has fetched. */
   readonly lease: { readonly signal: AbortSignal; release(): Promise<void> };
   machine(): ClientOf<typeof actors>;
@@ -52,14 +52,14 @@ export class DueCalls {
 
   /** Takes and runs calls until the lease ends. */
   async run(): Promise<void> {
-    const { environment, host, lease, machine } = this.#options;
+    const { environment, executor, lease, machine } = this.#options;
     const backoff = new Backoff(environment);
     while (!lease.signal.aborted) {
       if (this.#ended.signal.aborted) this.#ended = new AbortController();
       if (!this.#hasMore) this.#maxActors = Math.min(this.#running + FIRST_ACTORS, MAX_TAKEN_ACTORS);
       try {
         const { actors, more, revision, setAsideCount } = await this.#send((options) =>
-          machine().takeCalls({ host, maxActors: this.#maxActors }, options),
+          machine().takeCalls({ executor, maxActors: this.#maxActors }, options),
         );
         for (const calls of actors) void this.#runCalls(calls);
         if (setAsideCount > this.#setAsideCount) this.#warnOfSetAside(setAsideCount).catch(() => {});
@@ -89,15 +89,15 @@ export class DueCalls {
     this.#isAdjusting = false;
   }
 
-  /** Waits until the host can take further calls. */
+  /** Waits until the executor can take further calls. */
   async #waitForCalls(more: boolean, revision: number): Promise<void> {
-    const { host, lease, machine } = this.#options;
+    const { executor, lease, machine } = this.#options;
     const waiting = new AbortController();
     const signal = linkAbort(waiting, lease.signal, more ? this.#ended.signal : undefined);
     try {
       if (signal.aborted) return;
       if (more && this.#running >= this.#maxActors) await new Promise<void>((resolve) => onAbort(signal, resolve));
-      else await nextChange(machine(), dueTopic(host), revision, signal);
+      else await nextChange(machine(), dueTopic(executor), revision, signal);
     } catch (error) {
       if (!signal.aborted) throw error;
     } finally {
@@ -110,14 +110,14 @@ export class DueCalls {
    * state.
    */
   async #runCalls(calls: readonly TakenCall[]): Promise<void> {
-    const { environment, host, lease, machine, wake } = this.#options;
+    const { environment, executor, lease, machine, wake } = this.#options;
     const name = calls[0]?.name ?? "";
     this.#running++;
     const haveRun = (await wake(name)?.handleDue(calls)) === true;
     const ids = calls.map(({ id }) => id);
     for (const backoff = new Backoff(environment); !haveRun && !lease.signal.aborted; ) {
       try {
-        await this.#send((options) => machine().returnCalls({ host, name, ids }, options));
+        await this.#send((options) => machine().returnCalls({ executor, name, ids }, options));
         break;
       } catch (error) {
         await backoff.wait(error, lease.signal);
@@ -129,7 +129,7 @@ export class DueCalls {
 
   /**
    * Sends a command without a timeout. If its outcome is unknown, for example because the client's session has expired,
-   * releases the lease, so that the cluster takes back all calls of this host.
+   * releases the lease, so that the cluster takes back all calls of this executor.
    */
   async #send<T>(command: (options: { signal: AbortSignal; timeoutMs: number }) => Promise<T>): Promise<T> {
     const { lease } = this.#options;

@@ -49,9 +49,9 @@ test("the warning comes again only after a process has run the type in between",
   const add = () => cluster.client.actor(cart, "a").add().catch(messageOf);
   for (let i = 0; i < 4; i++) assert.match(String(await add()), /No process runs actors of the type "cart"/);
   assert.is(warnings.length, 1);
-  const host = await cluster.connect({ actors: [cart] });
+  const executor = await cluster.connect({ actors: [cart] });
   assert.is(await add(), 1);
-  await host.close();
+  await executor.close();
   await add();
   assert.is(warnings.length, 2);
 });
@@ -67,7 +67,7 @@ test("a user with a token gets the warning, also for a stream", () =>
     assert.match(await first, /No process runs actors of the type "agent"/);
   }));
 
-test("a slow actor, a host that waits for an older version, and a call that has ended cause no warning", async () => {
+test("a slow actor, an executor that waits for an older version, and a call that has ended cause no warning", async () => {
   const [game, warnings] = [define("game"), collect()];
   await using cluster = await testCluster({ nodes: 1 });
   const actor = cluster.client.actor(game, "a");

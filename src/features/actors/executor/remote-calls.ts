@@ -1,7 +1,7 @@
 /**
- * The calls that a host, which is a process that runs actors, gets from other processes. The host trusts only the
- * fields that the leader has added, such as `user`. A user, who is a caller with an access token, has separate lanes,
- * is subject to `TOKEN_LIMITS`, and does not get the messages of internal errors.
+ * The calls that an executor, which is a process that runs actors, gets from other processes. The executor trusts only
+ * the fields that the leader has added, such as `user`. A user, who is a caller with an access token, has separate
+ * lanes, is subject to `TOKEN_LIMITS`, and does not get the messages of internal errors.
  */
 
 import * as v from "valibot";
@@ -128,8 +128,8 @@ export class RemoteCalls {
   readonly #methodBytes = new TokenLimit(TOKEN_LIMITS.methodBytes);
   readonly #rate: TokenRate;
   /**
-   * The open attempts of each call, by its id. They are counted together, because the host keeps a call's first attempt
-   * in memory even after a later attempt has arrived.
+   * The open attempts of each call, by its id. They are counted together, because the executor keeps a call's first
+   * attempt in memory even after a later attempt has arrived.
    */
   readonly #attempts = new SeededMap<OpenAttempts>();
   #period = new Period(Number.NEGATIVE_INFINITY, 0);

@@ -5,14 +5,14 @@
 
 import * as v from "valibot";
 
-/** The maximum number of processes in `Hosting.processes`. */
+/** The maximum number of processes in `SharedNodeStatus.processes`. */
 export const MAX_PROCESSES = 100;
 
 /**
  * Where the data is, and which process runs the node, if the processes of one host or of one PostgreSQL database share
  * a node.
  */
-export interface Hosting {
+export interface SharedNodeStatus {
   /** The path of the folder, or the database and the schema. It has no password. */
   readonly storage: string;
   /** The process that runs the node: its host, its process id and its program, such as `web-1, pid 4711, server.js`. */
@@ -29,7 +29,7 @@ export interface Hosting {
 
 const MAX_DATE_MS = 8.64e15;
 
-export const hostingSchema: v.GenericSchema<unknown, Hosting> = v.object({
+export const sharedNodeSchema: v.GenericSchema<unknown, SharedNodeStatus> = v.object({
   storage: v.string(),
   holder: v.string(),
   processes: v.array(

@@ -1,5 +1,6 @@
 /**
- * Runs the actors that the state machine has assigned to this process. Such a process is a *host*, see `machine.ts`.
+ * Runs the actors that the state machine has assigned to this process. Such a process is an *executor*, see
+ * `machine.ts`.
  */
 
 import type { LeaseHandle } from "../../../client/lease.ts";
@@ -44,21 +45,21 @@ import { type RunningSlot, RunningSlots } from "./running-slots.ts";
 import { warnOfConversion } from "./saved-state.ts";
 import { Streams } from "./streams.ts";
 
-export interface ActorHostOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
+export interface ActorExecutorOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
   readonly environment: ClientEnvironment;
   readonly definitions: readonly AnyActor[];
   readonly zone: string | null;
   readonly placement: Placement;
   readonly messenger: Messenger;
   readonly leases: Pick<Leases, "create">;
-  /** The time to live of the host's lease. The simulator uses shorter times. Default: the `ttlMs` of the client. */
+  /** The time to live of the executor's lease. The simulator uses shorter times. Default: the `ttlMs` of the client. */
   readonly ttlMs?: number | undefined;
   machine(): ClientOf<typeof actors>;
 }
 
-/** Runs the actors of this process. Registers the process as a host again whenever it has lost its lease. */
-export class ActorHost {
-  #options: ActorHostOptions;
+/** Runs the actors of this process. Registers the process as an executor again whenever it has lost its lease. */
+export class ActorExecutor {
+  #options: ActorExecutorOptions;
   /** Aborted by `replace` and `close`. */
   #ending = new AbortController();
   #isClosed = false;
@@ -68,12 +69,12 @@ export class ActorHost {
   readonly #runs = new Set<Promise<void>>();
   #membership: Membership | null = null;
 
-  constructor(options: ActorHostOptions) {
+  constructor(options: ActorExecutorOptions) {
     this.#options = options;
     this.#start();
   }
 
-  /** The present id of this process as a host. It changes with each new lease. */
+  /** The present id of this process as an executor. It changes with each new lease. */
   get id(): string | null {
     return this.#membership?.id ?? null;
   }
@@ -134,10 +135,10 @@ export class ActorHost {
         await this.#membership.run();
       } catch (error) {
         if (hasCode(error, "CLOSED") || signal.aborted) break;
-        // The cluster has rejected this host, for example because its secret lacks the right, or there are too many
+        // The cluster has rejected this executor, for example because its secret lacks the right, or there are too many
         // types.
         warn(
-          "actor-host-failed",
+          "actor-executor-failed",
           `This process can't run actors${isRetryable(error) ? " yet" : ""}: ${messageOf(error)}`,
         );
         await backoff.wait(error, signal);
@@ -147,13 +148,13 @@ export class ActorHost {
 }
 
 /**
- * One registration of this process as a host, from the command `join` until its lease ends. Each membership has a new
- * id, so it owns none of the slots of an earlier membership.
+ * One registration of this process as an executor, from the command `join` until its lease ends. Each membership has a
+ * new id, so it owns none of the slots of an earlier membership.
  */
 class Membership {
   readonly id: string;
   readonly streams: Streams;
-  readonly #options: ActorHostOptions;
+  readonly #options: ActorExecutorOptions;
   readonly #lease: LeaseHandle;
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots: RunningSlots;
@@ -167,12 +168,12 @@ class Membership {
   readonly #gaps = new Set<string>();
   #hasJoined = false;
 
-  constructor(options: ActorHostOptions) {
+  constructor(options: ActorExecutorOptions) {
     this.#options = options;
     this.#lease = options.leases.create(options.ttlMs, "The right of this process to run actors");
     this.id = options.environment.random.id();
     const { environment, machine } = options;
-    this.#slots = new RunningSlots({ ...options, host: this.id, lease: this.#lease });
+    this.#slots = new RunningSlots({ ...options, executor: this.id, lease: this.#lease });
     this.#turns = new Turns(environment.clock);
     this.#revocations = new Revocations({ environment, lease: this.#lease, machine });
     this.streams = new Streams({ clock: environment.clock, turns: this.#turns, revocations: this.#revocations });
@@ -186,18 +187,18 @@ class Membership {
       const slot = this.#slots.findOpen(name);
       return slot && this.#wake(name, slot);
     };
-    this.#dueCalls = new DueCalls({ environment, host: this.id, lease: this.#lease, machine, wake });
+    this.#dueCalls = new DueCalls({ environment, executor: this.id, lease: this.#lease, machine, wake });
     this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
   }
 
   get #status(): StatusAnswer {
     const all = this.#slots.actors.map(({ status }) => status);
-    return { host: this.id, awake: all.length, busiest: sortByWork(all).slice(0, MAX_BUSIEST) };
+    return { executor: this.id, awake: all.length, busiest: sortByWork(all).slice(0, MAX_BUSIEST) };
   }
 
   /**
-   * Registers this process as a host, and runs actors until the lease ends. @throws the reason if the cluster rejects
-   * this process
+   * Registers this process as an executor, and runs actors until the lease ends.
+   * @throws the reason if the cluster rejects this process
    */
   async run(): Promise<void> {
     const { environment, definitions, messenger, placement } = this.#options;
@@ -225,7 +226,7 @@ class Membership {
 
   /** Hands the actors over to other processes, each after its present call. Does not wait for the cluster. */
   async leave(): Promise<void> {
-    // Joining with no types marks this host as closing, so that it gets no new slots.
+    // Joining with no types marks this executor as closing, so that it gets no new slots.
     if (this.#hasJoined) this.#join([]).catch(() => {});
     await this.#slots.leave();
     void this.#lease.release();
@@ -241,7 +242,7 @@ class Membership {
     }));
     const options = { lease: this.#lease, signal: this.#lease.signal };
     const process = environment.processName;
-    const join = () => translateRejections(machine().join({ host: this.id, types, zone, process }, options));
+    const join = () => translateRejections(machine().join({ executor: this.id, types, zone, process }, options));
     return retryUntilAvailable(environment, join, options.signal);
   }
 

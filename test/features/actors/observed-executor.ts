@@ -1,4 +1,6 @@
-/** A host whose saves a test can see and delay, and which gets calls of many users without a connection for each. */
+/**
+ * An executor whose saves a test can see and delay, and which gets calls of many users without a connection for each.
+ */
 
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
@@ -14,29 +16,32 @@ import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 
 export const QUOTA_BYTES = 64 * 1024 * 1024;
 
-export interface ObservedHost {
-  /** A client with the secret of the cluster. Its calls reach the host through the leader. */
+export interface ObservedExecutor {
+  /** A client with the secret of the cluster. Its calls reach the executor through the leader. */
   readonly program: Client;
   readonly saves: SaveRequest[];
-  /** The kinds of the host's warnings. */
+  /** The kinds of the executor's warnings. */
   readonly warnings: Set<string>;
-  /** The host sends each save only after this function has finished. */
+  /** The executor sends each save only after this function has finished. */
   beforeSave(request: SaveRequest): unknown;
-  /** The host asks for the pages of an actor from the key `start` on only after this function has finished. */
+  /** The executor asks for the pages of an actor from the key `start` on only after this function has finished. */
   beforePages(start: string): unknown;
   connectUser(subject: string): Promise<Client>;
   /** Passes one attempt of a user's call to an actor, as the leader does. The default `id` is "1". */
   call(user: string, method: string, fields?: Partial<CallMessage>, id?: string): Promise<ActorAnswer>;
 }
 
-export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost) => Promise<void>): Promise<void> =>
+export const withObservedExecutor = (
+  definition: AnyActor,
+  body: (executor: ObservedExecutor) => Promise<void>,
+): Promise<void> =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client: program } = await start("n1", { quotaBytes: QUOTA_BYTES });
     const machine = program.machine(actors);
     const replies = new Map<string, (answer: ActorAnswer) => void>();
     let forward = (_: Forwarded): void => {};
     let slots: ReturnType<typeof decodeSlots> = [];
-    const host: ObservedHost = {
+    const executor: ObservedExecutor = {
       program,
       saves: [],
       warnings: new Set(),
@@ -68,27 +73,27 @@ export const withObservedHost = (definition: AnyActor, body: (host: ObservedHost
       },
     };
     const save = async (request: SaveRequest): Promise<number> => {
-      host.saves.push(request);
-      await host.beforeSave(request);
+      executor.saves.push(request);
+      await executor.beforeSave(request);
       return machine.save(request);
     };
     const pages: typeof machine.pages = async (request, options) => {
-      await host.beforePages(request.start);
+      await executor.beforePages(request.start);
       return machine.pages(request, options);
     };
     const observed = { ...machine, save, pages };
     const running = new Actors({
-      environment: { ...(await createClientEnvironment({})), warn: (kind) => void host.warnings.add(kind) },
+      environment: { ...(await createClientEnvironment({})), warn: (kind) => void executor.warnings.add(kind) },
       messenger,
       leases: program.leases,
       definitions: [definition],
       zone: null,
       machine: () => observed,
     });
-    await eventually("the start of the host", async () => (await program.actors.status()).length === 1);
+    await eventually("the start of the executor", async () => (await program.actors.status()).length === 1);
     slots = decodeSlots(await machine.placement({ name: `${definition.name}/` }));
     try {
-      await body(host);
+      await body(executor);
     } finally {
       await running.close();
     }

@@ -11,7 +11,7 @@ import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
 import { countEntries } from "../clients.ts";
 
-const test = virtualSuite("actors: host");
+const test = virtualSuite("actors: executor");
 
 const owner = defineActor({
   name: "owner",
@@ -38,7 +38,7 @@ async function measure(run: () => Promise<unknown>): Promise<number> {
   return performance.now() - startMs;
 }
 
-test("idle hosts and their waiting workers write only the renewals of two leases each", async () => {
+test("idle executors and their waiting workers write only the renewals of two leases each", async () => {
   await using cluster = await startCluster();
   for (const id of cluster.ids)
     cluster
@@ -49,7 +49,7 @@ test("idle hosts and their waiting workers write only the renewals of two leases
   assert.ok((await countEntries(cluster, () => sleep(DEFAULT_TTL_MS))) <= 35);
 });
 
-test("hosts keep their actors if they are blocked for 3 seconds", async () => {
+test("executors keep their actors if they are blocked for 3 seconds", async () => {
   await using cluster = await startCluster();
   const tokens = await callAll(cluster);
   await sleep(1_100); // Shortly before a renewal.
@@ -58,7 +58,7 @@ test("hosts keep their actors if they are blocked for 3 seconds", async () => {
   assert.equal(await callAll(cluster), tokens);
 });
 
-test("hosts that have lost their leases run actors again as soon as the cluster is back", async () => {
+test("executors that have lost their leases run actors again as soon as the cluster is back", async () => {
   await using cluster = await startCluster();
   const before = await callAll(cluster);
   cluster.partition(...cluster.ids.map((id) => [id]));
@@ -69,7 +69,7 @@ test("hosts that have lost their leases run actors again as soon as the cluster 
   assert.ok((await callAll(cluster)).every((token) => token > Math.max(...before)));
 });
 
-test("the actors of a killed host move within its time to live, however often the leader changes", async () => {
+test("the actors of a killed executor move within its time to live, however often the leader changes", async () => {
   await using cluster = await startCluster();
   cluster.kill("n3");
   const moved = measure(() => callAll(cluster));
@@ -81,11 +81,11 @@ test("the actors of a killed host move within its time to live, however often th
   assert.ok(movedMs > 3_000 && movedMs < DEFAULT_TTL_MS + 500, `${movedMs} ms`);
 });
 
-test("of the calls that a host does not receive, only one is repeated soon, and the others follow it", async () => {
+test("of the calls that an executor does not receive, only one is repeated soon, and the others follow it", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const { client } = cluster;
-  const host = await cluster.connect({ actors: [owner] });
-  await host.actor(owner, "0").token();
+  const executor = await cluster.connect({ actors: [owner] });
+  await executor.actor(owner, "0").token();
   let isReachable = false;
   let published = 0;
   let reportGap: (() => void) | undefined;
@@ -113,7 +113,7 @@ test("of the calls that a host does not receive, only one is repeated soon, and 
     isReachable = false;
     const later = callAll();
     await sleep(3_500);
-    reportGap?.(); // The caller reaches a new leader just before the host does.
+    reportGap?.(); // The caller reaches a new leader just before the executor does.
     await sleep(10);
     isReachable = true;
     assert.ok((await measure(() => later)) < 200, "a new leader ends the back-off");
