@@ -28,7 +28,7 @@ export class Waits {
 
   /**
    * Waits until jobs of a queue can probably start, also through changes of the leader. The caller then has to ask for
-   * jobs in the name of the same taker, or to call `decline`.
+   * jobs in the name of the same consumer, or to call `decline`.
    *
    * @returns the most jobs that the caller should take, which can be Infinity
    * @throws ConclaveError `ABORTED`, `CLOSED`, `FORBIDDEN`, or the reason why the secret is rejected
@@ -37,9 +37,9 @@ export class Waits {
     return retryUntilAvailable(this.#options.environment, () => this.#waitAtLeader(request, signal), signal);
   }
 
-  /** Tells the leader that a notified taker will not ask for jobs, so that it notifies another worker at once. */
-  decline(taker: string): void {
-    this.#options.leaderTracker.leader?.node.tell({ type: "end-wait", taker });
+  /** Tells the leader that a notified consumer will not ask for jobs, so that it notifies another worker at once. */
+  decline(consumer: string): void {
+    this.#options.leaderTracker.leader?.node.tell({ type: "end-wait", consumer });
   }
 
   /** Takes the waits back from a leader that might never answer, so that they go to the next leader. */
@@ -60,7 +60,7 @@ export class Waits {
     } catch (error) {
       if (isNodeFault(error)) leaderTracker.suspect(attempt.leader);
       if (!hasCode(error, "ABORTED")) throw error;
-      leaderTracker.tell(url, { type: "end-wait", taker: request.taker });
+      leaderTracker.tell(url, { type: "end-wait", consumer: request.consumer });
       throw signal.aborted ? error : leaderLost();
     } finally {
       this.#open.delete(attempt);

@@ -20,7 +20,7 @@ const job = { queue: "q", id: "j" };
 const backoff = { type: "fixed", delayMs: 1, jitter: 0.5 };
 const jobOptions = { name: "n", priority: 1, attempts: 2, backoff, removeOnFail: { count: 1, ageMs: 1 } };
 const deduplication = { id: "d", ttlMs: 1, extend: true, replace: true };
-const taken = { ...job, taker: "t", token: 1 };
+const taken = { ...job, consumer: "t", token: 1 };
 const child = { ...job, data: bytes, delayMs: 0, maxItems: 10, maxBytes: 100, parent: 0, isOptional: true };
 const entry = { data: bytes, delayMs: 0 };
 const parent = { ...job, onFailure: "wait" };
@@ -110,7 +110,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     deleteReceipts: { receipts: ["r"] },
     take: {
       queue: "q",
-      taker: "t",
+      consumer: "t",
       first: 0,
       count: 2,
       visibilityTimeoutMs: 100,
@@ -132,8 +132,8 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     retry: { ...job, state: "failed", resume: { isFirst: true } },
     changeDelay: { ...job, delayMs: 1 },
     ack: { ...taken, result: bytes, resultError: "why" },
-    ackBulk: { queue: "q", acks: [{ id: "a", taker: "t", token: 1 }] },
-    leave: { queue: "q", taker: "t", delayMs: 1 },
+    ackBulk: { queue: "q", acks: [{ id: "a", consumer: "t", token: 1 }] },
+    leave: { queue: "q", consumer: "t", delayMs: 1 },
     remove: { ...job, scope: "tree" },
     sweep: { queue: "q", action: "drain", limit: 1, isSelective: true, states: ["waiting"], group: "g" },
     continueOperation: job,
@@ -298,13 +298,13 @@ test("the job of a schedule with the longest id can be acknowledged", () => {
   machine.command("schedule", { queue: "q", id: "s".repeat(512), data: bytes, priority: 0, ...times });
   const { jobs } = machine.command("take", {
     queue: "q",
-    taker: "t",
+    consumer: "t",
     first: 0,
     count: 1,
     visibilityTimeoutMs: 100,
     maxAttempts: 1,
   });
-  assert.ok(machine.command("ack", { queue: "q", taker: "t 0", id: jobs[0]?.id ?? "", token: jobs[0]?.token ?? 0 }));
+  assert.ok(machine.command("ack", { queue: "q", consumer: "t 0", id: jobs[0]?.id ?? "", token: jobs[0]?.token ?? 0 }));
 });
 
 test("pages of locks have all names in order, and a lock shows only its first holders", () => {

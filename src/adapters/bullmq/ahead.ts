@@ -7,7 +7,7 @@
  */
 
 import type { AnsweredJob } from "../../features/queue/machine/take.ts";
-import type { OfTaker } from "../../features/queue/records.ts";
+import type { OfConsumer } from "../../features/queue/records.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import type { QueueLink } from "./connection.ts";
 
@@ -16,7 +16,7 @@ const MAX_WAIT_MS = 250;
 const NUMBERED_TOKEN = /^(.*:)(\d{1,15})$/s;
 
 export interface ReceivedJob {
-  readonly taker: OfTaker;
+  readonly consumer: OfConsumer;
   readonly job: AnsweredJob;
 }
 
@@ -77,7 +77,7 @@ export class JobsAhead {
 
   giveBack(): void {
     this.#timer?.cancel();
-    for (const { taker } of this.#jobs.splice(0)) void this.#link.queues.openJobs.leave(taker);
+    for (const { consumer } of this.#jobs.splice(0)) void this.#link.queues.openJobs.leave(consumer);
   }
 
   #restartTimer(): void {

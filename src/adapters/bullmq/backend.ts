@@ -155,7 +155,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     const [held, delayMs] = [this.#held.get(id), payloadDelayOf(error)];
     if (held === undefined || held.isEnding || delayMs === null) throw error;
     this.#held.delete(id);
-    await this.link.queues.openJobs.leave({ queue: this.queue, taker: held.attempt.taker }, delayMs);
+    await this.link.queues.openJobs.leave({ queue: this.queue, consumer: held.attempt.consumer }, delayMs);
     // BullMQ knows by this name that the attempt has ended without a failure.
     throw Object.assign(new Error(`Job "${id}" was delayed. ${messageOf(error)}`), { name: "DelayedError" });
   }
@@ -225,7 +225,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     } catch (error) {
       const { job } = await fetching;
       if (job !== undefined)
-        await this.link.queues.openJobs.leave({ queue: this.queue, taker: job.record.taken?.taker ?? "" });
+        await this.link.queues.openJobs.leave({ queue: this.queue, consumer: job.record.taken?.consumer ?? "" });
       throw error;
     }
     return this.#start(await fetching, label).catch(() => undefined);
@@ -302,9 +302,9 @@ export class Backend extends Schedulers implements IQueueBackend {
    * `error` instead of `failed`
    */
   async #nack(failure: Report & Omit<Failure, "cause">): Promise<boolean> {
-    const { queue, id, serial, taker, token, reason = "" } = failure;
+    const { queue, id, serial, consumer, token, reason = "" } = failure;
     if (!isLackOfRoom(reason)) return (await this.link.queues.machine().nack(failure)) !== null;
-    await this.#returnUntilRoom({ queue, id, serial, taker, token }, reason);
+    await this.#returnUntilRoom({ queue, id, serial, consumer, token }, reason);
     throw new ConclaveError("QUOTA_EXCEEDED", `Job "${id}" will run again, and loses no attempt. ${reason}`);
   }
 

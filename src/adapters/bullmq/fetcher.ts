@@ -40,13 +40,13 @@ interface Request {
 
 /** A wait at the leader. It stays open across BullMQ's calls, so that an idle worker sends no messages. */
 interface Wait {
-  readonly taker: TakeRequests;
+  readonly consumer: TakeRequests;
   readonly ended: AbortController;
   /**
    * True while BullMQ waits. It stops without a sign, for example after `pause(true)` or a `getNextJob` without a job.
    */
   isAwaited?: boolean;
-  /** Set when jobs are available: the most to take. The next request then goes out in the name of this taker. */
+  /** Set when jobs are available: the most to take. The next request then goes out in the name of this consumer. */
   share?: number;
   error?: unknown;
 }
@@ -66,7 +66,7 @@ export const toAttempt = (queue: string, { id, serial, taken }: JobRecordView): 
   queue,
   id,
   serial,
-  taker: taken?.taker ?? "",
+  consumer: taken?.consumer ?? "",
   token: taken?.token ?? 0,
 });
 
@@ -159,19 +159,19 @@ export class Fetcher {
     this.#interrupted.abort();
     this.#interrupted = new AbortController();
     this.#wait?.ended.abort();
-    if (this.#wait?.share !== undefined) this.#link.queues.waits.decline(this.#wait.taker.id);
+    if (this.#wait?.share !== undefined) this.#link.queues.waits.decline(this.#wait.consumer.id);
     this.#wait = null;
   }
 
   #startWait(): Wait {
     const { queue, queues } = this.#link;
-    const wait: Wait = { taker: new TakeRequests(queues, queue), ended: new AbortController() };
-    const { taker, ended } = wait;
-    taker.wait(Math.min(this.#ahead.slots, MAX_TAKE_COUNT), ended.signal).then(
+    const wait: Wait = { consumer: new TakeRequests(queues, queue), ended: new AbortController() };
+    const { consumer, ended } = wait;
+    consumer.wait(Math.min(this.#ahead.slots, MAX_TAKE_COUNT), ended.signal).then(
       (share) => {
         if (wait === this.#wait && !wait.isAwaited) this.#wait = null;
         if (wait === this.#wait) wait.share = share;
-        else queues.waits.decline(taker.id);
+        else queues.waits.decline(consumer.id);
         ended.abort();
       },
       (error: unknown) => {
@@ -191,12 +191,12 @@ export class Fetcher {
       while (requests.length > 0) {
         const labels = requests.map(({ label }) => label);
         const filling = signal.aborted ? undefined : requests.findLast(({ fillsSlots }) => fillsSlots);
-        const { taker, share } = this.#nextTaker();
+        const { consumer, share } = this.#nextConsumer();
         const ahead =
           filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, MAX_TAKE_COUNT - labels.length);
         const wanted = [...labels, ...ahead].slice(0, Math.max(share, labels.length));
-        const { jobs: answered, hasMore, throttledMs } = await this.#take(taker, wanted, signal);
-        const jobs = answered.map((job) => ({ job, taker: taker.receive() }));
+        const { jobs: answered, hasMore, throttledMs } = await this.#take(consumer, wanted, signal);
+        const jobs = answered.map((job) => ({ job, consumer: consumer.receive() }));
         // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
         await new Promise<void>(this.#link.defer);
         if (!hasMore) this.#leaveUnfilled(ahead[jobs.length - labels.length], throttledMs);
@@ -221,17 +221,18 @@ export class Fetcher {
     });
   }
 
-  /** Returns the taker for the next command, and the most jobs that it should take. Uses up a notification. */
-  #nextTaker(): { readonly taker: TakeRequests; readonly share: number } {
+  /** Returns the consumer for the next command, and the most jobs that it should take. Uses up a notification. */
+  #nextConsumer(): { readonly consumer: TakeRequests; readonly share: number } {
     const wait = this.#wait;
     const { queue, queues } = this.#link;
-    if (wait?.share === undefined) return { taker: new TakeRequests(queues, queue), share: Number.POSITIVE_INFINITY };
+    if (wait?.share === undefined)
+      return { consumer: new TakeRequests(queues, queue), share: Number.POSITIVE_INFINITY };
     this.#wait = null;
-    return { taker: wait.taker, share: wait.share };
+    return { consumer: wait.consumer, share: wait.share };
   }
 
   /** Takes a job for each label, as far as there are jobs. Waits while the cluster is unavailable. */
-  async #take(taker: TakeRequests, labels: readonly string[], signal: AbortSignal): Promise<TakeAnswer> {
+  async #take(consumer: TakeRequests, labels: readonly string[], signal: AbortSignal): Promise<TakeAnswer> {
     const { lockDuration, limiter, name } = this.#options;
     const terms = {
       labels,
@@ -242,13 +243,16 @@ export class Fetcher {
       throttle: limiter ? toRateLimit(limiter) : null,
     };
     try {
-      const answer = await this.#link.insist(() => taker.ask(labels.length, { ...terms, at: programTimeMs() }), signal);
-      const outcomes = answer.jobs.some(needsConfirmation) ? await taker.confirm(answer) : [];
+      const answer = await this.#link.insist(
+        () => consumer.ask(labels.length, { ...terms, at: programTimeMs() }),
+        signal,
+      );
+      const outcomes = answer.jobs.some(needsConfirmation) ? await consumer.confirm(answer) : [];
       if (outcomes.every((outcome) => outcome === "extended")) return answer;
-      await taker.returnUnanswered();
+      await consumer.returnUnanswered();
       return { ...answer, jobs: [] };
     } catch (error) {
-      void taker.returnUnanswered();
+      void consumer.returnUnanswered();
       throw error;
     }
   }
@@ -269,17 +273,17 @@ export class Fetcher {
     }, request.reject);
   }
 
-  #toUnstarted({ taker, job }: ReceivedJob, dataProblem: string | null): UnstartedJob {
+  #toUnstarted({ consumer, job }: ReceivedJob, dataProblem: string | null): UnstartedJob {
     const { queues, closed } = this.#link;
     const { id, serial, token, schedule, data, record } = job;
-    const attempt = { ...taker, id, serial, token };
+    const attempt = { ...consumer, id, serial, token };
     return {
       id,
       schedule,
       dataProblem,
       damage: isMissingPayload(data) ? data : isMissingPayload(record?.stack) ? record.stack : null,
       ended: closed,
-      releaseUnstarted: (delayMs) => queues.openJobs.leave(taker, delayMs),
+      releaseUnstarted: (delayMs) => queues.openJobs.leave(consumer, delayMs),
       // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
       nack: ({ delayMs, reason }) =>
         queues.machine().nack({ ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),

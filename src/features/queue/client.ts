@@ -67,10 +67,10 @@ import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits, type Ta
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { getRunningJob, pushFollowUps } from "./running-job.ts";
 import { Completions } from "./worker/completions.ts";
+import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
 import { takeNext } from "./worker/take.ts";
 import type { TakenJob } from "./worker/taken-job.ts";
-import type { Caller } from "./worker/taker.ts";
 import type { WorkOptions } from "./worker/work-options.ts";
 import { FunctionWorker, type QueueWorker } from "./worker/worker.ts";
 

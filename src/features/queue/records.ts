@@ -142,17 +142,19 @@ export interface TakeOptions {
 /** The `defaultAttempts` that a client sends if its program has not set `maxAttempts`. */
 export const DEFAULT_ATTEMPTS = 5;
 
-/** Returns the number of attempts that a taker allows a job with this option `attempts`. */
-export function getAllowedAttempts(attempts: number | undefined, taker: AttemptOptions): number {
-  const maxAttempts = taker.maxAttempts ?? Number.POSITIVE_INFINITY;
-  return Math.min(attempts ?? taker.defaultAttempts ?? maxAttempts, maxAttempts);
+/** Returns the number of attempts that a consumer allows a job with this option `attempts`. */
+export function getAllowedAttempts(attempts: number | undefined, consumer: AttemptOptions): number {
+  const maxAttempts = consumer.maxAttempts ?? Number.POSITIVE_INFINITY;
+  return Math.min(attempts ?? consumer.defaultAttempts ?? maxAttempts, maxAttempts);
 }
 
-/** The terms on which a taker has a job. */
+/** The terms on which a consumer has a job. */
 export interface AttemptOptions extends Omit<TakeOptions, "maxAttempts"> {
-  /** Null if the taker counts the attempts itself. The job then fails for good only when a taker says so. */
+  /** Null if the consumer counts the attempts itself. The job then fails for good only when a consumer says so. */
   readonly maxAttempts: number | null;
-  /** The taker's own name for the attempt. Another process that knows the name can look up the attempt, and end it. */
+  /**
+   * The consumer's own name for the attempt. Another process that knows the name can look up the attempt, and end it.
+   */
   readonly label?: string | undefined;
 }
 
@@ -163,26 +165,26 @@ export interface Dated {
 }
 
 interface Attempt extends AttemptOptions {
-  readonly taker: string;
+  readonly consumer: string;
   readonly token: number;
-  /** True until the taker confirms that it starts the job, see `needsConfirmation`. */
+  /** True until the consumer confirms that it starts the job, see `needsConfirmation`. */
   readonly isUnconfirmed: boolean;
   /** Set by `cancel`. However the attempt ends, the job then gets no further attempt. */
   readonly isCancelled?: true;
 }
 
 /**
- * Returns true if the taker, which is the client's request that has got the job, must confirm the start of a job with
- * `extend`, before the attempt counts.
+ * Returns true if the consumer, which is the client's request that has got the job, must confirm the start of a job
+ * with `extend`, before the attempt counts.
  *
- * When a taker goes silent, the cluster can't know whether the job had started. Normally it assumes so and counts the
- * attempt, which saves a commit for each job. That guess is too risky if the job has stalled before, or would fail for
- * good because of the guess.
+ * When a consumer goes silent, the cluster can't know whether the job had started. Normally it assumes so and counts
+ * the attempt, which saves a commit for each job. That guess is too risky if the job has stalled before, or would fail
+ * for good because of the guess.
  */
 export const needsConfirmation = ({ hasStalled, isLast }: StallRisk): boolean => hasStalled || isLast;
 
 export interface StallRisk {
-  /** True if an earlier attempt has stalled, which means that its taker was silent for the visibility timeout. */
+  /** True if an earlier attempt has stalled, which means that its consumer was silent for the visibility timeout. */
   readonly hasStalled: boolean;
   /** True if the job fails for good if this attempt stalls. */
   readonly isLast: boolean;
@@ -345,8 +347,10 @@ export interface OpenJob extends JobRecord {
   readonly isBehind?: true | undefined;
   /** Set if any attempt has stalled, which means that it was not acknowledged in time. */
   readonly hasStalled?: true | undefined;
-  /** The taker of the most recent stalled attempt. That taker might still report that it never started the job. */
-  readonly stalledTaker?: string | undefined;
+  /**
+   * The consumer of the most recent stalled attempt. That consumer might still report that it never started the job.
+   */
+  readonly stalledConsumer?: string | undefined;
 }
 
 /** How the final attempt of a job has ended. */
@@ -414,24 +418,24 @@ export interface OfSerial extends OfJob {
   readonly serial?: number | undefined;
 }
 
-export interface OfTaker {
+export interface OfConsumer {
   readonly queue: string;
   /**
-   * The id of a *taker*, which is a client's request for jobs. While the request waits, this is a random id. For each
-   * job that the request gets, a number is appended, see `takerOf`.
+   * The id of a *consumer*, which is a client's request for jobs. While the request waits, this is a random id. For
+   * each job that the request gets, a number is appended, see `consumerOf`.
    */
-  readonly taker: string;
+  readonly consumer: string;
 }
 
-/** Returns the taker id under which a request holds its n-th job, counted from 0. */
-export const takerOf = (id: string, number: number): string => `${id} ${number}`;
+/** Returns the consumer id under which a request holds its n-th job, counted from 0. */
+export const consumerOf = (id: string, number: number): string => `${id} ${number}`;
 
-export interface OfTakenJob extends OfSerial, OfTaker {
-  /** The fencing token of the taker's attempt. */
+export interface OfTakenJob extends OfSerial, OfConsumer {
+  /** The fencing token of the consumer's attempt. */
   readonly token: number;
 }
 
-/** The arguments of a command that a taker sends about its job. It can carry the job's latest progress. */
+/** The arguments of a command that a consumer sends about its job. It can carry the job's latest progress. */
 export interface Report extends OfTakenJob, Dated {
   readonly progress?: Uint8Array | undefined;
   /** If the command finishes the job, this replaces its `removeOnComplete` or `removeOnFail`. */
@@ -459,7 +463,7 @@ export interface Failure {
   readonly cause?: "timeout" | "stalled" | undefined;
 }
 
-/** A job as the cluster sends it to its taker. */
+/** A job as the cluster sends it to its consumer. */
 export interface AssignedJob extends StallRisk {
   readonly id: string;
   readonly serial: number;
@@ -478,7 +482,7 @@ export interface AssignedJob extends StallRisk {
   readonly attempt: number;
   /** The fencing token of this attempt. It is larger than the token of every earlier attempt. */
   readonly token: number;
-  /** The schedule that has added the job, if the taker has to compute the schedule's next time. */
+  /** The schedule that has added the job, if the consumer has to compute the schedule's next time. */
   readonly schedule?: PendingSchedule;
 }
 

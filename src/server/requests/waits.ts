@@ -69,7 +69,7 @@ export class Waits implements IdleWorkers {
   /** The queues that `run` has to check. */
   readonly #due = new Set<Queue>();
   /** Two indexes of all waits, including the notified ones. */
-  readonly #byTaker = new Map<string, Wait>();
+  readonly #byConsumer = new Map<string, Wait>();
   readonly #byClient = new Map<Client, Set<Wait>>();
   /** The waits whose workers were notified, and have not asked for their jobs yet. The oldest comes first. */
   readonly #notified = new Map<Wait, Notification>();
@@ -83,7 +83,7 @@ export class Waits implements IdleWorkers {
   }
 
   /** @throws ConclaveError `NOT_LEADER`, `BUSY` */
-  add({ queue: name, taker, count }: WaitRequest, client: Client, answer: Answer<NodeAnswer>): void {
+  add({ queue: name, consumer, count }: WaitRequest, client: Client, answer: Answer<NodeAnswer>): void {
     const { polls } = this.#admission;
     this.#admission.checkLeadership();
     this.#admission.checkRead();
@@ -97,21 +97,28 @@ export class Waits implements IdleWorkers {
       return;
     }
     // A client that has reconnected repeats its wait. The two requests can arrive in any order, so both need an answer.
-    const earlier = this.#byTaker.get(taker);
+    const earlier = this.#byConsumer.get(consumer);
     if (earlier !== undefined) this.#remove(earlier)?.ok(TAKE_ANY);
     if (client !== null) this.#context.actor.watch(client);
     const queue = this.#queues.get(name) ?? { name, waiting: new Map(), expectedJobs: 0, replacements: 0 };
-    const wait: Wait = { queue, taker, count, client, answer, item: polls.add(client, name.length + taker.length) };
+    const wait: Wait = {
+      queue,
+      consumer,
+      count,
+      client,
+      answer,
+      item: polls.add(client, name.length + consumer.length),
+    };
     this.#queues.set(name, queue);
-    this.#byTaker.set(taker, wait);
+    this.#byConsumer.set(consumer, wait);
     addTo(this.#byClient, wait);
     addTo(queue.waiting, wait);
     if (available > 0) this.#due.add(queue);
   }
 
   /** Ends the wait or the notification of a worker that no longer wants a job. */
-  cancel(taker: string, client: Client): void {
-    const wait = this.#byTaker.get(taker);
+  cancel(consumer: string, client: Client): void {
+    const wait = this.#byConsumer.get(consumer);
     if (wait?.client === client) this.#remove(wait);
   }
 
@@ -120,7 +127,7 @@ export class Waits implements IdleWorkers {
   }
 
   rejectAll(error: ConclaveError): void {
-    for (const wait of this.#byTaker.values()) this.#remove(wait)?.fail(error);
+    for (const wait of this.#byConsumer.values()) this.#remove(wait)?.fail(error);
   }
 
   /** Called when a snapshot has replaced the state. */
@@ -133,8 +140,8 @@ export class Waits implements IdleWorkers {
     if (queue !== undefined) this.#due.add(queue);
   }
 
-  handleTake(taker: string): void {
-    const wait = this.#byTaker.get(taker);
+  handleTake(consumer: string): void {
+    const wait = this.#byConsumer.get(consumer);
     if (wait !== undefined && this.#notified.has(wait)) this.#remove(wait);
   }
 
@@ -204,7 +211,7 @@ export class Waits implements IdleWorkers {
   #remove(wait: Wait): Answer<NodeAnswer> | null {
     const { queue } = wait;
     this.#admission.polls.complete(wait.item);
-    this.#byTaker.delete(wait.taker);
+    this.#byConsumer.delete(wait.consumer);
     deleteFrom(this.#byClient, wait);
     deleteFrom(queue.waiting, wait);
     queue.expectedJobs -= this.#notified.get(wait)?.jobs ?? 0;

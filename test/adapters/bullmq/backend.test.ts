@@ -122,7 +122,7 @@ test("a worker emits drained only when no job waits, also if another worker leav
   let started = 0;
   const worker = work(async () => {}, { concurrency: Number.MAX_VALUE }).on("active", () => started++);
   await eventually("the wait", () => calls.includes("wait"));
-  void client.queueContext.waits.wait({ queue: "work", taker: "frozen", count: 10 }, new AbortController().signal);
+  void client.queueContext.waits.wait({ queue: "work", consumer: "frozen", count: 10 }, new AbortController().signal);
   await client.get("follows the waits");
   const drained = new Promise((resolve) => worker.once("drained", () => resolve(started)));
   await queue.addBulk(Array.from({ length: 10 }, () => ({ name: "a", data: {} })));

@@ -104,11 +104,11 @@ test("a job that ends its process fails with a warning, and the jobs that ran be
     assert.match(warnings.join(), 'Job "poison" gets its last attempt');
   }));
 
-test("takers that never receive a job cost it one attempt, until the first of them asks again", () => {
+test("consumers that never receive a job cost it one attempt, until the first of them asks again", () => {
   const machine = new TestQueues();
   machine.push("a");
-  for (const taker of ["1", "2", "3"]) {
-    machine.takeReady(taker);
+  for (const consumer of ["1", "2", "3"]) {
+    machine.takeReady(consumer);
     machine.advance(VISIBILITY_TIMEOUT_MS);
   }
   assert.is(machine.job("a")?.attemptsMade, 1);

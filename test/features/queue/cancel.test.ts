@@ -48,7 +48,7 @@ test("a job whose worker completes it before it learns of the cancellation is co
   assert.is(endOf(machine, "a"), "completed undefined");
 });
 
-test("a taker that repeats its request does not get a job that was cancelled in between", () => {
+test("a consumer that repeats its request does not get a job that was cancelled in between", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b"]) machine.push(id);
   machine.takeReady("t");

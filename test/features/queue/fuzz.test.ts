@@ -13,7 +13,7 @@ import { MAX_BULK_SIZE, MAX_REASON_LENGTH, MAX_TAKE_COUNT } from "../../../src/f
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { State } from "../../../src/features/queue/machine/state.ts";
 import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
-import { DEPENDENCY_RULES, JOB_STATES, takerOf } from "../../../src/features/queue/records.ts";
+import { consumerOf, DEPENDENCY_RULES, JOB_STATES } from "../../../src/features/queue/records.ts";
 import { MAX_NAME_LENGTH } from "../../../src/features/shared/checks.ts";
 import type { CommandEffects } from "../../../src/machine/typed/command-effects.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
@@ -121,9 +121,9 @@ async function addDependencies(prng: Prng, send: Send): Promise<void> {
 async function runJobs(prng: Prng, send: Send): Promise<void> {
   const [queue, end] = [prng.pick(QUEUES), prng.pick(["ack", "nack", "nack", "stall"])];
   for (let round = end === "stall" ? 0 : prng.below(12); round >= 0; round--) {
-    const request = { queue, taker: "many", first: 0, count: MAX_TAKE_COUNT, maxAttempts: 1, needsRecords: true };
+    const request = { queue, consumer: "many", first: 0, count: MAX_TAKE_COUNT, maxAttempts: 1, needsRecords: true };
     const { jobs } = await send("take", { ...request, visibilityTimeoutMs: 500 });
-    const attempts = jobs.map(({ id, token }, i) => ({ id, token, taker: takerOf(request.taker, i) }));
+    const attempts = jobs.map(({ id, token }, i) => ({ id, token, consumer: consumerOf(request.consumer, i) }));
     const report = round === 0 ? { progress: LARGEST_PROGRESS } : {};
     if (end === "ack") await send("ackBulk", { queue, acks: attempts.map((attempt) => ({ ...attempt, ...report })) });
     if (end === "nack") for (const one of attempts) await send("nack", { queue, ...one, delayMs: 0, reason: "r" });

@@ -106,7 +106,7 @@ for (const owner of ["queue", "group"] as const) {
     assert.ok(starts.length >= 0.9 * 250, `${starts.length} starts`);
   });
 
-  test(`the rate limit of a ${owner} outlasts its last job, wakes an idle taker, and counts each attempt`, () => {
+  test(`the rate limit of a ${owner} outlasts its last job, wakes an idle consumer, and counts each attempt`, () => {
     const machine = limited(2, 500);
     machine.add("a1");
     machine.nack(machine.takeReady("1"));

@@ -16,17 +16,17 @@ const untilIdle = (client: Client, count: number): Promise<unknown> =>
 
 const waitsOf = (client: Client) => client.queueContext.waits;
 
-/** Waits for a job without taking it. Resolves when the leader notifies this taker, or the client closes. */
-const waitSilently = (client: Client, taker: string): Promise<unknown> =>
+/** Waits for a job without taking it. Resolves when the leader notifies this consumer, or the client closes. */
+const waitSilently = (client: Client, consumer: string): Promise<unknown> =>
   waitsOf(client)
-    .wait({ queue: "q", taker, count: 1 }, new AbortController().signal)
+    .wait({ queue: "q", consumer, count: 1 }, new AbortController().signal)
     .catch(() => {});
 
 /** Connects clients that do not answer, each with two waits. */
 async function addSilent(cluster: TestCluster, count: number): Promise<void> {
   for (let i = 0; i < count; i++) {
     const client = await cluster.connect();
-    for (const taker of ["a", "b"]) void waitSilently(client, `${taker} ${i}`);
+    for (const consumer of ["a", "b"]) void waitSilently(client, `${consumer} ${i}`);
   }
 }
 
@@ -127,7 +127,7 @@ test("a worker whose request waits for its commit is not replaced", () =>
       );
       return slow.queueContext
         .machine()
-        .take({ queue: "q", taker: "t", first: 0, count: 1, maxAttempts: 5, visibilityTimeoutMs: 60_000 });
+        .take({ queue: "q", consumer: "t", first: 0, count: 1, maxAttempts: 5, visibilityTimeoutMs: 60_000 });
     });
     await untilIdle(client, 1);
     const replaced = waitSilently(next, "next").then(() => "replaced");

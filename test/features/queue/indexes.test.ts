@@ -66,12 +66,15 @@ const step = <Args extends unknown[]>(
     }),
   );
 
-const taker = fc.constantFrom("1", "2", "3");
+const consumer = fc.constantFrom("1", "2", "3");
 const endAttempt = (end: (machine: TestQueues, job: AssignedJob) => unknown) =>
-  step([taker], (machine, taken, taker) => taken.has(taker) && end(machine, taken.get(taker) as AssignedJob));
-const take = step([taker], (machine, taken, taker) => {
-  const job = machine.take(taker);
-  return job && taken.set(taker, job) && job;
+  step(
+    [consumer],
+    (machine, taken, consumer) => taken.has(consumer) && end(machine, taken.get(consumer) as AssignedJob),
+  );
+const take = step([consumer], (machine, taken, consumer) => {
+  const job = machine.take(consumer);
+  return job && taken.set(consumer, job) && job;
 });
 
 const steps = fc.oneof(
@@ -82,7 +85,7 @@ const steps = fc.oneof(
   { arbitrary: take, weight: 3 },
   endAttempt((machine, job) => machine.ack(job, Uint8Array.of(job.token % 256))),
   { arbitrary: endAttempt((machine, job) => machine.nack(job, 100 * (job.token % 2))), weight: 2 },
-  step([taker], (machine, _, taker) => machine.giveBack(taker)),
+  step([consumer], (machine, _, consumer) => machine.giveBack(consumer)),
   step([fc.constantFrom("retry", "retry", "remove", "cancel"), id], (machine, _, name, id) => machine[name](id)),
   step([limits, limits], (machine, _, own, group) =>
     machine.command("setLimits", { queue: "q", limits: { ...own, group } }),
@@ -97,8 +100,8 @@ const steps = fc.oneof(
   ),
   step([group], (machine, _, id) => machine.command("releaseDeduplication", { queue: "q", id })),
   {
-    arbitrary: step([taker, descendants], (machine, taken, taker, descendants) => {
-      const job = taken.get(taker);
+    arbitrary: step([consumer, descendants], (machine, taken, consumer, descendants) => {
+      const job = taken.get(consumer);
       return job && machine.command("waitForChildren", { ...machine.taken(job), descendants });
     }),
     weight: 2,

@@ -10,10 +10,10 @@ import { EMPTY, LIMITS, TAKE_OPTIONS, TestQueues, VISIBILITY_TIMEOUT_MS } from "
 
 const test = suite("queue: machine");
 
-test("each job goes to one taker, in order, and leaves the queue when it is acknowledged", () => {
+test("each job goes to one consumer, in order, and leaves the queue when it is acknowledged", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b", "c"]) assert.ok(machine.push(id));
-  const jobs = ["1", "2", "3"].map((taker) => machine.takeReady(taker));
+  const jobs = ["1", "2", "3"].map((consumer) => machine.takeReady(consumer));
   assert.equal(
     jobs.map(({ id, attempt, data }) => [id, attempt, [...(data as Uint8Array)]]),
     ["a", "b", "c"].map((id) => [id, 1, [1, 2, 3]]),
@@ -30,7 +30,7 @@ test("each job goes to one taker, in order, and leaves the queue when it is ackn
   assert.is(machine.timers, 1, "that of the completed jobs");
 });
 
-test("a job that is not acknowledged in time can be taken again, and its first taker can't acknowledge it", () => {
+test("a job that is not acknowledged in time can be taken again, and its first consumer can't acknowledge it", () => {
   const machine = new TestQueues();
   machine.push("a");
   const first = machine.takeReady("1");
@@ -53,7 +53,7 @@ test("a job gets one more than its own attempts if the last is not acknowledged 
   const machine = new TestQueues();
   for (const id of ["a", "b", "c"]) machine.pushWith(id, { attempts: 1 });
   machine.nack(machine.takeReady("1"));
-  for (const taker of ["2", "3"]) machine.takeReady(taker);
+  for (const consumer of ["2", "3"]) machine.takeReady(consumer);
   machine.advance(VISIBILITY_TIMEOUT_MS);
   assert.equal(machine.counts(), { ...EMPTY, waiting: 2, failed: 1 });
   machine.nack(machine.takeReady("4"));
@@ -130,7 +130,7 @@ test("jobs with a lower priority number are taken first, and those with the same
   assert.throws(() => machine.pushWithPriority("j", 0.5), /INVALID_ARGUMENT/);
 });
 
-test("a job that no taker has can be removed, and its id used again", () => {
+test("a job that no consumer has can be removed, and its id used again", () => {
   const machine = new TestQueues();
   const remove = (id: string): boolean => machine.remove(id);
   for (const id of ["a", "b", "c"]) machine.push(id);
@@ -143,14 +143,14 @@ test("a job that no taker has can be removed, and its id used again", () => {
   assert.equal(machine.counts(), { ...EMPTY, waiting: 2, delayed: 1 });
   const job = machine.takeReady("1");
   assert.is(job.id, "a");
-  assert.not(remove("a"), "a taker has it");
+  assert.not(remove("a"), "a consumer has it");
   assert.is(machine.takeReady("2").id, "c");
   assert.ok(remove("late"));
   assert.is(machine.timers, 2);
   assert.ok(machine.ack(job));
 });
 
-test("takers get no jobs from a paused queue, and those that wait get them when it is resumed", () => {
+test("consumers get no jobs from a paused queue, and those that wait get them when it is resumed", () => {
   const machine = new TestQueues();
   const setPaused = (isPaused: boolean): void => machine.command(isPaused ? "pause" : "resume", { queue: "q" });
   machine.push("a");
@@ -193,15 +193,15 @@ test("the size of an answer counts the progress and the stacks in the records of
   for (let i = 0; i < 10; i++) machine.push(`${i}`);
   const failure = { delayMs: 0, progress: new Uint8Array(60_000), stack: "€".repeat(20_000) };
   for (const job of machine.takeAll()) machine.command("nack", { ...machine.taken(job), ...failure });
-  const take = (taker: string, needsRecords: boolean): number =>
-    machine.command("take", { queue: "q", taker, ...TAKE_OPTIONS, count: 10, needsRecords }).jobs.length;
+  const take = (consumer: string, needsRecords: boolean): number =>
+    machine.command("take", { queue: "q", consumer, ...TAKE_OPTIONS, count: 10, needsRecords }).jobs.length;
   assert.equal([take("a", true), take("b", false)], [2, 8]);
 });
 
 test("a request for several jobs gets the same ones when it is repeated, and only one that is large", () => {
   const machine = new TestQueues();
   const take = (first: number): string[] => {
-    const request = { queue: "q", taker: "t", ...TAKE_OPTIONS, first, count: 2 };
+    const request = { queue: "q", consumer: "t", ...TAKE_OPTIONS, first, count: 2 };
     return machine.command("take", request).jobs.map(({ id }) => id);
   };
   for (const id of ["a", "b"]) machine.push(id);
@@ -224,7 +224,7 @@ test("jobs store only the options in which they differ from the first one, and k
   assert.equal([machine.takeReady("1").backoff, machine.takeReady("2").backoff], [undefined, backoff]);
 });
 
-test("a taker that leaves returns its job to the front of the queue, and the attempt does not count", () => {
+test("a consumer that leaves returns its job to the front of the queue, and the attempt does not count", () => {
   const machine = new TestQueues();
   machine.push("a");
   machine.push("b");
@@ -272,7 +272,7 @@ test("a queue rejects jobs above its limits, which do not include failed jobs, a
   assert.throws(push("e", small, { maxItems: 0 }), /INVALID_ARGUMENT/);
   assert.throws(push("", small), /INVALID_ARGUMENT/);
   assert.throws(push("e", [1] as unknown as Uint8Array), /INVALID_ARGUMENT/);
-  const take = { queue: "q", taker: "t", ...TAKE_OPTIONS };
+  const take = { queue: "q", consumer: "t", ...TAKE_OPTIONS };
   assert.throws(() => machine.command("take", { ...take, visibilityTimeoutMs: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.command("take", { ...take, maxAttempts: 0 }), /INVALID_ARGUMENT/);
   assert.throws(() => machine.ids("failed", 0), /INVALID_ARGUMENT/);
@@ -286,30 +286,30 @@ test("after random commands, each job is in one state, and ends acknowledged onc
       const pushed = new Set<string>();
       /** By job: the token that has acknowledged it, and that of its last assignment. */
       const [acked, assigned] = [new Map<string, number>(), new Map<string, number>()];
-      /** The last job of each taker. */
+      /** The last job of each consumer. */
       const taken = new Map<string, AssignedJob>();
       const ack = (job: AssignedJob): void => {
         if (!machine.ack(job)) return;
-        assert.is(job.token, assigned.get(job.id), "acknowledged by another than the last taker");
-        assert.is(acked.get(job.id) ?? job.token, job.token, "acknowledged by two takers");
+        assert.is(job.token, assigned.get(job.id), "acknowledged by another than the last consumer");
+        assert.is(acked.get(job.id) ?? job.token, job.token, "acknowledged by two consumers");
         acked.set(job.id, job.token);
       };
       for (const { step, which, ms } of script) {
-        const [taker, id] = [`taker ${which}`, `job ${which} ${ms % 5}`];
-        const job = taken.get(taker);
+        const [consumer, id] = [`consumer ${which}`, `job ${which} ${ms % 5}`];
+        const job = taken.get(consumer);
         if (step === 0 && !pushed.has(id) && machine.push(id, ms % 2 === 0 ? 0 : ms)) pushed.add(id);
         if (step === 1) {
-          const next = machine.take(taker);
+          const next = machine.take(consumer);
           if (next !== null) {
             const last = assigned.get(next.id) ?? 0;
             assert.ok(next.token > last || (next.token === last && next.token === job?.token), "the token is too low");
             assigned.set(next.id, next.token);
-            taken.set(taker, next);
+            taken.set(consumer, next);
           }
         }
         if (step === 2 && job !== undefined) ack(job);
         if (step === 3 && job !== undefined) machine.nack(job, ms % 3);
-        if (step === 4) machine.giveBack(taker);
+        if (step === 4) machine.giveBack(consumer);
         if (step === 5) machine.advance(ms);
         const counts = machine.counts();
         assert.is(counts.waiting + counts.delayed + counts.active + counts.failed, pushed.size - acked.size);
@@ -330,8 +330,8 @@ test("after random commands, each job is in one state, and ends acknowledged onc
 test("a failed job has the reason of its last failure", () => {
   const machine = new TestQueues();
   const reasons = () => ["a", "b", "c"].map((id) => machine.job(id)?.reason);
-  const fail = (taker: string, reason?: string): void => {
-    const job = machine.takeReady(taker);
+  const fail = (consumer: string, reason?: string): void => {
+    const job = machine.takeReady(consumer);
     machine.command("nack", { ...machine.taken(job), delayMs: 0, ...(reason === undefined ? {} : { reason }) });
   };
   machine.push("a");
@@ -341,13 +341,14 @@ test("a failed job has the reason of its last failure", () => {
   fail("3", "third");
   fail("4");
   machine.push("c");
-  for (const taker of ["5", "6"]) {
-    machine.takeReady(taker);
+  for (const consumer of ["5", "6"]) {
+    machine.takeReady(consumer);
     machine.advance(VISIBILITY_TIMEOUT_MS);
   }
   assert.equal(reasons(), ["second", undefined, "its worker has died, or was silent for `visibilityTimeoutMs`"]);
   assert.throws(
-    () => machine.command("nack", { queue: "q", id: "a", taker: "1", token: 1, delayMs: 0, reason: "x".repeat(1_001) }),
+    () =>
+      machine.command("nack", { queue: "q", id: "a", consumer: "1", token: 1, delayMs: 0, reason: "x".repeat(1_001) }),
     /INVALID/,
   );
 });

@@ -57,7 +57,7 @@ test("a tree with an active job stays whole, even if a later command finds that 
 
 test("a tree stays whole if its root starts while its descendants are checked", () => {
   const machine = withFlow(1);
-  for (const taker of "abcmd") machine.ack(machine.takeReady(taker));
+  for (const consumer of "abcmd") machine.ack(machine.takeReady(consumer));
   const first = remove("tree")(machine);
   machine.takeReady("p");
   assert.equal([machine.finish(first).refusal, machine.ids("completed").length], [{ reason: "active" }, 5]);
@@ -65,7 +65,7 @@ test("a tree stays whole if its root starts while its descendants are checked", 
 
 function withFailedFlow(): TestQueues {
   const machine = withFlow(1);
-  for (const taker of "abcd") machine.nack(machine.takeReady(taker));
+  for (const consumer of "abcd") machine.nack(machine.takeReady(consumer));
   return machine;
 }
 

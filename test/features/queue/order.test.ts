@@ -98,8 +98,8 @@ test("retryAll adds the jobs in the order in which they failed, and leaves those
 test("jobs that are given back start in their old order, in whichever order they return", () => {
   const machine = new TestQueues();
   for (const id of ["a", "b", "c", "d"]) machine.push(id);
-  for (const taker of ["1", "2", "3"]) machine.takeReady(taker);
-  for (const taker of ["1", "3", "2"]) machine.giveBack(taker);
+  for (const consumer of ["1", "2", "3"]) machine.takeReady(consumer);
+  for (const consumer of ["1", "3", "2"]) machine.giveBack(consumer);
   assert.equal(machine.runAll(), ["a", "b", "c", "d"]);
 });
 

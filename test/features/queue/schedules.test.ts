@@ -42,8 +42,8 @@ test("a schedule adds one job for each time, which the client that takes the las
 });
 
 /** Takes the next job of the schedule, and computes the schedule's next time, one minute later. */
-function start(machine: TestQueues, taker = "t"): AssignedJob {
-  const job = machine.takeReady(taker);
+function start(machine: TestQueues, consumer = "t"): AssignedJob {
+  const job = machine.takeReady(consumer);
   machine.continueSchedule(job.schedule?.lastMs ?? 0, (job.schedule?.afterMs ?? 0) + MINUTE_MS);
   return job;
 }
@@ -158,7 +158,7 @@ test("a schedule that skips missed runs deletes a job that is taken more than a 
   assert.is(machine.takeReady("3").id, `schedule:s:${timesMs[2]}`);
 });
 
-test("a taker whose job was skipped before it could fetch it keeps its next job when its lease ends", () => {
+test("a consumer whose job was skipped before it could fetch it keeps its next job when its lease ends", () => {
   const machine = new TestQueues();
   const firstMs = START_MS + MINUTE_MS;
   machine.schedule(firstMs, { missed: "skip" });
@@ -211,7 +211,7 @@ test("whichever clients fail, and whatever their clocks show, a schedule adds on
         }
       };
       const take = (which: number, survives: boolean): void => {
-        const job = machine.take(`taker ${which}`);
+        const job = machine.take(`consumer ${which}`);
         if (job === null) return;
         assert.is(seen.get(job.id) ?? job.serial, job.serial, `${job.id} is added again`);
         seen.set(job.id, job.serial);

@@ -52,10 +52,10 @@ test("the counters have each end by its cause, also of jobs that are not kept, a
   const machine = new TestQueues();
   complete(machine, 3);
   machine.pushWith("fails", REMOVED);
-  for (const taker of ["1", "2"]) machine.nack(machine.takeReady(taker));
+  for (const consumer of ["1", "2"]) machine.nack(machine.takeReady(consumer));
   machine.pushWith("stalls", REMOVED);
-  for (const taker of ["3", "4"]) {
-    machine.extend(machine.takeReady(taker));
+  for (const consumer of ["3", "4"]) {
+    machine.extend(machine.takeReady(consumer));
     machine.advance(VISIBILITY_TIMEOUT_MS);
   }
   machine.push("cancelled");

@@ -9,7 +9,7 @@ import type { ScheduleRequest } from "../../../src/features/queue/machine/schedu
 import { State } from "../../../src/features/queue/machine/state.ts";
 import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
 import type { AssignedJob } from "../../../src/features/queue/records.ts";
-import { type JobState, takerOf } from "../../../src/features/queue/records.ts";
+import { consumerOf, type JobState } from "../../../src/features/queue/records.ts";
 import type { QueueChange } from "../../../src/features/queue/transitions.ts";
 import { TestMachine } from "../test-machine.ts";
 
@@ -21,7 +21,7 @@ export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
 /** The machine, with methods for commands on the queue "q". */
 export class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {
   /** By the token of the job that each has taken. */
-  readonly #takers = new Map<number, string>();
+  readonly #consumers = new Map<number, string>();
   readonly #reported = new Set<string>();
 
   /** @param batchSize a small size makes small queues need several commands */
@@ -101,20 +101,20 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     this.pushWith(id, { priority, delayMs });
   }
 
-  take(taker: string, queue = "q"): AssignedJob | null {
-    return this.#remember(taker, this.command("take", { queue, taker, ...TAKE_OPTIONS }).jobs[0] ?? null);
+  take(consumer: string, queue = "q"): AssignedJob | null {
+    return this.#remember(consumer, this.command("take", { queue, consumer, ...TAKE_OPTIONS }).jobs[0] ?? null);
   }
 
   /** Takes a job that waits. */
-  takeReady(taker: string): AssignedJob {
-    const job = this.take(taker);
+  takeReady(consumer: string): AssignedJob {
+    const job = this.take(consumer);
     if (job === null) throw new Error("no job waits");
     return job;
   }
 
-  /** Takes all jobs that may start, each with a taker of its own. */
+  /** Takes all jobs that may start, each with a consumer of its own. */
   takeAll(): AssignedJob[] {
-    const job = this.take(`taker ${this.#takers.size}`);
+    const job = this.take(`consumer ${this.#consumers.size}`);
     return job === null ? [] : [job, ...this.takeAll()];
   }
 
@@ -128,9 +128,9 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     return ids;
   }
 
-  /** Returns the job of a taker. */
-  giveBack(taker: string): boolean {
-    return this.command("leave", { queue: "q", taker: takerOf(taker, 0) });
+  /** Returns the job of a consumer. */
+  giveBack(consumer: string): boolean {
+    return this.command("leave", { queue: "q", consumer: consumerOf(consumer, 0) });
   }
 
   ack(job: AssignedJob, result?: Uint8Array): boolean {
@@ -145,13 +145,13 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
     return this.command("extend", this.taken(job)) === "extended";
   }
 
-  #remember(taker: string, job: AssignedJob | null): AssignedJob | null {
-    if (job !== null) this.#takers.set(job.token, takerOf(taker, 0));
+  #remember(consumer: string, job: AssignedJob | null): AssignedJob | null {
+    if (job !== null) this.#consumers.set(job.token, consumerOf(consumer, 0));
     return job;
   }
 
   taken({ id, serial, token }: AssignedJob) {
-    return { queue: "q", id, serial, taker: this.#takers.get(token) ?? "", token };
+    return { queue: "q", id, serial, consumer: this.#consumers.get(token) ?? "", token };
   }
 
   schedule(timeMs: number, options: Partial<ScheduleRequest> = {}): number | null {

@@ -40,18 +40,18 @@ test("queries and changes of barriers do not reveal the ids of the clients", () 
   checkAnswers(machine, query("inspect", { name: "b" }));
 });
 
-test("queries and changes of queues do not reveal the ids of takers, and only the taker can acknowledge a job", () => {
+test("queries and changes of queues do not reveal the ids of consumers, and only the consumer can acknowledge a job", () => {
   const machine = new TestMachine(queues);
   const options = { first: 0, count: 1, visibilityTimeoutMs: TTL_MS, maxAttempts: 1 };
   const push = { queue: "q", jobs: [{ id: "job", data: new Uint8Array(1), delayMs: 0 }], maxItems: 10, maxBytes: 100 };
   machine.command("push", push);
   checkAnswers(machine, query("status", { queue: "q" }));
-  const token = machine.command("take", { queue: "q", taker: "secret 1", ...options }).jobs[0]?.token ?? 0;
+  const token = machine.command("take", { queue: "q", consumer: "secret 1", ...options }).jobs[0]?.token ?? 0;
   const taken = { queue: "q", id: "job", token };
   checkAnswers(machine, query("job", { queue: "q", id: "job" }));
-  assert.not(machine.command("ack", { ...taken, taker: "other" }));
-  assert.not(machine.command("nack", { ...taken, taker: "other", delayMs: 0 }));
-  assert.ok(machine.command("nack", { ...taken, taker: "secret 1 0", delayMs: 0 }));
+  assert.not(machine.command("ack", { ...taken, consumer: "other" }));
+  assert.not(machine.command("nack", { ...taken, consumer: "other", delayMs: 0 }));
+  assert.ok(machine.command("nack", { ...taken, consumer: "secret 1 0", delayMs: 0 }));
   checkAnswers(machine, query("jobs", { queue: "q", state: "failed", cursor: null, limit: 10 }));
 });
 

@@ -109,8 +109,8 @@ const NODE_SAMPLES: { readonly [Type in NodeMessage["type"]]?: NodeMessage } = {
   "open-session": { type: "open-session", secret: "" },
   "keep-session": { type: "keep-session", session: 0, secret: "" },
   "renew-lease": { type: "renew-lease", id: "lease" },
-  wait: { type: "wait", queue: "has a job", taker: "t", count: 1 },
-  "end-wait": { type: "end-wait", taker: "other" },
+  wait: { type: "wait", queue: "has a job", consumer: "t", count: 1 },
+  "end-wait": { type: "end-wait", consumer: "other" },
   "end-poll": { type: "end-poll", id: 1 },
 };
 

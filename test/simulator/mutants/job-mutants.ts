@@ -208,8 +208,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "taker-gets-job-twice",
-    rule: "Each request of a taker asks for other jobs than those that it has received.",
+    name: "consumer-gets-job-twice",
+    rule: "Each request of a consumer asks for other jobs than those that it has received.",
     profile: "calm",
     features: ["queue-workers"],
     caughtBy: ["mutual-exclusion", "queue-exact"],
@@ -217,7 +217,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "unconfirmed-attempt-counts",
-    rule: "An attempt that its taker had to confirm, and has not, does not count.",
+    rule: "An attempt that its consumer had to confirm, and has not, does not count.",
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
@@ -225,12 +225,12 @@ export const JOB_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "unstarted-attempt-counts",
-    rule: "A job gets its attempt back if its taker has received it too late.",
+    rule: "A job gets its attempt back if its consumer has received it too late.",
     profile: "calm",
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
     edits: [
-      { file: "features/queue/machine/attempts.ts", find: "  cancelStalledAttempt(queue, taker);\n", replace: "" },
+      { file: "features/queue/machine/attempts.ts", find: "  cancelStalledAttempt(queue, consumer);\n", replace: "" },
     ],
   },
 ];

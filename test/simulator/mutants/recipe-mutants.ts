@@ -41,7 +41,7 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "job?.taken?.token !== token || job.taken.taker !== taker",
+        find: "job?.taken?.token !== token || job.taken.consumer !== consumer",
         replace: "job?.taken === undefined || job.taken.token < token",
       },
     ],

@@ -106,7 +106,7 @@ export const WAIT_MUTANTS: readonly Mutant[] = [
     features: ["queues"],
     caughtBy: ["resources-released"],
     edits: [
-      { file: CLIENT, find: 'leaderTracker.tell(url, { type: "end-wait", taker: request.taker });', replace: "" },
+      { file: CLIENT, find: 'leaderTracker.tell(url, { type: "end-wait", consumer: request.consumer });', replace: "" },
     ],
   },
 ];

@@ -147,8 +147,8 @@ const JOB_REQUEST = args({
   isBrief: v.optional(BOOLEAN),
   isForFlow: v.optional(BOOLEAN),
 });
-const TAKER = { queue: NAME, taker: NAME };
-const TAKEN_JOB = { ...JOB, ...TAKER, serial: v.optional(COUNT), token: COUNT };
+const CONSUMER = { queue: NAME, consumer: NAME };
+const TAKEN_JOB = { ...JOB, ...CONSUMER, serial: v.optional(COUNT), token: COUNT };
 const FLAG = v.optional(BOOLEAN);
 /** A time in milliseconds since 1970, up to the end of the range of dates. */
 const TIME = integer(0, 8.64e15);
@@ -203,7 +203,7 @@ export const createQueueArgs = () => ({
   refuseQuery: args({ queue: NAME, reason: REASON }),
   deleteReceipts: args({ receipts: list(RECEIPT, MAX_RECEIPTS) }),
   take: args({
-    ...TAKER,
+    ...CONSUMER,
     first: COUNT,
     count: integer(1, MAX_TAKE_COUNT),
     visibilityTimeoutMs: TTL,
@@ -216,7 +216,7 @@ export const createQueueArgs = () => ({
     at: AT,
   }),
   extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
-  leave: args({ ...TAKER, delayMs: v.optional(DURATION) }),
+  leave: args({ ...CONSUMER, delayMs: v.optional(DURATION) }),
   available: args({ queue: NAME }),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args(ACK),

@@ -1,7 +1,7 @@
 /**
- * The commands for an attempt of a job. The taker of a job is the client request that has taken it, see `OfTaker`. An
- * attempt ends when the taker completes the job, reports a failure, or gives the job back. An attempt *stalls* if the
- * taker stays silent for the visibility timeout.
+ * The commands for an attempt of a job. The consumer of a job is the client request that has taken it, see
+ * `OfConsumer`. An attempt ends when the consumer completes the job, reports a failure, or gives the job back. An
+ * attempt *stalls* if the consumer stays silent for the visibility timeout.
  */
 
 import { encodeText } from "../../../platform/codec/bytes.ts";
@@ -19,9 +19,9 @@ import {
   jobIdOf,
   keepOf,
   needsConfirmation,
+  type OfConsumer,
   type OfJob,
   type OfTakenJob,
-  type OfTaker,
   type OpenJob,
   type PendingSchedule,
   type Report,
@@ -41,7 +41,7 @@ export interface Extension extends OfTakenJob {
   readonly durationMs?: number | undefined;
 }
 
-export interface LeaveRequest extends OfTaker {
+export interface LeaveRequest extends OfConsumer {
   /** Without a delay, the job returns to its position. */
   readonly delayMs?: number | undefined;
 }
@@ -52,13 +52,16 @@ const STALLED = {
   cause: "stalled",
 } as const;
 
-/** The stall of a taker that counts the attempts itself. Only the next taker can let the job fail, so it goes first. */
+/**
+ * The stall of a consumer that counts the attempts itself. Only the next consumer can let the job fail, so it goes
+ * first.
+ */
 const LOCK_EXPIRED = { ...STALLED, reason: "its worker has died, or has not renewed its lock", isFirst: true } as const;
 
-export const takerCommands = {
+export const consumerCommands = {
   /**
    * Restarts the visibility timeout of a job, and confirms its start. A cancelled job is not extended, so that it ends
-   * even if its taker ignores the cancellation.
+   * even if its consumer ignores the cancellation.
    */
   extend(state: State, request: Extension, context: Context): "extended" | "cancelled" | "lost" {
     const [queue, job] = findReported(state, request.queue, request, context);
@@ -69,29 +72,29 @@ export const takerCommands = {
     return "extended";
   },
 
-  /** Gives the job of a taker back, without counting the attempt. Returns false if the taker has no job. */
-  leave(state: State, { queue: name, taker, delayMs }: LeaveRequest, context: Context): boolean {
-    return removeTaker(openQueue(state, name), taker, context, delayMs);
+  /** Gives the job of a consumer back, without counting the attempt. Returns false if the consumer has no job. */
+  leave(state: State, { queue: name, consumer, delayMs }: LeaveRequest, context: Context): boolean {
+    return removeConsumer(openQueue(state, name), consumer, context, delayMs);
   },
 
-  /** Stores the progress of a job, if it fits. Returns false if the taker has lost the job. */
+  /** Stores the progress of a job, if it fits. Returns false if the consumer has lost the job. */
   progress(state: State, request: Report, context: Context): boolean {
     return findReported(state, request.queue, request, context)[1] !== undefined;
   },
 
-  /** Completes a job. Returns false if the taker has lost the job, or if its dependencies do not allow that yet. */
+  /** Completes a job. Returns false if the consumer has lost the job, or if its dependencies do not allow that yet. */
   ack: (state: State, { queue, ...ack }: Ack, context: Context): boolean =>
     ackAll(state, { queue, acks: [ack] }, context)[0] === true,
 
   ackBulk: ackAll,
 
-  /** Reports a failed attempt. Returns the new state of the job, or null if the taker has lost the job. */
+  /** Reports a failed attempt. Returns the new state of the job, or null if the consumer has lost the job. */
   nack(state: State, request: Report & Failure, context: Context): JobState | null {
     const [queue, job] = findReported(state, request.queue, request, context);
     return job === undefined ? null : failAttempt(queue, job, request, context);
   },
 
-  /** Gives a job back with a delay. The attempt does not count. Returns false if the taker has lost the job. */
+  /** Gives a job back with a delay. The attempt does not count. Returns false if the consumer has lost the job. */
   moveToDelayed(state: State, request: Report & { readonly delayMs: number }, context: Context): boolean {
     const [queue, job] = findReported(state, request.queue, request, context);
     if (job === undefined) return false;
@@ -108,9 +111,9 @@ export const takerCommands = {
     const job = queue.job(id);
     if (job?.taken === undefined) return;
     const { taken } = job;
-    if (taken.isUnconfirmed || isScheduleWaiting(queue, job, context)) removeTaker(queue, taken.taker, context);
+    if (taken.isUnconfirmed || isScheduleWaiting(queue, job, context)) removeConsumer(queue, taken.consumer, context);
     else {
-      const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledTaker: taken.taker } as const;
+      const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledConsumer: taken.consumer } as const;
       failAttempt(queue, { ...job, taken, ...stall }, taken.maxAttempts === null ? LOCK_EXPIRED : STALLED, context);
     }
   },
@@ -151,28 +154,31 @@ function withRetention(queue: QueueState, job: OpenJob, end: JobResult["state"],
   return { ...job, options: queue.optionsOf({ ...job.options, ...retention }, createdAtOf(job)) };
 }
 
-/** Returns the queue, and the job if the taker still has it. Stores the progress that the taker reports, if it fits. */
+/**
+ * Returns the queue, and the job if the consumer still has it. Stores the progress that the consumer reports, if it
+ * fits.
+ */
 export function findReported(
   state: State,
   name: string,
-  { id, taker, token, progress }: Omit<Report, "queue">,
+  { id, consumer, token, progress }: Omit<Report, "queue">,
   context: Context,
 ): readonly [QueueState, ActiveJob | undefined] {
   checkBytes("progress", progress, MAX_PROGRESS_BYTES);
   const queue = openQueue(state, name);
   const job = queue.job(id);
-  if (job?.taken?.token !== token || job.taken.taker !== taker) return [queue, undefined];
+  if (job?.taken?.token !== token || job.taken.consumer !== consumer) return [queue, undefined];
   if (progress !== undefined && hasRoomForProgress(name, progress, context))
     transition(queue, "progress", { ...job, progress }, context);
   return [queue, queue.job(id) as ActiveJob];
 }
 
 /** Returns true if a job fails for good when the attempt with this number fails. */
-function isLastAttempt(job: OpenJob, attempt: number, taker: AttemptOptions, isStalled: boolean): boolean {
-  if (taker.maxAttempts === null) return false;
+function isLastAttempt(job: OpenJob, attempt: number, consumer: AttemptOptions, isStalled: boolean): boolean {
+  if (consumer.maxAttempts === null) return false;
   const own = job.options.attempts;
   // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
-  return attempt >= getAllowedAttempts(own !== undefined && isStalled ? own + 1 : own, taker);
+  return attempt >= getAllowedAttempts(own !== undefined && isStalled ? own + 1 : own, consumer);
 }
 
 const stallRiskOf = (job: OpenJob, attempt: number, options: AttemptOptions): StallRisk => ({
@@ -193,16 +199,16 @@ export const withUncountedStart = (job: OpenJob): OpenJob => ({
   starts: job.starts ?? job.attempts,
 });
 
-/** The settings that a taker sends for an attempt that it starts. */
+/** The settings that a consumer sends for an attempt that it starts. */
 export type Start = AttemptOptions & Dated & Pick<OpenJob, "processedBy">;
 
-/** Gives a waiting job to a taker, which must not have a job yet. Returns the job in its active state. */
-export function assign(queue: QueueState, job: OpenJob, taker: string, options: Start, context: Context): OpenJob {
+/** Gives a waiting job to a consumer, which must not have a job yet. Returns the job in its active state. */
+export function assign(queue: QueueState, job: OpenJob, consumer: string, options: Start, context: Context): OpenJob {
   const { visibilityTimeoutMs, maxAttempts, defaultAttempts, label } = options;
   const { processedBy = job.processedBy, at = context.loggedAt } = options;
   const [attempts, token] = [(job.attempts ?? 0) + 1, context.fencingToken()];
   const isUnconfirmed = needsConfirmation(stallRiskOf(job, attempts, options));
-  const taken = { taker, token, visibilityTimeoutMs, maxAttempts, defaultAttempts, isUnconfirmed, label };
+  const taken = { consumer, token, visibilityTimeoutMs, maxAttempts, defaultAttempts, isUnconfirmed, label };
   const active = { ...job, taken, attempts, processedAt: at };
   if (job.starts !== undefined) active.starts = job.starts + 1;
   if (processedBy !== undefined) active.processedBy = processedBy;
@@ -215,7 +221,7 @@ export function assign(queue: QueueState, job: OpenJob, taker: string, options: 
  */
 const DEADLINE = { monotonic: true, endsWithProcess: true };
 
-/** Restarts the visibility timeout of an active job. Returns the job in the form that is sent to its taker. */
+/** Restarts the visibility timeout of an active job. Returns the job in the form that is sent to its consumer. */
 export function restartDeadline(queue: QueueState, job: OpenJob, context: Context, durationMs?: number): AssignedJob {
   const { id, serial, data, attempts: attempt = 1, options, traceparent, taken } = job as ActiveJob;
   const { name } = queue;
@@ -248,8 +254,8 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
 }
 
 /**
- * Returns the schedule of a job, if that schedule still waits for the job's taker to compute its next time. Otherwise
- * returns null. See `schedules.ts`.
+ * Returns the schedule of a job, if that schedule still waits for the job's consumer to compute its next time.
+ * Otherwise returns null. See `schedules.ts`.
  */
 export function pendingSchedule({ state, name }: QueueState, job: OpenJob, context: Context): PendingSchedule | null {
   const schedule = job.options.schedule === undefined ? undefined : state.schedules.get(name, job.options.schedule);
@@ -260,16 +266,18 @@ export function pendingSchedule({ state, name }: QueueState, job: OpenJob, conte
 }
 
 /**
- * Returns true while the job's schedule waits for its next time, which a taker sends before it starts the job. Attempts
- * do not count during that wait: if the job failed for good, no client would ever continue the schedule.
+ * Returns true while the job's schedule waits for its next time, which a consumer sends before it starts the job.
+ * Attempts do not count during that wait: if the job failed for good, no client would ever continue the schedule.
  */
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;
 
-/** Returns the job of a taker to its position in its group, or delays it. Returns false if the taker has no job. */
-function removeTaker(queue: QueueState, taker: string, context: Context, delayMs = 0): boolean {
-  cancelStalledAttempt(queue, taker);
-  const job = queue.job(queue.takers.get(taker) ?? "");
+/**
+ * Returns the job of a consumer to its position in its group, or delays it. Returns false if the consumer has no job.
+ */
+function removeConsumer(queue: QueueState, consumer: string, context: Context, delayMs = 0): boolean {
+  cancelStalledAttempt(queue, consumer);
+  const job = queue.job(queue.consumers.get(consumer) ?? "");
   if (job === undefined) return false;
   const next = { ...withoutAttempt(job), taken: undefined };
   giveBack(queue, job, delayMs > 0 ? enqueued(next, delayMs, context) : next, context);
@@ -282,13 +290,13 @@ export function giveBack(queue: QueueState, active: OpenJob, next: OpenJob, cont
   else transition(queue, "returned", next, context);
 }
 
-/** Refunds an attempt that was counted as stalled, when its taker reports late that it never started the job. */
-export function cancelStalledAttempt(queue: QueueState, taker: string): void {
-  const job = queue.job(queue.stalled.get(taker) ?? "");
+/** Refunds an attempt that was counted as stalled, when its consumer reports late that it never started the job. */
+export function cancelStalledAttempt(queue: QueueState, consumer: string): void {
+  const job = queue.job(queue.stalled.get(consumer) ?? "");
   if (job === undefined) return;
   const stalls = job.stalls && job.stalls - 1;
   const failure = job.cause === "stalled" && { reason: undefined, cause: undefined };
-  queue.state.jobs.put(queue.name, { ...withoutAttempt(job), stalls, stalledTaker: undefined, ...failure });
+  queue.state.jobs.put(queue.name, { ...withoutAttempt(job), stalls, stalledConsumer: undefined, ...failure });
 }
 
 const toStoredStack = (stack: string | undefined, context: Context): OpenJob["stack"] =>
@@ -306,7 +314,7 @@ function failAttempt(
     return "failed";
   }
   const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, workerKeep, isFirst, at } = failure;
-  // A taker that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
+  // A consumer that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
   const isStackKept = cause === "stalled" && active.taken.maxAttempts === null;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");

@@ -90,7 +90,7 @@ const NOT_STARTED = {
   reason: undefined,
   stack: undefined,
   cause: undefined,
-  stalledTaker: undefined,
+  stalledConsumer: undefined,
   hasSuccessor: undefined,
 };
 

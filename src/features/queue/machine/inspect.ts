@@ -95,7 +95,7 @@ export function recordOf(job: StoredJob) {
     createdAt: createdAtOf(job),
     /** The options of a job that was added without metadata. */
     options: metadata === undefined ? { ...options, text: undefined } : undefined,
-    taken: taken && { taker: taken.taker, token: taken.token, label: taken.label },
+    taken: taken && { consumer: taken.consumer, token: taken.token, label: taken.label },
     children: children && { pending: children.pending, aborts: children.aborts, abortedBy: children.abortedBy },
   });
 }

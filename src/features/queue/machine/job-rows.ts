@@ -106,18 +106,18 @@ export class SharedOptions {
 
 /** Returns the size of a job without its options. */
 export function sizeOfJob(job: OpenJob): number {
-  const { stalledTaker } = job;
+  const { stalledConsumer } = job;
   let bytes = JOB_BYTES + sizeOfText(job.id) + shallowSizeOf(job.data) + sizeOfDetails(job);
   if (job.options.ordered === true) bytes += ENTRY_BYTES;
   if (hasIdentity(job)) bytes += ENTRY_BYTES;
   if (isKeptAsData(job, "completed") || isKeptAsData(job, "failed")) bytes += END_BYTES;
   bytes += sizeOfAttempt(job);
-  return stalledTaker === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledTaker);
+  return stalledConsumer === undefined ? bytes : bytes + ENTRY_BYTES + sizeOfText(stalledConsumer);
 }
 
 /** Returns the memory that a job has only while it is active. */
 export const sizeOfAttempt = ({ taken }: OpenJob): number =>
-  taken === undefined ? 0 : ATTEMPT_BYTES + sizeOfText(taken.taker) + shallowSizeOf(taken.label);
+  taken === undefined ? 0 : ATTEMPT_BYTES + sizeOfText(taken.consumer) + shallowSizeOf(taken.label);
 
 /** Returns the size of a finished job without its options. */
 export const sizeOfFinished = (job: FinishedJob): number =>
@@ -156,7 +156,7 @@ type OptionalField = Exclude<keyof AnyJob, "id" | "data" | "options" | "serial" 
 // biome-ignore format: a table
 const OPTIONAL_FIELDS = Object.keys({
   position: 0, attempts: 0, processedAt: 0, progress: 0, reason: 0, stack: 0, cause: 0, deduplicationId: 0, traceparent: 0,
-  parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledTaker: 0, hasSuccessor: 0,
+  parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledConsumer: 0, hasSuccessor: 0,
   state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
   starts: 0, stalls: 0, processedBy: 0, log: 0, delayMs: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];

@@ -11,7 +11,7 @@ import { defineChanges, defineMachine } from "../../../machine/typed/definition.
 import { QUEUE_MACHINE } from "../../../transport/protocol/machine-calls.ts";
 import type { QueueChange } from "../transitions.ts";
 import { createQueueArgs } from "./arguments.ts";
-import { takerCommands } from "./attempts.ts";
+import { consumerCommands } from "./attempts.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { detach, releaseWaitingParents } from "./dependencies.ts";
 import { inspectQueries } from "./inspect.ts";
@@ -61,7 +61,7 @@ export const queues = defineMachine({
       ...outboxCommands,
       take,
       throttle,
-      ...takerCommands,
+      ...consumerCommands,
       ...manageCommands,
       ...operationCommands,
       ...scheduleCommands,

@@ -279,8 +279,8 @@ export class QueueState {
   readonly seriesJobs = new Set<string>();
   /** The number of drains during which no job may start. */
   drains = 0;
-  /** Job ids by taker. `takers` has the active jobs, and `stalled` has the jobs with a `stalledTaker`. */
-  readonly takers = new Map<string, string>();
+  /** Job ids by consumer. `consumers` has the active jobs, and `stalled` has the jobs with a `stalledConsumer`. */
+  readonly consumers = new Map<string, string>();
   readonly stalled = new Map<string, string>();
   /** The size of the ids and data of all jobs. */
   dataBytes = 0;
@@ -390,8 +390,8 @@ export class QueueState {
       this.state.childResultBytes += sign * (resultBytes - payloadBytes);
       this.state.childPayloadBytes += sign * payloadBytes;
     }
-    if (job.taken !== undefined) updateMap(this.takers, job.taken.taker, job.id, sign);
-    if (job.stalledTaker !== undefined) updateMap(this.stalled, job.stalledTaker, job.id, sign);
+    if (job.taken !== undefined) updateMap(this.consumers, job.taken.consumer, job.id, sign);
+    if (job.stalledConsumer !== undefined) updateMap(this.stalled, job.stalledConsumer, job.id, sign);
     const { priority } = job.options;
     if (state === "waiting" && priority) {
       const count = (this.priorities.get(priority) ?? 0) + sign;

@@ -1,7 +1,7 @@
 /** The command with which clients take jobs. */
 
 import { OverQuota } from "../../../machine/quota.ts";
-import { type AssignedJob, type OfTaker, type OpenJob, sumOfBytes, takerOf } from "../records.ts";
+import { type AssignedJob, consumerOf, type OfConsumer, type OpenJob, sumOfBytes } from "../records.ts";
 import { assign, cancelStalledAttempt, restartDeadline, type Start } from "./attempts.ts";
 import { availableJobs, nextJob } from "./groups.ts";
 import { type JobRecordView, recordOf } from "./inspect.ts";
@@ -19,7 +19,7 @@ const MAX_ANSWER_BYTES = 256 * 1024;
 /** About the memory that a job needs in addition while it is active, including its timer. */
 const ACTIVE_JOB_BYTES = 1_000;
 
-export interface TakeRequest extends OfTaker, Omit<Start, "label">, Throttled {
+export interface TakeRequest extends OfConsumer, Omit<Start, "label">, Throttled {
   /** The `label` for each of the jobs. */
   readonly labels?: readonly string[] | undefined;
   /** If true, each job of the answer has its `record`. */
@@ -27,8 +27,8 @@ export interface TakeRequest extends OfTaker, Omit<Start, "label">, Throttled {
   /** The maximum number of jobs to take. */
   readonly count: number;
   /**
-   * The number of the first job to take, see `takerOf`. A repeated request has the same numbers, and so gets the same
-   * jobs again.
+   * The number of the first job to take, see `consumerOf`. A repeated request has the same numbers, and so gets the
+   * same jobs again.
    */
   readonly first: number;
 }
@@ -50,30 +50,31 @@ export interface TakeAnswer {
 
 /** Takes the next jobs, in the order that `groups.ts` decides. */
 export function take(state: State, request: TakeRequest, context: Context): TakeAnswer {
-  const { queue: name, taker, first } = request;
+  const { queue: name, consumer, first } = request;
   const queue = openQueue(state, name);
-  context.idleWorkers?.handleTake(taker);
+  context.idleWorkers?.handleTake(consumer);
   const jobs = takeJobs(queue, request, context);
   // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
   const throttledMs = getThrottledMs(queue, request, context);
   const canStart = throttledMs === 0 && availableJobs(queue, context) > 0;
-  const hasMore = canStart || queue.takers.has(takerOf(taker, first + jobs.length));
+  const hasMore = canStart || queue.consumers.has(consumerOf(consumer, first + jobs.length));
   return { jobs, throttledMs, hasMore, revision: context.revision };
 }
 
-/** Assigns jobs to a taker, as many as fit into one answer. */
+/** Assigns jobs to a consumer, as many as fit into one answer. */
 function takeJobs(queue: QueueState, request: TakeRequest, context: Context): AnsweredJob[] {
-  const { taker: requester, first, count } = request;
+  const { consumer: requester, first, count } = request;
   // A client repeats these numbers only if it never received their jobs. If such a job has stalled in the meantime, it
   // never started, so it gets its attempt back.
-  for (let i = 0; i < count && queue.stalled.size > 0; i++) cancelStalledAttempt(queue, takerOf(requester, first + i));
+  for (let i = 0; i < count && queue.stalled.size > 0; i++)
+    cancelStalledAttempt(queue, consumerOf(requester, first + i));
   const jobs: AnsweredJob[] = [];
   for (let bytes = 0; jobs.length < count; ) {
-    const taker = takerOf(requester, first + jobs.length);
+    const consumer = consumerOf(requester, first + jobs.length);
     // Ending a cancelled job can end all its ancestors, which is much work.
-    if (endIfCancelled(queue, taker, context) && queue.state.batch.isFull) break;
-    const held = heldJob(queue, taker);
+    if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;
+    const held = heldJob(queue, consumer);
     const job = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     if (job === undefined) break;
     if (held === undefined && !hasRoomToStart(queue, jobs.length, context)) break;
@@ -81,10 +82,10 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : bytesOf(job, start);
     if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
-    const active = held === undefined ? assign(queue, job, taker, start, context) : job;
+    const active = held === undefined ? assign(queue, job, consumer, start, context) : job;
     // A parent that a dependency has aborted is taken only to fail, so the throttle does not count it.
     if (held === undefined && job.children?.abortedBy === undefined) countThrottledStart(queue, request, context);
-    // Restarts the timeout also for a job that the taker already holds, because the client counts from this request.
+    // Restarts the timeout also for a job that the consumer already holds, because the client counts from this request.
     const assigned = restartDeadline(queue, active, context);
     jobs.push(request.needsRecords ? { ...assigned, record: { ...recordOf(active), data: "" } } : assigned);
     if (bytes > MAX_ANSWER_BYTES) break;
@@ -99,8 +100,8 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
  * @param count the number of jobs that the running command has taken so far
  * @throws OverQuota instead of letting the command take no job
  */
-function hasRoomToStart({ name, takers }: QueueState, count: number, context: Context): boolean {
-  if (takers.size === 0) return true;
+function hasRoomToStart({ name, consumers }: QueueState, count: number, context: Context): boolean {
+  if (consumers.size === 0) return true;
   const shortage = context.findShortage("accepted", name, { bytes: (count + 1) * ACTIVE_JOB_BYTES, payloadBytes: 0 });
   if (shortage !== null && count === 0) throw new OverQuota(shortage);
   return shortage === null;
@@ -111,20 +112,20 @@ function bytesOf(job: OpenJob, request: TakeRequest & Start): number {
   const { id, data, options, progress, reason, stack, parent, children } = job;
   const bytes = sumOfBytes(id, data, options.name, options.group, options.schedule);
   if (!request.needsRecords) return bytes;
-  const { taker, label, processedBy = job.processedBy } = request;
+  const { consumer, label, processedBy = job.processedBy } = request;
   const links = [parent?.queue, parent?.id, children?.abortedBy?.queue, children?.abortedBy?.id];
-  return bytes + sumOfBytes(id, options.text, progress, reason, stack, taker, label, processedBy, ...links);
+  return bytes + sumOfBytes(id, options.text, progress, reason, stack, consumer, label, processedBy, ...links);
 }
 
-/** Returns the job that a taker has got with an answer that was lost. */
-function heldJob(queue: QueueState, taker: string): OpenJob | undefined {
-  const id = queue.takers.get(taker);
+/** Returns the job that a consumer has got with an answer that was lost. */
+function heldJob(queue: QueueState, consumer: string): OpenJob | undefined {
+  const id = queue.consumers.get(consumer);
   return id === undefined ? undefined : queue.job(id);
 }
 
-/** Ends the job that a taker holds, if it was cancelled. Returns true if it was. */
-function endIfCancelled(queue: QueueState, taker: string, context: Context): boolean {
-  const job = heldJob(queue, taker);
+/** Ends the job that a consumer holds, if it was cancelled. Returns true if it was. */
+function endIfCancelled(queue: QueueState, consumer: string, context: Context): boolean {
+  const job = heldJob(queue, consumer);
   if (job?.taken?.isCancelled !== true) return false;
   finishCancelled(queue, job, context);
   return true;

@@ -11,7 +11,7 @@ import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { queues } from "../machine/machine.ts";
-import type { OfTakenJob, OfTaker } from "../records.ts";
+import type { OfConsumer, OfTakenJob } from "../records.ts";
 import { Cancellations } from "./cancellations.ts";
 
 const RELEASE_TIMEOUT_MS = 5_000;
@@ -23,10 +23,10 @@ export class OpenJobs {
   readonly cancellations: Cancellations;
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
-  /** Everything that `close` has to release: the taken jobs, and the takers that wait for jobs. */
+  /** Everything that `close` has to release: the taken jobs, and the consumers that wait for jobs. */
   readonly holders = new ShortLivedSet<{ release(): unknown }>();
-  /** The takers that further calls of `take` can join, by queue and options. See `taker.ts`. */
-  readonly takers = new Map<string, { add(pusher: object, signal: AbortSignal | undefined): Promise<unknown> }>();
+  /** The consumers that further calls of `take` can join, by queue and options. See `consumer.ts`. */
+  readonly consumers = new Map<string, { add(pusher: object, signal: AbortSignal | undefined): Promise<unknown> }>();
   /** The `leave` commands that the cluster has not answered yet. */
   readonly #releases = new Set<Promise<unknown>>();
 
@@ -37,12 +37,12 @@ export class OpenJobs {
   }
 
   /**
-   * Gives the job of a taker back, without counting the attempt. Never rejects, because after a failure the job still
-   * returns to its queue at its visibility timeout.
+   * Gives the job of a consumer back, without counting the attempt. Never rejects, because after a failure the job
+   * still returns to its queue at its visibility timeout.
    */
-  async leave(taker: OfTaker, delayMs?: number): Promise<void> {
+  async leave(consumer: OfConsumer, delayMs?: number): Promise<void> {
     const released = this.#machine()
-      .leave(delayMs === undefined ? taker : { ...taker, delayMs }, { timeoutMs: RELEASE_TIMEOUT_MS })
+      .leave(delayMs === undefined ? consumer : { ...consumer, delayMs }, { timeoutMs: RELEASE_TIMEOUT_MS })
       .catch(() => {});
     this.#releases.add(released);
     await released;
@@ -58,7 +58,7 @@ export class OpenJobs {
       await this.#machine().extend({ ...job, token: 0 }, { timeoutMs: PROBE_TIMEOUT_MS }); // No attempt has this token.
     } catch (error) {
       if (!hasCode(error, "DISK_FULL")) return;
-      const leave = () => this.#machine().leave({ queue: job.queue, taker: job.taker });
+      const leave = () => this.#machine().leave({ queue: job.queue, consumer: job.consumer });
       await retryUntilAvailable(this.#environment, leave).catch(() => {});
     }
   }

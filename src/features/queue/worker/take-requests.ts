@@ -1,26 +1,26 @@
-/** Sends the commands with which one taker gets its jobs. Conclave's workers and those of BullMQ both use it. */
+/** Sends the commands with which one consumer gets its jobs. Conclave's workers and those of BullMQ both use it. */
 
 import type { CallOptions } from "../../../client/options.ts";
 import { ConclaveError, hasCode } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeAnswer, TakeRequest } from "../machine/take.ts";
-import { type OfTaker, takerOf } from "../records.ts";
+import { consumerOf, type OfConsumer } from "../records.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
 const NO_MEMORY = "A worker gets no further job until an active job has ended.";
 
-type Terms = Omit<TakeRequest, "queue" | "taker" | "first" | "count">;
+type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count">;
 
 export class TakeRequests {
   /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
   readonly id: string;
   readonly #client: QueueClientOptions;
   readonly #queue: string;
-  /** The number of jobs that this taker has delivered or given back. It is also the number of its next job. */
+  /** The number of jobs that this consumer has delivered or given back. It is also the number of its next job. */
   #received = 0;
-  /** The number of jobs that the cluster might have assigned to this taker, and that no call has got yet. */
+  /** The number of jobs that the cluster might have assigned to this consumer, and that no call has got yet. */
   #unanswered = 0;
 
   constructor(client: QueueClientOptions, queue: string) {
@@ -29,9 +29,9 @@ export class TakeRequests {
     this.#queue = queue;
   }
 
-  /** Waits for a notification, and returns the most jobs to ask for. Another taker might still get them first. */
+  /** Waits for a notification, and returns the most jobs to ask for. Another consumer might still get them first. */
   wait(count: number, signal: AbortSignal): Promise<number> {
-    return this.#client.waits.wait({ queue: this.#queue, taker: this.id, count }, signal);
+    return this.#client.waits.wait({ queue: this.#queue, consumer: this.id, count }, signal);
   }
 
   /**
@@ -43,7 +43,7 @@ export class TakeRequests {
   async ask(wanted: number, terms: Terms, options: CallOptions = {}): Promise<TakeAnswer> {
     const before = this.#unanswered;
     const count = Math.max(wanted, before);
-    const request = { ...terms, queue: this.#queue, taker: this.id, first: this.#received, count };
+    const request = { ...terms, queue: this.#queue, consumer: this.id, first: this.#received, count };
     this.#unanswered = count;
     try {
       const answer = await translateRejections(this.#client.machine().take(request, options));
@@ -64,16 +64,16 @@ export class TakeRequests {
     const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
       // Warns before the job starts, because no worker can report the failure if the job crashes this process too.
       if (hasStalled && isLast) warnOfQueue(environment, "job-stalled", this.#queue, `Job "${id}" ${LAST_ATTEMPT}`);
-      const extending = machine().extend({ ...this.#takerOf(this.#received + i), id, token }, options);
+      const extending = machine().extend({ ...this.#consumerOf(this.#received + i), id, token }, options);
       return extending.catch(() => "lost" as const);
     });
     return Promise.all(extensions);
   }
 
-  /** Hands the next job of the answer to the caller, which has to end its attempt. Returns the taker of that job. */
-  receive(): OfTaker {
+  /** Hands the next job of the answer to the caller, which has to end its attempt. Returns the consumer of that job. */
+  receive(): OfConsumer {
     this.#unanswered--;
-    return this.#takerOf(this.#received++);
+    return this.#consumerOf(this.#received++);
   }
 
   /**
@@ -84,11 +84,11 @@ export class TakeRequests {
     const length = this.#unanswered;
     this.#received += length;
     this.#unanswered = 0;
-    const takers = Array.from({ length }, (_, i) => this.#takerOf(this.#received - 1 - i));
-    return Promise.all(takers.map((taker) => this.#client.openJobs.leave(taker)));
+    const consumers = Array.from({ length }, (_, i) => this.#consumerOf(this.#received - 1 - i));
+    return Promise.all(consumers.map((consumer) => this.#client.openJobs.leave(consumer)));
   }
 
-  #takerOf(number: number): OfTaker {
-    return { queue: this.#queue, taker: takerOf(this.id, number) };
+  #consumerOf(number: number): OfConsumer {
+    return { queue: this.#queue, consumer: consumerOf(this.id, number) };
   }
 }

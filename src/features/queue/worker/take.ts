@@ -6,8 +6,8 @@ import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeOptions } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
+import { type Caller, takeJob } from "./consumer.ts";
 import type { TakenJob } from "./taken-job.ts";
-import { type Caller, takeJob } from "./taker.ts";
 
 const RETURNED_MS = 1_000;
 const WAITS_FOR_DATA =

@@ -30,7 +30,7 @@ import {
   type Failure,
   getAllowedAttempts,
   type JobState,
-  type OfTaker,
+  type OfConsumer,
   type PendingSchedule,
   type Report,
   type TakeOptions,
@@ -102,7 +102,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
 
   constructor(
     client: QueueClientOptions,
-    taker: OfTaker,
+    consumer: OfConsumer,
     assigned: AssignedJob,
     request: TakeOptions & Delivery,
     pusher: Pick<Pusher, "toDescendants">,
@@ -124,7 +124,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     this.#pusher = pusher;
     this.#assigned = rest;
     this.#maxRunMs = assigned.maxRunMs;
-    const job = { queue: taker.queue, taker: taker.taker, id, serial, token };
+    const job = { queue: consumer.queue, consumer: consumer.consumer, id, serial, token };
     this.#hold = new Hold(client, job, request, () => this.#update());
     client.openJobs.holders.add(this);
   }
@@ -369,8 +369,8 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     this.#ending ??= false;
     this.#hold.stop("released");
     this.#endReturnedSpan();
-    const { queue, taker } = this.#hold.job;
-    return this.#client.openJobs.leave({ queue, taker }, delayMs);
+    const { queue, consumer } = this.#hold.job;
+    return this.#client.openJobs.leave({ queue, consumer }, delayMs);
   }
 
   async #ack(given: AckOptions): Promise<void> {

@@ -126,8 +126,8 @@ const ARGS: Readonly<Record<string, object>> = {
     },
     ...{ removeOnComplete: { count: 1 }, deduplication: { id: "a", ttlMs: TTL_MS, replace: true } },
     ...{
-      taker: "a",
-      acks: [{ id: "a", taker: "a 0", token: 1 }],
+      consumer: "a",
+      acks: [{ id: "a", consumer: "a 0", token: 1 }],
       first: 0,
       count: 2,
       token: 1,
@@ -348,11 +348,11 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
       return {
         type,
         queue: prng.pick([INTRUDER, "", "\0", "x".repeat(1_024)]),
-        taker: INTRUDER,
+        consumer: INTRUDER,
         count: pickCount(1) || 1,
       };
     case "end-wait":
-      return { type, taker: INTRUDER };
+      return { type, consumer: INTRUDER };
     case "disk-offer":
       return { type, maxBytes: prng.pick(COUNTS), bytes: prng.pick(COUNTS) };
     case "read-payloads":

@@ -185,7 +185,7 @@ export class LogObserver {
           this.#reportedQueues.add(queue);
           context.idleWorkers?.handleChange(queue);
         },
-        handleTake: (taker) => context.idleWorkers?.handleTake(taker),
+        handleTake: (consumer) => context.idleWorkers?.handleTake(consumer),
       },
       timers: {
         set: (id, delayMs, options) => {

@@ -65,9 +65,13 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
   const waitSilently = (worker: Worker): void => {
     const { client, prng, process } = worker;
     const waits = client.queueContext.waits;
-    const request = { queue: prng.pick([...queues.values()]).name, taker: process.environment.random.id(), count: 1 };
+    const request = {
+      queue: prng.pick([...queues.values()]).name,
+      consumer: process.environment.random.id(),
+      count: 1,
+    };
     waits?.wait(request, abortAfter(worker, 2 * MAX_IDLE_MS)).then(
-      () => prng.chance(0.5) && waits.decline(request.taker),
+      () => prng.chance(0.5) && waits.decline(request.consumer),
       () => {},
     );
   };

@@ -1,10 +1,10 @@
 /** Ends all jobs that random commands have left. A job that can't end shows a deadlock, or a job that was forgotten. */
 
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
-import { takerOf } from "../../../../../src/features/queue/records.ts";
+import { consumerOf } from "../../../../../src/features/queue/records.ts";
 import { GROUPS, QUEUES, REPEATED, type Send, VISIBILITY_TIMEOUT_MS } from "./random-commands.ts";
 
-const TAKER = "last";
+const CONSUMER = "last";
 
 /** Ends the limits, and all that adds further jobs. */
 export async function stopAdding(send: Send): Promise<void> {
@@ -38,7 +38,7 @@ export async function runJobs(send: Send): Promise<string | null> {
 async function runJob(send: Send, queue: string): Promise<boolean> {
   const request = {
     queue,
-    taker: TAKER,
+    consumer: CONSUMER,
     first: 0,
     count: 1,
     maxAttempts: null,
@@ -46,7 +46,7 @@ async function runJob(send: Send, queue: string): Promise<boolean> {
   };
   const [job] = (await send("take", request)).jobs;
   if (job === undefined) return false;
-  const attempt = { queue, id: job.id, serial: job.serial, taker: takerOf(TAKER, 0), token: job.token };
+  const attempt = { queue, id: job.id, serial: job.serial, consumer: consumerOf(CONSUMER, 0), token: job.token };
   if (await send("ack", attempt)) return true;
   if ((await send("waitForChildren", attempt)) === "aborted") {
     await send("nack", { ...attempt, delayMs: 0, isUnrecoverable: true });

@@ -8,7 +8,12 @@ import type { queues } from "../../../../../src/features/queue/machine/machine.t
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
 import { DEFAULT_RETENTION } from "../../../../../src/features/queue/options.ts";
-import { DEPENDENCY_RULES, JOB_STATES, type OfTakenJob, takerOf } from "../../../../../src/features/queue/records.ts";
+import {
+  consumerOf,
+  DEPENDENCY_RULES,
+  JOB_STATES,
+  type OfTakenJob,
+} from "../../../../../src/features/queue/records.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { Prng } from "../../../engine/prng.ts";
 
@@ -35,7 +40,7 @@ export const VISIBILITY_TIMEOUT_MS = 1_000;
 /** `push` gives numbers to the jobs that have no id. */
 export const IDS = [..."abcdef", "2"];
 const KEYS = ["k", "l"];
-const TAKERS = ["t", "u", "v"];
+const CONSUMERS = ["t", "u", "v"];
 const BOUNDS = { maxItems: 40, maxBytes: 100_000 };
 const RETENTIONS = [{ count: 0 }, { count: 1 }, { ageMs: 500 }, {}];
 const RATE_LIMIT = { max: 2, durationMs: 300 };
@@ -99,12 +104,12 @@ export class RandomCommands {
       this.#added = [...this.#added, ...ids].slice(-RECENT);
     }
     if (name === "take") {
-      const { queue, taker } = args as ArgsOf<"take">;
+      const { queue, consumer } = args as ArgsOf<"take">;
       const attempts = (result as TakeAnswer).jobs.map(({ id, serial, token }, i) => ({
         queue,
         id,
         serial,
-        taker: takerOf(taker, i),
+        consumer: consumerOf(consumer, i),
         token,
       }));
       this.#attempts = [...this.#attempts, ...attempts].slice(-RECENT);
@@ -132,7 +137,7 @@ class Arguments {
     const [prng, queue, timeMs] = [this.#prng, this.#queue, this.#timeMs];
     const job = { queue, id: prng.pick(this.#ids) };
     const repeated = { queue, id: prng.pick(REPEATED) };
-    const taker = () => ({ queue, taker: `${prng.pick(TAKERS)}${prng.below(2)}` });
+    const consumer = () => ({ queue, consumer: `${prng.pick(CONSUMERS)}${prng.below(2)}` });
     const timeout = { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS };
     const group = () => ({ queue, ...this.#some({ group: prng.pick(GROUPS) }) });
     const limits = () => this.#some({ concurrency: 1 + prng.below(3), rateLimit: RATE_LIMIT });
@@ -144,14 +149,14 @@ class Arguments {
         return { queue, ...BOUNDS, isFromBullmq, jobs: this.#list(prng.pick([1, 1, 4]), create).flat() };
       },
       take: () => ({
-        ...taker(),
+        ...consumer(),
         ...timeout,
         first: 0,
         count: 1 + prng.below(2),
         maxAttempts: prng.pick([1, 2, null, null, null]),
         ...this.#some({ labels: ["label", "label"], needsRecords: true, throttle: RATE_LIMIT }),
       }),
-      leave: () => (({ queue, taker }) => ({ queue, taker }))(this.#attempt()),
+      leave: () => (({ queue, consumer }) => ({ queue, consumer }))(this.#attempt()),
       extend: () => this.#attempt(),
       progress: () => ({ ...this.#attempt(), progress: this.#bytes() }),
       ack: () => ({ ...this.#report(), result: this.#bytes() }),
@@ -236,7 +241,7 @@ class Arguments {
   /** Returns a recent attempt, which might have ended. */
   #attempt(): OfTakenJob {
     const index = Math.floor(this.#prng.skewed(0, this.#attempts.length));
-    return this.#attempts.at(-1 - index) ?? { queue: this.#queue, id: "a", taker: "t", token: 0 };
+    return this.#attempts.at(-1 - index) ?? { queue: this.#queue, id: "a", consumer: "t", token: 0 };
   }
 
   #resumption() {

@@ -70,8 +70,8 @@ function* findWrongIndexes(queue: QueueState, jobs: readonly OpenJob[]): Generat
     ids((job) => identityOf(job)),
   );
   yield* compare(
-    "takers",
-    [...queue.takers.values()],
+    "consumers",
+    [...queue.consumers.values()],
     ids((job) => job.taken),
   );
   yield* compare(

@@ -14,7 +14,7 @@ import type { LoggedTransition } from "./transition-log.ts";
 
 export type ExpectedTransition = Omit<LoggedTransition, "at" | "attempt">;
 
-const UNUSED = { order: 0, position: 0, dueMs: 0, starts: 0, taker: "", token: 0, end: null, outcome: null };
+const UNUSED = { order: 0, position: 0, dueMs: 0, starts: 0, consumer: "", token: 0, end: null, outcome: null };
 
 export class ModelJobs {
   readonly byId = new Map<string, ModelJob>();

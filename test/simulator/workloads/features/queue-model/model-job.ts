@@ -23,7 +23,7 @@ export interface ModelJob extends OfJob {
   /** The number of times that a worker has taken the job after it was added or retried. */
   starts: number;
   /** The id of the worker that has taken its most recent attempt, and the fencing token of that attempt. */
-  taker: string;
+  consumer: string;
   token: number;
   /** True from `cancel` until `retry`. */
   isCancelled: boolean;

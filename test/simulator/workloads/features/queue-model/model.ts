@@ -116,7 +116,7 @@ export class QueueModel {
       for (const [i, root] of rootsOf(args).entries()) this.#push(args.queue, root, (result as Pushed[])[i] as Pushed);
     } else if (name === "take") this.#take(queue, args, result as TakeAnswer);
     else if (name === "ack" || name === "ackBulk") for (const ack of args.acks ?? [args]) this.#ack(ack);
-    else if (name === "leave") this.#leave(queue, args.taker);
+    else if (name === "leave") this.#leave(queue, args.consumer);
     else if (name === "pause") queue.pause(args.group ?? null, args.durationMs);
     else if (name === "resume") queue.resume(args.group ?? null);
     else if (name === "setGroupLimits") queue.setLimits(args.group ?? "", args.limits);
@@ -199,19 +199,19 @@ export class QueueModel {
     else if (isReplaced) this.#steps.replace(similar, job);
   }
 
-  #take(queue: StartChecker, { taker: requester, first = 0, count = 1 }: TakeRequest, answer: TakeAnswer): void {
+  #take(queue: StartChecker, { consumer: requester, first = 0, count = 1 }: TakeRequest, answer: TakeAnswer): void {
     for (let i = 0; i < Math.min(count, answer.jobs.length + 1); i++) {
-      const [taker, assigned] = [`${requester} ${first + i}`, answer.jobs[i]];
+      const [consumer, assigned] = [`${requester} ${first + i}`, answer.jobs[i]];
       // A client repeats its request if the answer was lost. The job of that answer might have been cancelled since.
-      const held = [...queue.jobs].find((job) => job.state === "active" && job.taker === taker);
+      const held = [...queue.jobs].find((job) => job.state === "active" && job.consumer === consumer);
       const isEnded = held?.isCancelled && (assigned !== undefined || this.#hasEmitted(held, "failed"));
       if (isEnded) this.#steps.finishCancelled(held);
-      if (assigned !== undefined && (isEnded || assigned.token !== held?.token)) this.#start(queue, taker, assigned);
+      if (assigned !== undefined && (isEnded || assigned.token !== held?.token)) this.#start(queue, consumer, assigned);
     }
     queue.answer(answer);
   }
 
-  #start(queue: StartChecker, taker: string, { id, token, attempt, data }: AssignedJob): void {
+  #start(queue: StartChecker, consumer: string, { id, token, attempt, data }: AssignedJob): void {
     const { report } = this.#context;
     const job = this.jobs.get(id);
     if (job?.state !== "waiting") {
@@ -220,14 +220,14 @@ export class QueueModel {
       return;
     }
     queue.start(job);
-    [job.taker, job.token] = [taker, token];
+    [job.consumer, job.token] = [consumer, token];
     if (attempt > ++job.starts) report("jobs-exact", `job ${id} has attempt ${attempt} too early`);
     this.#expect("jobs-exact", `the data of job ${id}`, `${data}`, `${job.options.data}`);
     this.#steps.move(job, "started", "active");
   }
 
-  #leave(queue: StartChecker, taker: string): void {
-    const job = [...queue.jobs].find((one) => one.state === "active" && one.taker === taker);
+  #leave(queue: StartChecker, consumer: string): void {
+    const job = [...queue.jobs].find((one) => one.state === "active" && one.consumer === consumer);
     if (job !== undefined) this.#giveBack(job);
   }
 

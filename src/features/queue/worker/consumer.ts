@@ -1,10 +1,10 @@
 /**
- * Fetches jobs from the cluster for calls of `take`. Several calls share one `Taker`, which needs only one command and
- * one notification for all of them.
+ * Fetches jobs from the cluster for calls of `take`. Several calls share one `Consumer`, which needs only one command
+ * and one notification for all of them.
  *
- * A call joins a taker that has not sent its request yet, or that waits for a notification. It never joins a taker
- * whose request is in flight, because it would have to wait for that answer. While the queue is empty, a new call needs
- * no request at all.
+ * A call joins a consumer that has not sent its request yet, or that waits for a notification. It never joins a
+ * consumer whose request is in flight, because it would have to wait for that answer. While the queue is empty, a new
+ * call needs no request at all.
  */
 
 import { abortedError, closedError } from "../../../client/errors.ts";
@@ -16,7 +16,7 @@ import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeAnswer } from "../machine/take.ts";
-import { type AssignedJob, needsConfirmation, type OfTaker, type TakeOptions } from "../records.ts";
+import { type AssignedJob, needsConfirmation, type OfConsumer, type TakeOptions } from "../records.ts";
 import { TakeRequests } from "./take-requests.ts";
 import { TakenJob } from "./taken-job.ts";
 
@@ -24,28 +24,28 @@ import { TakenJob } from "./taken-job.ts";
 const CONFIRMATION_SHARE = 0.8;
 
 /**
- * Returns true if the taker should ask for no other job while this job runs. That is the case for the final attempt of
- * a job that might keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a
+ * Returns true if the consumer should ask for no other job while this job runs. That is the case for the final attempt
+ * of a job that might keep crashing its process, because the crash would cost other jobs an attempt too. One crash of a
  * job with `attempts: 1` is not enough evidence.
  */
 const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => hasStalled && isLast && attempt > 2;
 
-type Options = TakeOptions & Pick<OfTaker, "queue">;
+type Options = TakeOptions & Pick<OfConsumer, "queue">;
 
 /** The queue object through which a call of `take` is made. */
 export interface Caller {
   readonly pusher: Pusher;
   /**
-   * True from a request that found too few jobs, until a request leaves jobs in the queue. During that time, a new taker
-   * waits for a notification before it asks.
+   * True from a request that found too few jobs, until a request leaves jobs in the queue. During that time, a new
+   * consumer waits for a notification before it asks.
    */
   isDrained: boolean;
-  /** The most calls that have shared a taker, which is usually the `concurrency` of a worker. */
+  /** The most calls that have shared a consumer, which is usually the `concurrency` of a worker. */
   maxCalls: number;
 }
 
 interface Call {
-  /** Each call has its own, because calls of different queue objects can share a taker. */
+  /** Each call has its own, because calls of different queue objects can share a consumer. */
   readonly pusher: Pusher;
   resolve(job: TakenJob<unknown>): void;
   reject(error: unknown): void;
@@ -64,11 +64,11 @@ export function takeJob<T>(
     options.queue,
     `${options.visibilityTimeoutMs} ${options.maxAttempts} ${options.defaultAttempts}`,
   );
-  const taker = client.openJobs.takers.get(key) ?? new Taker(client, options, key, caller);
-  return taker.add(caller.pusher, signal) as Promise<TakenJob<T>>;
+  const consumer = client.openJobs.consumers.get(key) ?? new Consumer(client, options, key, caller);
+  return consumer.add(caller.pusher, signal) as Promise<TakenJob<T>>;
 }
 
-class Taker {
+class Consumer {
   readonly #client: QueueClientOptions;
   readonly #options: Options;
   readonly #key: string;
@@ -77,7 +77,7 @@ class Taker {
   /** The calls of `take` that have no job yet, the oldest first. */
   readonly #calls = new Set<Call>();
   readonly #ended = new AbortController();
-  /** True if the queue probably has no job for this taker, so that a request would waste a log entry. */
+  /** True if the queue probably has no job for this consumer, so that a request would waste a log entry. */
   #mustWait: boolean;
 
   constructor(client: QueueClientOptions, options: Options, key: string, caller: Caller) {
@@ -206,16 +206,16 @@ class Taker {
     return call;
   }
 
-  /** Unregisters this taker from its client. Returns false if it was already unregistered. */
+  /** Unregisters this consumer from its client. Returns false if it was already unregistered. */
   #leave(): boolean {
     this.#setOpen(false);
     return this.#client.openJobs.holders.delete(this);
   }
 
-  /** Sets whether new calls are added to this taker. */
+  /** Sets whether new calls are added to this consumer. */
   #setOpen(isOpen: boolean): void {
-    const { takers } = this.#client.openJobs;
-    if (isOpen) takers.set(this.#key, this);
-    else if (takers.get(this.#key) === this) takers.delete(this.#key);
+    const { consumers } = this.#client.openJobs;
+    if (isOpen) consumers.set(this.#key, this);
+    else if (consumers.get(this.#key) === this) consumers.delete(this.#key);
   }
 }

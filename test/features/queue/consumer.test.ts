@@ -8,7 +8,7 @@ import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { countEntries, isolate, withClients } from "../clients.ts";
 
-const test = virtualSuite("queue: takers");
+const test = virtualSuite("queue: consumers");
 
 const untilIdle = (queue: Queue<unknown>, count: number): Promise<unknown> =>
   eventually(`${count} idle workers`, async () => (await queue.status()).idleWorkers === count);
