@@ -38,7 +38,13 @@ const rateLimit = { max: 1, durationMs: 1 };
 const selection = { queue: "q", state: "failed", cursor: null, limit: 1 };
 const SELECTION_OPTIONS = { isPrioritized: true, isReversed: true, until: 1, dueUntil: 1 };
 const actor = { name: "room/a" };
-const call = { lane: "l".repeat(300), number: 1, attempt: 1, sinceMs: 0, timer: { ...actor, id: "t", failures: 0 } };
+const call = {
+  conversation: "l".repeat(300),
+  number: 1,
+  attempt: 1,
+  sinceMs: 0,
+  timer: { ...actor, id: "t", failures: 0 },
+};
 const timer = { id: "t", atMs: 5, method: "m", args: bytes, failures: 0 };
 
 /** Valid arguments with all optional fields, in an order in which the calls succeed. */

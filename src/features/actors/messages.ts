@@ -98,11 +98,12 @@ export interface CallMessage extends CallAttempt {
 }
 
 /** Returns the id of a call, which is the same for all attempts. */
-export const idOf = ({ lane, number }: Pick<CallAttempt, "lane" | "number">): string => `${lane}.${number}`;
+export const idOf = ({ conversation, number }: Pick<CallAttempt, "conversation" | "number">): string =>
+  `${conversation}.${number}`;
 
 /** Returns the part of a call that the state machine needs. */
-export const attemptOf = ({ lane, number, attempt, sinceMs, timer, root }: CallAttempt): CallAttempt => ({
-  lane,
+export const attemptOf = ({ conversation, number, attempt, sinceMs, timer, root }: CallAttempt): CallAttempt => ({
+  conversation,
   number,
   attempt,
   sinceMs,

@@ -44,7 +44,17 @@ const room = defineActor({
 
 /** Has every field, so that the compiler reports a new one. */
 const CALL: Required<CallMessage> = {
-  ...{ kind: "call", lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null, root: "a.1", place: null, version: 1 },
+  ...{
+    kind: "call",
+    conversation: "a",
+    number: 1,
+    attempt: 1,
+    sinceMs: 0,
+    timer: null,
+    root: "a.1",
+    place: null,
+    version: 1,
+  },
   ...{ method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
 };
 const READ: Required<StreamRequest> = { stream: "a.1", action: "repeat", received: 0, consumed: 0 };
@@ -104,7 +114,7 @@ test("a user who repeats a call that was not saved does not make the actors that
     assert.is(lobbyRuns, 2);
   }));
 
-test("a user who overtakes its own call in its lane does not stop an actor that it shares with others", () =>
+test("a user who overtakes its own call in its conversation does not stop an actor that it shares with others", () =>
   withForger(["room/"], async ({ send }) => {
     await send("room/lobby", { ...CALL, method: "add", args: encodeValue([100]) });
     await send("room/eve", { ...CALL, method: "add", number: 2 });
@@ -127,9 +137,12 @@ test("no extreme value in a field of a call or of a request for items disturbs a
     let count = 0;
     for (const [field, valid] of Object.entries({ ...CALL, ...READ })) {
       for (const value of others[field] ?? (typeof valid === "number" ? numbers : texts)) {
-        const lane = `${++count}`;
-        if (field in READ) await send("room/eve", { ...CALL, lane, method: "follow" });
-        const message = { ...(field in READ ? { ...READ, stream: `${lane}.1` } : { ...CALL, lane }), [field]: value };
+        const conversation = `${++count}`;
+        if (field in READ) await send("room/eve", { ...CALL, conversation, method: "follow" });
+        const message = {
+          ...(field in READ ? { ...READ, stream: `${conversation}.1` } : { ...CALL, conversation }),
+          [field]: value,
+        };
         for (let i = 0; i < 2; i++) await send("room/eve", message);
       }
     }
@@ -184,16 +197,20 @@ test("the streams of a user count toward one rate, whenever they have begun", as
 test("an executor forgets the sequences of a user who acknowledges no answers, and keeps those of other users", async () => {
   const order = new CallOrder(realEnvironment.clock);
   const actor = Symbol();
-  const run = (user: string, lane: string, number: number): boolean => {
-    const place = [number, 0, number === 1 ? null : `${lane}.${number - 1}`] as const;
-    const call = { ...USER_CALL, user, lane, number, place };
+  const run = (user: string, conversation: string, number: number): boolean => {
+    const place = [number, 0, number === 1 ? null : `${conversation}.${number - 1}`] as const;
+    const call = { ...USER_CALL, user, conversation, number, place };
     return order.accept(actor, call)?.end(call, READ_ANSWER) !== undefined;
   };
-  const lanes = [..."abcdefghijklmnopqrst"];
-  for (const lane of lanes) for (let number = 1; number <= 500; number++) run("eve", lane, number);
+  const conversations = [..."abcdefghijklmnopqrst"];
+  for (const conversation of conversations)
+    for (let number = 1; number <= 500; number++) run("eve", conversation, number);
   run("ann", "z", 1);
   await sleep(1_000);
-  assert.equal([lanes.filter((lane) => run("eve", lane, 501)).length, run("ann", "z", 2)], [9, true]);
+  assert.equal(
+    [conversations.filter((conversation) => run("eve", conversation, 501)).length, run("ann", "z", 2)],
+    [9, true],
+  );
 });
 
 test.run();

@@ -232,7 +232,7 @@ test("an executor that has forgotten a repeated call still does not run its firs
   const handle = (number: number, attempt: number, sinceMs = 0) =>
     attempts.handle({
       name: "counter/a",
-      lane: "a",
+      conversation: "a",
       number,
       attempt,
       sinceMs,

@@ -57,7 +57,7 @@ const saveRequest = (machine: Machine, given: Partial<SaveRequest> = {}): SaveRe
   ...given,
 });
 const callOf = (given: Partial<CallAttempt> = {}): CallAttempt => ({
-  lane: "a",
+  conversation: "a",
   number: 1,
   attempt: 1,
   sinceMs: 0,
@@ -158,7 +158,7 @@ test("a call takes effect once, whichever process repeats it", () => {
   assert.equal(status, { type: "saved", result: Uint8Array.of(7) });
 });
 
-test("the last call of a lane replaces the earlier ones, and they can't be saved again", () => {
+test("the last call of a conversation replaces the earlier ones, and they can't be saved again", () => {
   const machine = newMachine();
   save(machine, [callOf()]);
   const { bytes } = machine;
@@ -170,8 +170,12 @@ test("the last call of a lane replaces the earlier ones, and they can't be saved
   );
   assert.throws(() => save(machine, [callOf()]), /REPEATED/);
   assert.throws(() => save(machine, [callOf({ number: 3 }), callOf({ number: 3 })]), /REPEATED/);
-  assert.is(machine.query("status", { name: "cart/1", call: callOf() }).type, "new", "other types have other lanes");
-  assert.throws(() => save(machine, [callOf({ lane: "x".repeat(301) })]), /INVALID_ARGUMENT/);
+  assert.is(
+    machine.query("status", { name: "cart/1", call: callOf() }).type,
+    "new",
+    "other types have other conversations",
+  );
+  assert.throws(() => save(machine, [callOf({ conversation: "x".repeat(301) })]), /INVALID_ARGUMENT/);
 });
 
 test("a call is kept for two generations, and can't be saved again after that", () => {
@@ -409,7 +413,7 @@ test("the memory of old calls is freed, even if they are too many for one comman
   machine.advance(3 * GENERATION_MS);
   const { quotaBytes } = machine;
   const sinceMs = machine.query("generation", { name });
-  const calls = Array.from({ length: 6_000 }, (_, i) => callOf({ lane: `${i}`, sinceMs }));
+  const calls = Array.from({ length: 6_000 }, (_, i) => callOf({ conversation: `${i}`, sinceMs }));
   machine.command("save", saveRequest(machine, { revision: 1, results: calls.map((call) => [call, Uint8Array.of()]) }));
   machine.advance(2 * GENERATION_MS);
   assert.equal([machine.quotaBytes, machine.timers], [quotaBytes, 0]);

@@ -50,14 +50,14 @@ export const withObservedExecutor = (
       connectUser: (subject) => connect({ accessToken: tokenFor(subject, { actors: [""] }) }),
       call: (user, method, fields, id = "1") =>
         new Promise((resolve) => {
-          const lane = `lane-${replies.size}`;
-          replies.set(lane, resolve);
+          const conversation = `conversation-${replies.size}`;
+          replies.set(conversation, resolve);
           const token = slots[slotOf(id)]?.token ?? 0;
           const message: CallMessage = {
-            ...{ kind: "call", lane, number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
+            ...{ kind: "call", conversation, number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
             ...{ method, args: encodeValue([]), token, timeoutMs: 30_000, chain: [], traceparent: null, ...fields },
           };
-          const sender = { user, caller: user, secretIds: [user], replyTo: lane };
+          const sender = { user, caller: user, secretIds: [user], replyTo: conversation };
           forward({ ...sender, name: `${definition.name}/${id}`, quotaBytes: QUOTA_BYTES, body: encodeValue(message) });
         }),
     };

@@ -76,8 +76,8 @@ test("a user who forges calls whose saves are rejected is slowed down, so that f
     runs = 0;
     let isAttacking = true;
     const attack = async (): Promise<void> => {
-      for (let lane = 0; isAttacking && lane < 1_000; lane++) {
-        for (const number of [2, 1]) void executor.call("eve", "add", { lane: `${lane}`, number });
+      for (let conversation = 0; isAttacking && conversation < 1_000; conversation++) {
+        for (const number of [2, 1]) void executor.call("eve", "add", { conversation: `${conversation}`, number });
         await sleep(10);
       }
     };
@@ -93,7 +93,7 @@ test.virtual.slow("thousands of users with the longest subjects on one actor do 
     executor.beforeSave = () => sleep(SAVE_MS);
     const subjects = Array.from({ length: 2_000 }, (_, i) => `${i}`.padEnd(200, "€"));
     const answers = await Promise.all(
-      subjects.map((subject) => executor.call(subject, "add", { lane: "€".repeat(64) })),
+      subjects.map((subject) => executor.call(subject, "add", { conversation: "€".repeat(64) })),
     );
     assert.equal([...new Set(answers.map(({ type }) => type))], ["done"]);
     assert.is((await executor.program.actor(room, "1").read()).count, subjects.length);

@@ -111,7 +111,7 @@ test("a user who sends many calls at once can't save much more than its limit of
 
 test("methods that run at the same time save no results beyond their user's limit, and still take effect once", () =>
   withObservedExecutor(room, async ({ program, call, saves }) => {
-    const add = (id: number, attempt: number) => call("eve", "addSlowly", { lane: `${id}`, attempt }, `${id}`);
+    const add = (id: number, attempt: number) => call("eve", "addSlowly", { conversation: `${id}`, attempt }, `${id}`);
     const answers = await Promise.all(Array.from({ length: 50 }, (_, id) => add(id, 1)));
     assert.ok(answers.every((answer) => answer.type === "done" && answer.result.byteLength > RESULT_BYTES));
     const kept = saves.flatMap(({ results }) => results).filter(([, result]) => result.byteLength > 0);

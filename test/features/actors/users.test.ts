@@ -120,14 +120,19 @@ test("a user gets neither the calls nor the answers of another one, and no topic
     assert.is(overheard.length, 1);
   }));
 
-test("a user who knows the lane of another one's call gets neither its result, nor blocks the next one", () =>
+test("a user who knows the conversation of another one's call gets neither its result, nor blocks the next one", () =>
   withRooms(async ({ user }) => {
-    let lane = "";
+    let conversation = "";
     const ann = await createForger(await user("ann", "room/1"), (call) => {
-      lane = call.lane;
+      conversation = call.conversation;
       return call;
     });
-    const eve = await createForger(await user("eve", "room/2"), (call) => ({ ...call, lane, attempt: 2, place: null }));
+    const eve = await createForger(await user("eve", "room/2"), (call) => ({
+      ...call,
+      conversation,
+      attempt: 2,
+      place: null,
+    }));
     await ann.get(room, "1", {}).say("one");
     await outcomeOf(eve.get(room, "2", { timeoutMs: 100 }).say("two"));
     await outcomeOf(eve.get(room, "2", { timeoutMs: 100 }).say("three"));
@@ -142,14 +147,26 @@ test("a user who repeats a call, or does not wait for it, can't make its method 
     const eve = await user("eve", "room/");
     const countIn = async (id: string): Promise<number> => (await server.actor(room, id).read()).lines.length;
     const counts = async (): Promise<number[]> => [await countIn("paid"), await countIn("delivered")];
-    const repeater = await createForger(eve, (call) => ({ ...call, lane: "a", number: 1, attempt: 1, place: null }));
+    const repeater = await createForger(eve, (call) => ({
+      ...call,
+      conversation: "a",
+      number: 1,
+      attempt: 1,
+      place: null,
+    }));
     const buy = (id: string, item: string) => outcomeOf(repeater.get(room, id, { timeoutMs: 10_000 }).buy(item));
     for (const item of ["sword", "sword", "shield"]) await buy("shop", item);
     assert.equal(await counts(), [1, 1]);
     await outcomeOf(eve.actor(room, "shop", { timeoutMs: 50 }).buy("sword"));
     await sleep(1_000);
     assert.equal(await counts(), [2, 2]);
-    const retrier = await createForger(eve, (call) => ({ ...call, lane: "b", number: 1, attempt: 1, place: null }));
+    const retrier = await createForger(eve, (call) => ({
+      ...call,
+      conversation: "b",
+      number: 1,
+      attempt: 1,
+      place: null,
+    }));
     for (const item of ["sword", "shield"])
       await outcomeOf(retrier.get(room, "shop", { timeoutMs: 900 }).buyAndFail(item));
     assert.equal(await counts(), [4, 4]);

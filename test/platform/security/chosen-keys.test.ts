@@ -40,7 +40,7 @@ const room = defineActor({
 });
 
 const CALL: CallMessage = {
-  ...{ kind: "call", lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
+  ...{ kind: "call", conversation: "a", number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
   ...{ method: "add", args: encodeValue([]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
 };
 
@@ -77,16 +77,16 @@ const withUsers = (body: (server: Client, connectUser: (subject: string) => Prom
 
 for (const method of ["add", "read"]) {
   test(
-    `no Map or Set gets many ids of actors or lanes from a user who calls the method ${method}`,
+    `no Map or Set gets many ids of actors or conversations from a user who calls the method ${method}`,
     withUsers(async (server, connectUser) => {
       const eve = await connectUser("eve");
       const slots = decodeSlots(await server.machine(actors).placement({ name: "room/" }));
       const { owner, token } = slots[0] ?? {};
       let id = "";
-      for (const lane of NAMES) {
+      for (const conversation of NAMES) {
         // All actors are in one slot, because an executor has a map for each slot.
-        for (let i = 0; i === 0 || slotOf(id) !== 0; i++) id = `${lane}-${i}`;
-        const call = { ...CALL, method, lane, token, attempt: 2, place: [1, 0, null] };
+        for (let i = 0; i === 0 || slotOf(id) !== 0; i++) id = `${conversation}-${i}`;
+        const call = { ...CALL, method, conversation, token, attempt: 2, place: [1, 0, null] };
         await eve.messenger.send({ type: "call", topic: `room/${id}`, id: owner ?? "" }, call);
       }
       await sleep(100);

@@ -325,29 +325,29 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "lanes-shared-by-users",
-    rule: "Each user has lanes of its own, so it can't get the saved results of others.",
+    name: "conversations-shared-by-users",
+    rule: "Each user has conversations of its own, so it can't get the saved results of others.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [
       {
         file: "features/actors/executor/remote-calls.ts",
-        find: "{ ...call, lane, root",
+        find: "{ ...call, conversation, root",
         replace: "{ ...call, root",
       },
     ],
   },
   {
     name: "user-call-runs-again",
-    rule: "All attempts of a caller with a token have one lane, so that its call takes effect once.",
+    rule: "All attempts of a caller with a token have one conversation, so that its call takes effect once.",
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],
     edits: [
       {
         file: "features/actors/executor/remote-calls.ts",
-        find: "{ ...call, lane, root",
-        replace: "{ ...call, lane: lane + call.attempt, root",
+        find: "{ ...call, conversation, root",
+        replace: "{ ...call, conversation: conversation + call.attempt, root",
       },
     ],
   },

@@ -347,8 +347,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/caller/calls.ts",
-        find: "from?.placeOf(name, method, args) ?? this.#lanes.take()",
-        replace: "this.#lanes.take()",
+        find: "from?.placeOf(name, method, args) ?? this.#conversations.take()",
+        replace: "this.#conversations.take()",
       },
     ],
   },

@@ -38,7 +38,7 @@ import {
 } from "../messages.ts";
 import type { Placement } from "../placement.ts";
 import { isStreamItems, type StreamRequest } from "../stream-messages.ts";
-import { Lanes } from "./lanes.ts";
+import { Conversations } from "./conversations.ts";
 import { describeMissingExecutor, MissingExecutors } from "./missing-executors.ts";
 import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
 import { holdBack, Sequences } from "./sequences.ts";
@@ -76,7 +76,7 @@ export class ActorCalls implements CallOwner {
   readonly #calls: Calls;
   readonly #open = new Map<string, Call>();
   readonly #alarm: Alarm;
-  readonly #lanes: Lanes;
+  readonly #conversations: Conversations;
   readonly #missingExecutors: MissingExecutors;
   readonly #sequences = new Sequences();
   /**
@@ -104,7 +104,7 @@ export class ActorCalls implements CallOwner {
     this.#options = options;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
-    this.#lanes = new Lanes(environment, machine);
+    this.#conversations = new Conversations(environment, machine);
     this.#missingExecutors = new MissingExecutors(options, (type) => this.#waitsForOtherExecutor(type));
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
   }
@@ -126,13 +126,13 @@ export class ActorCalls implements CallOwner {
     if (from?.signal.aborted === true) throw abortedError(from.signal);
     const args = convertValue(`arguments of ${name}.${method}`, () => encodeValue(given));
     const create = (start: CallStart<unknown>): Call => {
-      const { lane, number } = from?.placeOf(name, method, args) ?? this.#lanes.take();
+      const { conversation, number } = from?.placeOf(name, method, args) ?? this.#conversations.take();
       const timer = from?.timer ?? null;
-      const root = isOwnLane({ number }) && timeoutMs > LONG_MS ? idOf({ lane, number }) : from?.root;
+      const root = isOwnConversation({ number }) && timeoutMs > LONG_MS ? idOf({ conversation, number }) : from?.root;
       const chain = from?.chain ?? [];
       const fields = {
         kind,
-        lane,
+        conversation,
         number,
         timer,
         name,
@@ -237,10 +237,10 @@ export class ActorCalls implements CallOwner {
     if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
     // As long as no attempt can have reached an actor, the call may switch to a newer generation.
-    if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#lanes.sinceMs;
+    if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
     const isLocal = executor?.id === owner;
     if (call.sinceMs === null) {
-      void this.#prepare("generation", call, (signal) => this.#lanes.readGeneration(fields.name, signal));
+      void this.#prepare("generation", call, (signal) => this.#conversations.readGeneration(fields.name, signal));
       return;
     }
     if (!isLocal && !this.#isSubscribed) {
@@ -362,7 +362,7 @@ export class ActorCalls implements CallOwner {
     // final, because every attempt gets the same result.
     const isSaved = answer.type === "done" && answer.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
-    const { name, lane } = call.fields;
+    const { name, conversation } = call.fields;
     if (answer.type === "moved") {
       const present = this.#options.placement.find(name);
       if (call.isWaiting) return;
@@ -376,7 +376,7 @@ export class ActorCalls implements CallOwner {
       this.#send(call);
       return;
     }
-    if (isOwnLane(call.fields)) this.#lanes.free(lane);
+    if (isOwnConversation(call.fields)) this.#conversations.free(conversation);
     if (call.hasEnded) {
       call.release();
       return;
@@ -468,7 +468,7 @@ export class ActorCalls implements CallOwner {
 const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
 
 /**
- * Whether a call has a lane from `Lanes`. Otherwise its lane is from `CallingMethod.placeOf`, and has only this call,
- * with the number 0.
+ * Whether a call has a conversation from `Conversations`. Otherwise its conversation is from `CallingMethod.placeOf`,
+ * and has only this call, with the number 0.
  */
-const isOwnLane = ({ number }: Pick<ActorCall, "number">): boolean => number !== 0;
+const isOwnConversation = ({ number }: Pick<ActorCall, "number">): boolean => number !== 0;

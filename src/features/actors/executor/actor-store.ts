@@ -78,7 +78,8 @@ const MAX_RESULT_BYTES = 256 * 1024;
 /** While more than this many bytes of results, rows and one-way calls wait for a save, the actor starts no further call. */
 const MAX_UNSAVED_BYTES = 256 * 1024;
 /** Returns the approximate size of a call in a save, without its result. */
-const sizeOfAttempt = ({ lane, root = "" }: CallAttempt): number => 100 + textBytes(lane) + textBytes(root);
+const sizeOfAttempt = ({ conversation, root = "" }: CallAttempt): number =>
+  100 + textBytes(conversation) + textBytes(root);
 /**
  * The work that is counted for a user whose call has made a save fail with `REPEATED`. A user can cause that at will, by
  * forging the numbers of its calls, and the other calls of the actor then have to be sent again.
@@ -306,9 +307,9 @@ export class ActorStore {
         try {
           await this.#save(ended);
         } catch (error) {
-          const { code, details: lane } = error instanceof Rejection ? error : { code: null, details: null };
+          const { code, details: conversation } = error instanceof Rejection ? error : { code: null, details: null };
           if (code === "REPEATED")
-            ended.find(({ call }) => call?.lane === lane)?.call?.usage?.addTime(REJECTED_SAVE_MS);
+            ended.find(({ call }) => call?.conversation === conversation)?.call?.usage?.addTime(REJECTED_SAVE_MS);
           const isLost = this.#owner.isLost() || code === "LOST" || hasCode(error, "CLOSED", "UNKNOWN_OUTCOME");
           // `REPEATED` and `REVOKED` may concern only one call of the save, so all callers are asked to send their
           // calls again.

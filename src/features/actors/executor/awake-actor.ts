@@ -216,7 +216,8 @@ export class AwakeActor {
 
   /** Ends a call that waits or runs, because its caller no longer waits. */
   cancel(call: ActorCall): void {
-    const isSame = ({ lane, number }: ActorCall): boolean => number === call.number && lane === call.lane;
+    const isSame = ({ conversation, number }: ActorCall): boolean =>
+      number === call.number && conversation === call.conversation;
     for (const run of this.#runs) if (isSame(run.call)) run.cancel(call.timeoutMs <= 0);
     const index = this.#waiting.findIndex((queued) => "call" in queued && isSame(queued.call));
     if (index >= 0) this.#waiting.splice(index, 1)[0]?.resolve(failed(givenUpError(call)));
@@ -509,7 +510,7 @@ const callOfTimer = (
   token,
   method,
   args,
-  lane: id,
+  conversation: id,
   number: 0,
   // Counts as a second attempt, because the call might have run before in a process that has crashed.
   attempt: 2,

@@ -74,10 +74,10 @@ export async function callMethod(
 /** Warns that the method of a scheduled or one-way call has failed, because no caller gets its error. */
 export function warnOfFailure(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
-  { name, method, lane }: ActorCall,
+  { name, method, conversation }: ActorCall,
   error: unknown,
 ): void {
-  const kind = isSentCall(lane) ? "one-way" : "scheduled";
+  const kind = isSentCall(conversation) ? "one-way" : "scheduled";
   (environment.warn ?? warn)(
     `call-repeated ${definition.name}`,
     `A ${kind} call of ${definition.name}.${method} has failed, and is repeated.`,

@@ -70,11 +70,11 @@ export class CallingMethod {
   }
 
   /**
-   * Returns the lane (see `saved-calls.ts`) for a call that this method makes, or null if the method streams. Each call
-   * has a lane of its own, because a lane keeps only its most recent result, and a second run of the method needs all
-   * results.
+   * Returns the conversation (see `saved-calls.ts`) for a call that this method makes, or null if the method streams.
+   * Each call has a conversation of its own, because a conversation keeps only its most recent result, and a second run
+   * of the method needs all results.
    */
-  placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "lane" | "number"> | null {
+  placeOf(name: string, method: string, args: Uint8Array): Pick<CallAttempt, "conversation" | "number"> | null {
     this.hasCalled = true;
     if (this.isStreaming) return null;
     const call = this.call;
@@ -82,6 +82,6 @@ export class CallingMethod {
     const hash = hashOf(this.#hash, name, method, args);
     const count = (this.#counts.get(hash) ?? 0) + 1;
     this.#counts.set(hash, count);
-    return { lane: `${hash}-${count}`, number: 0 };
+    return { conversation: `${hash}-${count}`, number: 0 };
   }
 }

@@ -27,7 +27,7 @@ export function checkCall(definition: AnyActor, call: ActorCall, isScheduled: bo
   }
   const args = decodeArgs(call);
   try {
-    const isOwn = isScheduled && !isSentCall(call.lane);
+    const isOwn = isScheduled && !isSentCall(call.conversation);
     return isOwn ? args : (validateArgs(definition, method, args) as readonly unknown[]);
   } catch (error) {
     throw hasCode(error, "INVALID_ARGUMENT") ? new InvalidCall(error.code, error.message) : error;

@@ -33,13 +33,14 @@ const sizeOf = (answer: ActorAnswer): number =>
  * If a scheduled or one-way method has made the call, the key includes how often that method has failed. Its next run
  * must not get the answers of the failed run.
  */
-const keyOf = ({ lane, timer }: ActorCall): string => (timer === null ? lane : `${lane}.${timer.failures}`);
+const keyOf = ({ conversation, timer }: ActorCall): string =>
+  timer === null ? conversation : `${conversation}.${timer.failures}`;
 
 export class RecentAnswers {
   readonly #clock: Clock;
   /**
-   * The most recent answer of each lane (see `saved-calls.ts`), oldest first. Older answers are never requested again,
-   * because a caller reuses a lane only after it has the answer.
+   * The most recent answer of each conversation (see `saved-calls.ts`), oldest first. Older answers are never requested
+   * again, because a caller reuses a conversation only after it has the answer.
    */
   readonly #answers = new SeededMap<RecentAnswer>();
   #bytes = 0;

@@ -1,7 +1,7 @@
 /**
  * The calls that an executor, which is a process that runs actors, gets from other processes. The executor trusts only
  * the fields that the leader has added, such as `user`. A user, who is a caller with an access token, has separate
- * lanes, is subject to `TOKEN_LIMITS`, and does not get the messages of internal errors.
+ * conversations, is subject to `TOKEN_LIMITS`, and does not get the messages of internal errors.
  */
 
 import * as v from "valibot";
@@ -16,7 +16,7 @@ import { isTraceparent } from "../../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
 import { CALLING_TIMER, TIMER_FIELDS } from "../machine/arguments.ts";
-import { GENERATION_MS, laneOf } from "../machine/saved-calls.ts";
+import { conversationOf, GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
   type ActorAnswer,
@@ -33,12 +33,12 @@ import { MAX_OVERTAKEN_BYTES } from "./call-order.ts";
 /** The longest chain of calls from actor to actor. */
 const MAX_CHAIN = 1_000;
 const PERIOD_MS = GENERATION_MS / 2;
-/** The approximate memory of a saved call, without its lane and its result. */
+/** The approximate memory of a saved call, without its conversation and its result. */
 const SAVED_CALL_BYTES = 300;
 
 export const callSchema = v.object({
   kind: v.picklist(["call", "cancel", "abort"]),
-  lane: text(64),
+  conversation: text(64),
   number: COUNT,
   attempt: COUNT,
   sinceMs: COUNT,
@@ -70,8 +70,8 @@ class Period {
   readonly #actors = new TokenLimit(TOKEN_LIMITS.actors);
   readonly #resultBytes: TokenLimit;
   readonly #names = new SeededMap<true>();
-  /** The size of the largest result in each lane of each type. The cluster keeps one result for each. */
-  readonly #lanes = new SeededMap<number>();
+  /** The size of the largest result in each conversation of each type. The cluster keeps one result for each. */
+  readonly #conversations = new SeededMap<number>();
 
   constructor(endMs: number, quotaBytes: number) {
     this.endMs = endMs;
@@ -103,12 +103,12 @@ class Period {
     if (answer.type === "failed") this.#addResult(call, MAX_OVERTAKEN_BYTES);
   }
 
-  #addResult({ user, name, lane }: ActorCall, resultBytes: number): void {
-    const key = `${splitName(name)[0]}/${lane}`;
-    const before = this.#lanes.get(key) ?? 0;
-    const bytes = Math.max(before, SAVED_CALL_BYTES + 2 * lane.length + resultBytes);
+  #addResult({ user, name, conversation }: ActorCall, resultBytes: number): void {
+    const key = `${splitName(name)[0]}/${conversation}`;
+    const before = this.#conversations.get(key) ?? 0;
+    const bytes = Math.max(before, SAVED_CALL_BYTES + 2 * conversation.length + resultBytes);
     this.#resultBytes.add(user, bytes - before);
-    this.#lanes.set(key, bytes);
+    this.#conversations.set(key, bytes);
   }
 }
 
@@ -220,9 +220,10 @@ export class RemoteCalls {
  * user gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
  */
 function withoutClaims(call: ActorCall, user: string): ActorCall {
-  const lane = laneOf(user, call.lane);
-  const place = call.place && ([call.place[0], call.place[1], call.place[2] && laneOf(user, call.place[2])] as const);
-  return { ...call, lane, root: idOf({ lane, number: call.number }), place, chain: [], timer: null };
+  const conversation = conversationOf(user, call.conversation);
+  const place =
+    call.place && ([call.place[0], call.place[1], call.place[2] && conversationOf(user, call.place[2])] as const);
+  return { ...call, conversation, root: idOf({ conversation, number: call.number }), place, chain: [], timer: null };
 }
 
 /** Returns the answer for a user, who gets only the code of an error that might reveal details of the program. */

@@ -11,7 +11,7 @@ import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import type { Turns } from "../../shared/turns.ts";
-import { laneOf } from "../machine/saved-calls.ts";
+import { conversationOf } from "../machine/saved-calls.ts";
 import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, MOVED, REPEAT_MS } from "../messages.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 import { encode } from "./encode.ts";
@@ -85,7 +85,7 @@ export class Streams {
   }
 
   read({ name, user }: Pick<Forwarded, "name" | "user">, request: StreamRequest, send: SendItems): void {
-    const stream = this.#open.get(user === null ? request.stream : laneOf(user, request.stream));
+    const stream = this.#open.get(user === null ? request.stream : conversationOf(user, request.stream));
     if (stream?.run.call.name === name && stream.read(request, send)) return;
     if (request.action === "close") return;
     // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.

@@ -26,7 +26,7 @@ export const MAX_TYPES = 100;
 /** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
-const MAX_LANE_LENGTH = 300;
+const MAX_CONVERSATION_LENGTH = 300;
 const MAX_ROOT_LENGTH = 512;
 
 const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
@@ -54,7 +54,7 @@ export const TIMER_FIELDS = { name: ACTOR, id: NAME, failures: COUNT };
 export const CALLING_TIMER = v.nullable(fields(TIMER_FIELDS));
 
 const CALL = fields({
-  lane: text(MAX_LANE_LENGTH),
+  conversation: text(MAX_CONVERSATION_LENGTH),
   number: COUNT,
   attempt: COUNT,
   sinceMs: COUNT,

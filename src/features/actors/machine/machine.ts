@@ -198,7 +198,8 @@ export const actors = defineMachine({
 
     /**
      * Saves an actor, and returns its new revision. Rejects with `LOST` if the slot has another owner, with `REPEATED`
-     * and the lane of a call that was already saved or closed, and with `REVOKED` if the secret of a call is revoked.
+     * and the conversation of a call that was already saved or closed, and with `REVOKED` if the secret of a call is
+     * revoked.
      */
     save(state, request: SaveRequest, context): number {
       const { name, token, revision, saveId, results, sent, receipts } = request;
@@ -225,7 +226,7 @@ export const actors = defineMachine({
       for (const call of request.overtaken ?? []) saveOvertaken(state, name, call);
       for (const [call, result] of results) {
         const { type: status } = statusOf(state, name, call);
-        if (status !== "new") throw new Rejection("REPEATED", call.lane, `A call of "${name}" is ${status}.`);
+        if (status !== "new") throw new Rejection("REPEATED", call.conversation, `A call of "${name}" is ${status}.`);
         saveCall(state, name, call, result);
       }
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);

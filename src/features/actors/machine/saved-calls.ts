@@ -1,12 +1,13 @@
 /**
  * The saved calls of actors. They make a call take effect at most once, however often and however late it arrives.
  *
- * A caller sends its calls in lanes. A lane has one open call at a time, and its calls have rising numbers. So the
- * machine stores only the most recently saved call of each lane, and rejects every call with a lower number.
+ * A caller sends its calls in conversations. A conversation has one open call at a time, and its calls have rising
+ * numbers. So the machine stores only the most recently saved call of each conversation, and rejects every call with a
+ * lower number.
  *
- * Lanes are stored in two generations, young and old, and are forgotten when the old generation expires. Each call
- * names a generation that began before its first attempt. If that generation has expired, the call might have been saved
- * and forgotten, so it is rejected too.
+ * Conversations are stored in two generations, young and old, and are forgotten when the old generation expires. Each
+ * call names a generation that began before its first attempt. If that generation has expired, the call might have been
+ * saved and forgotten, so it is rejected too.
  *
  * The method of a scheduled or one-way call can run again at any later time. So the calls that it makes are stored in
  * `timerCalls`, and enter a generation only when it can no longer run again.
@@ -31,9 +32,9 @@ export interface CallingTimer {
 
 /** One attempt of a call. */
 export interface CallAttempt {
-  /** Chosen by the caller. All attempts of a call have the same `lane` and `number`. */
-  readonly lane: string;
-  /** Larger than the number of every earlier call in the lane. */
+  /** Chosen by the caller. All attempts of a call have the same `conversation` and `number`. */
+  readonly conversation: string;
+  /** Larger than the number of every earlier call in the conversation. */
   readonly number: number;
   /** 1 for the first attempt. */
   readonly attempt: number;
@@ -58,7 +59,9 @@ export type CallStatus =
   | { readonly type: "saved"; readonly result: Uint8Array }
   /** The call has changed nothing, and a later call from the same caller has taken effect. */
   | { readonly type: "overtaken"; readonly answer: Uint8Array }
-  /** This attempt can no longer be saved, because of `closeCall`, or because its lane already has a later call. */
+  /**
+   * This attempt can no longer be saved, because of `closeCall`, or because its conversation already has a later call.
+   */
   | { readonly type: "closed" }
   /** The call is too old to tell whether it has taken effect. */
   | { readonly type: "forgotten" };
@@ -66,7 +69,12 @@ export type CallStatus =
 /** The time after which a new generation begins. */
 export const GENERATION_MS = 120_000;
 
-const recentTablesOf = ({ calls, deleted, longCalls, lanesByRoot }: State) => [calls, deleted, longCalls, lanesByRoot];
+const recentTablesOf = ({ calls, deleted, longCalls, conversationsByRoot }: State) => [
+  calls,
+  deleted,
+  longCalls,
+  conversationsByRoot,
+];
 
 const forgetLater = (delayMs: number, context: CommandContext<never>): void =>
   context.setTimer("forget calls", delayMs, "forgetCalls");
@@ -100,13 +108,13 @@ function beginGenerationIfDue(state: State, nowMs: number): boolean {
 }
 
 /** Moves the calls that a long call has made from the old generation to the young one. */
-function moveToYoung({ calls, lanesByRoot, generations }: State, root: string): void {
-  for (const key of lanesByRoot.valuesOf(root, generations.oldMs)) {
-    const [type, lane] = splitName(key);
-    const saved = calls.getOld(type, lane);
+function moveToYoung({ calls, conversationsByRoot, generations }: State, root: string): void {
+  for (const key of conversationsByRoot.valuesOf(root, generations.oldMs)) {
+    const [type, conversation] = splitName(key);
+    const saved = calls.getOld(type, conversation);
     if (saved === undefined) continue;
-    calls.put(type, lane, saved);
-    lanesByRoot.put(root, key, key);
+    calls.put(type, conversation, saved);
+    conversationsByRoot.put(root, key, key);
   }
 }
 
@@ -117,7 +125,7 @@ export function keepCall(state: State, name: string, call: CallAttempt): void {
   for (const id of ids) state.longCalls.put(NO_NAME, id, id);
 }
 
-const isRoot = ({ lane, number, root }: CallAttempt): boolean => root === `${lane}.${number}`;
+const isRoot = ({ conversation, number, root }: CallAttempt): boolean => root === `${conversation}.${number}`;
 
 function isKept({ longCalls }: State, call: CallAttempt): boolean {
   if (call.root === undefined) return false;
@@ -127,13 +135,16 @@ function isKept({ longCalls }: State, call: CallAttempt): boolean {
   return longCalls.get(NO_NAME, key) !== undefined;
 }
 
-function findLast(state: State, name: string, { lane, timer }: CallAttempt): SavedCall | undefined {
+function findLast(state: State, name: string, { conversation, timer }: CallAttempt): SavedCall | undefined {
   const [type] = splitName(name);
-  const ofTimer = timer === null ? undefined : state.timerCalls.get(timer.id, `${type}/${lane}`)?.call;
-  return ofTimer ?? state.calls.get(type, lane);
+  const ofTimer = timer === null ? undefined : state.timerCalls.get(timer.id, `${type}/${conversation}`)?.call;
+  return ofTimer ?? state.calls.get(type, conversation);
 }
 
-/** Saves the answer of an overtaken call, unless its lane already has a result for that call, or has a later call. */
+/**
+ * Saves the answer of an overtaken call, unless its conversation already has a result for that call, or has a later
+ * call.
+ */
 export function saveOvertaken(state: State, name: string, [call, answer]: OvertakenCall): void {
   const last = findLast(state, name, call);
   if (last !== undefined && last.number > call.number) return;
@@ -156,7 +167,7 @@ export function statusOf(state: State, name: string, call: CallAttempt): CallSta
 }
 
 /**
- * Saves a new call in place of the previous call of its lane.
+ * Saves a new call in place of the previous call of its conversation.
  *
  * @param result null closes this attempt and the earlier ones, which have changed nothing
  */
@@ -167,22 +178,22 @@ export function saveCall(
   result: Uint8Array | null,
   answer?: Uint8Array,
 ): void {
-  const { lane, number, attempt, timer } = call;
+  const { conversation, number, attempt, timer } = call;
   const [type] = splitName(name);
   const saved = { number, failures: timer?.failures ?? 0, attempt, result, ...(answer !== undefined && { answer }) };
-  const key = `${type}/${lane}`;
+  const key = `${type}/${conversation}`;
   if (timer !== null && isScheduled(state, timer)) state.timerCalls.put(timer.id, { id: key, call: saved });
   else {
-    state.calls.put(type, lane, saved);
-    if (call.root !== undefined && !isRoot(call)) state.lanesByRoot.put(call.root, key, key);
+    state.calls.put(type, conversation, saved);
+    if (call.root !== undefined && !isRoot(call)) state.conversationsByRoot.put(call.root, key, key);
   }
 }
 
 /**
- * Puts the subject in front of a lane, so that a user can't use the lanes of other callers. The lanes of trusted
- * callers never begin with digits and a colon.
+ * Puts the subject in front of a conversation, so that a user can't use the conversations of other callers. The
+ * conversations of trusted callers never begin with digits and a colon.
  */
-export const laneOf = (user: string, lane: string): string => `${user.length}:${user}${lane}`;
+export const conversationOf = (user: string, conversation: string): string => `${user.length}:${user}${conversation}`;
 
 /** Whether a user with an access token has made this call, directly or through other actors. */
 export const isCausedByUser = ({ root = "" }: CallAttempt): boolean => /^\d+:/.test(root);

@@ -1,6 +1,6 @@
 /**
  * The state of the machine that places and stores virtual actors. `machine.ts` explains executors and slots,
- * `saved-calls.ts` lanes and generations, and `due-actors.ts` due calls and suspects.
+ * `saved-calls.ts` conversations and generations, and `due-actors.ts` due calls and suspects.
  *
  * The state consists of tables. This folder calls an entry of a table a *record*, because "rows" are the data that
  * methods of actors store.
@@ -112,7 +112,7 @@ export interface ActorType {
   readonly newestVersion: number;
 }
 
-/** The most recently saved call of a lane. */
+/** The most recently saved call of a conversation. */
 export interface SavedCall {
   readonly number: number;
   /**
@@ -175,8 +175,8 @@ export class State extends Tables {
 
   readonly #generations = this.addTable<WithId<Generations>>(EXEMPT);
   /**
-   * The recent calls, by type and lane. Each type has lanes of its own, because a client may have access to only one
-   * type.
+   * The recent calls, by type and conversation. Each type has conversations of its own, because a client may have
+   * access to only one type.
    */
   readonly calls: RecentTable<SavedCall> = new RecentTable(this);
   /** The final saves of recently deleted actors, by type and id. */
@@ -187,12 +187,13 @@ export class State extends Tables {
    */
   readonly longCalls: RecentTable<string> = new RecentTable(this, EXEMPT);
   /**
-   * The calls that the methods of long calls have made, by the id of the long call. Keys and values are `type/lane`.
+   * The calls that the methods of long calls have made, by the id of the long call. Keys and values are
+   * `type/conversation`.
    */
-  readonly lanesByRoot: RecentTable<string> = new RecentTable(this, EXEMPT);
+  readonly conversationsByRoot: RecentTable<string> = new RecentTable(this, EXEMPT);
   /**
    * The calls that scheduled and one-way methods have made, kept while these methods might run again. By the id of the
-   * timer and `type/lane`.
+   * timer and `type/conversation`.
    */
   readonly timerCalls = this.addTable<WithId<{ readonly call: SavedCall }>>(EXEMPT);
 

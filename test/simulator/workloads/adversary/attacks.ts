@@ -40,7 +40,7 @@ import { ADVERSARY, INTRUDER, idOf, PUBLIC, SECRET, SPACES, USER_TYPE, VICTIMS }
 export interface Knowledge {
   readonly term: number;
   readonly sinceMs: number;
-  readonly victimCall: Pick<CallMessage, "lane" | "number">;
+  readonly victimCall: Pick<CallMessage, "conversation" | "number">;
   /** Returns the process that runs an actor, and the fencing token of the actor's slot. */
   find(name: string): { readonly owner: string | null; readonly token: number } | undefined;
 }
@@ -98,7 +98,7 @@ const callsOf = (kind: "commands" | "queries") =>
 const CALLS = { command: callsOf("commands"), query: callsOf("queries") };
 
 const PAGE = { after: "", limit: 100 };
-const ATTEMPT = { lane: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
+const ATTEMPT = { conversation: "a", number: 1, attempt: 1, sinceMs: 0, timer: null };
 
 /** The usual arguments of all commands and queries of each machine, apart from the key. */
 const ARGS: Readonly<Record<string, object>> = {
@@ -402,19 +402,23 @@ export function callOf(name: string, { sinceMs, find }: Knowledge, changes: obje
 /** Returns a call of an actor that claims to come from a victim, from another actor, or from a timer. */
 export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest {
   const victim = prng.pick(VICTIMS);
-  const { lane, number } = knowledge.victimCall;
+  const { conversation, number } = knowledge.victimCall;
   const claims = [
     { caller: victim, user: prng.pick([victim, null]), replyTo: `${knowledge.term}.1` },
     { name: victim, token: knowledge.find(victim)?.token },
-    { lane: prng.chance(0.5) ? lane : lane.replace(/^\d+:user\/(10|2)/, ""), number, attempt: 2 },
+    {
+      conversation: prng.chance(0.5) ? conversation : conversation.replace(/^\d+:user\/(10|2)/, ""),
+      number,
+      attempt: 2,
+    },
     { kind: prng.pick(["cancel", "abort"]) },
-    { place: [2, 1, `${lane}.${number}`], root: `${lane}.${number}` },
+    { place: [2, 1, `${conversation}.${number}`], root: `${conversation}.${number}` },
     { chain: ["a.1"] },
     { args: encodeValue([createPollution(prng)]) },
     { timer: { name: victim, id: "a", failures: 0 } },
   ].filter(() => prng.chance(0.3));
   const method = prng.pick(["say", "say", "read", "fail", "reset", "reset", "constructor"]);
-  const changes = Object.assign({ method, lane: `${prng.below(1e6)}` }, ...claims);
+  const changes = Object.assign({ method, conversation: `${prng.below(1e6)}` }, ...claims);
   const request = callOf(prng.chance(0.7) ? ADVERSARY : pickName(prng), knowledge, changes);
   return prng.chance(0.3) ? { ...request, value: varyCall(prng, decodeValue(request.value) as CallMessage) } : request;
 }

@@ -64,7 +64,7 @@ class AdversaryWorkload implements FeatureWorkload {
   readonly #delegations: DelegationAttacks;
   readonly #players = new Map<Worker, Adversary | Victim>();
   /** The most recently saved call of a victim. The adversary gets it as `Knowledge`, to impersonate the victim. */
-  #victimCall = { lane: "", number: 1 };
+  #victimCall = { conversation: "", number: 1 };
 
   constructor(context: FeatureContext) {
     const { report, log, timeline } = context;
@@ -145,7 +145,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const endMs = this.#context.nowMs() + MAX_CONTROL_MS;
     for (let i = 0; !adversary.hasResult; i++) {
       if (this.#context.nowMs() > endMs) throw new Error("no allowed call of the adversary succeeds");
-      await adversary.request(callOf(ADVERSARY, await this.#learn(worker), { lane: `last ${i}` }));
+      await adversary.request(callOf(ADVERSARY, await this.#learn(worker), { conversation: `last ${i}` }));
       await worker.sleep(CONTROL_INTERVAL_MS);
     }
   }

@@ -14,7 +14,12 @@ import { INTRUDER } from "./names.ts";
 import { writerRole } from "./roles.ts";
 
 const WRITER = "writer";
-const NO_KNOWLEDGE: Knowledge = { term: 1, sinceMs: 0, victimCall: { lane: "", number: 1 }, find: () => undefined };
+const NO_KNOWLEDGE: Knowledge = {
+  term: 1,
+  sinceMs: 0,
+  victimCall: { conversation: "", number: 1 },
+  find: () => undefined,
+};
 /** Long enough that the lease never expires during a check. */
 const HELD_TTL_MS = 24 * 60 * 60 * 1_000;
 

@@ -1,6 +1,6 @@
 /**
- * Gives each call that a client makes a lane, a number and a generation. The cluster recognizes repeated attempts by
- * these: see `features/actors/machine/saved-calls.ts`.
+ * Gives each call that a client makes a conversation, a number and a generation. The cluster recognizes repeated
+ * attempts by these: see `features/actors/machine/saved-calls.ts`.
  */
 
 import type { ClientOf } from "../../../client/machine-client.ts";
@@ -13,7 +13,7 @@ import { type CallAttempt, GENERATION_MS } from "../machine/saved-calls.ts";
  */
 const READ_AGAIN_MS = GENERATION_MS / 4;
 
-export class Lanes {
+export class Conversations {
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof actors>;
   readonly #id: string;
@@ -43,17 +43,18 @@ export class Lanes {
     this.#generation = { sinceMs: await this.#machine().generation({ name }, { signal }), nowMs, timeMs };
   }
 
-  /** Returns the lane and the number for a new call. */
-  take(): Pick<CallAttempt, "lane" | "number"> {
+  /** Returns the conversation and the number for a new call. */
+  take(): Pick<CallAttempt, "conversation" | "number"> {
     const number = ++this.#lastNumber;
-    return { lane: this.#free.pop() ?? `${this.#id}-${number}`, number };
+    return { conversation: this.#free.pop() ?? `${this.#id}-${number}`, number };
   }
 
   /**
-   * Lets a later call reuse the lane of a call that has its answer. The lane of a call without an answer is not reused,
-   * because that call might still run, and saving a higher number in its lane would reject it.
+   * Lets a later call reuse the conversation of a call that has its answer. The conversation of a call without an
+   * answer is not reused, because that call might still run, and saving a higher number in its conversation would
+   * reject it.
    */
-  free(lane: string): void {
-    this.#free.push(lane);
+  free(conversation: string): void {
+    this.#free.push(conversation);
   }
 }
