@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { compactedError } from "../../../src/client/errors.ts";
 import { Cancellations } from "../../../src/features/queue/worker/cancellations.ts";
-import type { Hold } from "../../../src/features/queue/worker/hold.ts";
+import type { Reservation } from "../../../src/features/queue/worker/reservation.ts";
 import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -26,11 +26,11 @@ function setUp() {
   const environment = { clock: standardClock, random: standardRandom };
   const cancellations = new Cancellations(environment as never, () => machine as never);
   const cancelled: number[] = [];
-  const add = (token: number, revision: number, id = ""): Hold => {
+  const add = (token: number, revision: number, id = ""): Reservation => {
     const delivery = { revision, requestedMs: standardClock.nowMs() };
-    const hold = { job: { token, id }, delivery, cancel: () => cancelled.push(token) } as unknown as Hold;
-    cancellations.add(hold);
-    return hold;
+    const reservation = { job: { token, id }, delivery, cancel: () => cancelled.push(token) } as unknown as Reservation;
+    cancellations.add(reservation);
+    return reservation;
   };
   return { watches, cancellations, cancelled, add };
 }
@@ -38,15 +38,15 @@ function setUp() {
 test("short jobs start no watch, and long jobs share one that ends after them", async () => {
   const { watches, cancellations, add } = setUp();
   for (let token = 0; token < 20; token++) {
-    const hold = add(token, 1);
+    const reservation = add(token, 1);
     await sleep(20);
-    cancellations.delete(hold);
+    cancellations.delete(reservation);
   }
   assert.is(watches.length, 0);
-  const holds = [add(20, 9), add(21, 7)];
+  const reservations = [add(20, 9), add(21, 7)];
   await sleep(5_000);
   assert.equal([watches.length, watches[0]?.fromRevision, watches[0]?.signal.aborted], [1, 8, false]);
-  for (const hold of holds) cancellations.delete(hold);
+  for (const reservation of reservations) cancellations.delete(reservation);
   await sleep(5_000);
   assert.ok(watches[0]?.signal.aborted);
 });

@@ -20,8 +20,8 @@ const WATCH_AFTER_MS = 50;
 const LINGER_MS = 1_000;
 const MAX_RECENT = 1_000;
 
-/** The part of the class `Hold` that this file needs. */
-interface Hold {
+/** The part of the class `Reservation` that this file needs. */
+interface Reservation {
   readonly job: OfTakenJob;
   readonly delivery: { readonly requestedMs: number; readonly revision: number };
   cancel(): void;
@@ -37,7 +37,7 @@ export class Cancellations {
   readonly #environment: ClientEnvironment;
   readonly #machine: () => ClientOf<typeof queues>;
   /** By their fencing tokens, in the order of their delivery. */
-  readonly #holds = new ShortLivedMap<number, Hold>();
+  readonly #reservations = new ShortLivedMap<number, Reservation>();
   /** The revisions of the latest cancellations, by fencing token. A cancellation can arrive before its job. */
   readonly #recent = new Map<number, number>();
   #watch: Watch | null = null;
@@ -48,15 +48,16 @@ export class Cancellations {
     this.#machine = machine;
   }
 
-  add(hold: Hold): void {
-    this.#holds.set(hold.job.token, hold);
+  add(reservation: Reservation): void {
+    this.#reservations.set(reservation.job.token, reservation);
     if (this.#watch === null) this.#setTimer(WATCH_AFTER_MS);
-    else if (hold.delivery.revision < this.#watch.afterRevision) this.#check(hold, this.#watch.ended.signal);
+    else if (reservation.delivery.revision < this.#watch.afterRevision)
+      this.#check(reservation, this.#watch.ended.signal);
   }
 
-  delete(hold: Hold): void {
-    this.#holds.delete(hold.job.token);
-    if (this.#watch !== null && this.#holds.size === 0) this.#setTimer(LINGER_MS);
+  delete(reservation: Reservation): void {
+    this.#reservations.delete(reservation.job.token);
+    if (this.#watch !== null && this.#reservations.size === 0) this.#setTimer(LINGER_MS);
   }
 
   /** Returns true if the attempt with this fencing token was cancelled recently. */
@@ -72,7 +73,7 @@ export class Cancellations {
       this.#recent.delete(oldToken);
       if (this.#watch !== null) this.#watch.afterRevision = Math.max(this.#watch.afterRevision, oldRevision);
     }
-    this.#holds.get(token)?.cancel();
+    this.#reservations.get(token)?.cancel();
   }
 
   /** Ends the watch and the timer. The next job starts them again. */
@@ -90,7 +91,7 @@ export class Cancellations {
   /** Starts or ends the watch, as the jobs need it. */
   #update(): void {
     this.#timer = null;
-    const [oldest] = this.#holds.values();
+    const [oldest] = this.#reservations.values();
     if (oldest === undefined) this.stop();
     else if (this.#watch === null) {
       const remainingMs = oldest.delivery.requestedMs + WATCH_AFTER_MS - this.#environment.clock.nowMs();
@@ -102,7 +103,7 @@ export class Cancellations {
   /** Runs the watch until `stop`. Never rejects. @param queue any queue that this client may read */
   async #follow(queue: string): Promise<void> {
     let revision = Number.POSITIVE_INFINITY;
-    for (const { delivery } of this.#holds.values()) revision = Math.min(revision, delivery.revision);
+    for (const { delivery } of this.#reservations.values()) revision = Math.min(revision, delivery.revision);
     const watch = { afterRevision: revision, ended: new AbortController() };
     const { signal } = watch.ended;
     this.#watch = watch;
@@ -120,7 +121,7 @@ export class Cancellations {
           if (next.change.type === "cancel") this.cancel(next.change.token, revision);
           if (next.change.type !== "gap") continue;
           watch.afterRevision = revision;
-          for (const hold of this.#holds.values()) this.#check(hold, signal);
+          for (const reservation of this.#reservations.values()) this.#check(reservation, signal);
         }
       } catch (error) {
         if (signal.aborted || hasCode(error, "CLOSED")) return;
@@ -133,12 +134,12 @@ export class Cancellations {
    * Reads a job whose cancellation the watch might have missed. An extension would answer that too, but it would
    * postpone the visibility timeout of a job of `take` that the program has forgotten.
    */
-  #check(hold: Hold, signal: AbortSignal): void {
-    const { queue, id, serial } = hold.job;
+  #check(reservation: Reservation, signal: AbortSignal): void {
+    const { queue, id, serial } = reservation.job;
     const query = () => this.#machine().job({ queue, id, serial, isBrief: true }, { signal });
     const read = () => waitForPayloads(this.#environment, query, { signal });
     retryUntilAvailable(this.#environment, read, signal).then(
-      ({ job }) => job?.isCancelling === true && hold.cancel(),
+      ({ job }) => job?.isCancelling === true && reservation.cancel(),
       () => {}, // The next extension of the job finds out.
     );
   }

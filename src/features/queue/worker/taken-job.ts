@@ -1,5 +1,5 @@
 /**
- * A job that a client has taken from a queue. `hold.ts` tracks whether the client still has the job, and
+ * A job that a client has taken from a queue. `reservation.ts` tracks whether the client still has the job, and
  * `job-signal.ts` has the signal that the program sees.
  *
  * A job that is lost or given back is gone at once. After a timeout or a cancellation, the client keeps the job until
@@ -38,11 +38,11 @@ import {
 import type { RunningJob } from "../running-job.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
-import { type Delivery, Hold } from "./hold.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
 import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
+import { type Delivery, Reservation } from "./reservation.ts";
 import { findLackOfRoom } from "./room-waits.ts";
 import { JobSpan } from "./span.ts";
 
@@ -74,7 +74,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   readonly #pusher: Pick<Pusher, "toDescendants">;
   readonly #client: QueueClientOptions;
   readonly #assigned: Omit<AssignedJob, "data">;
-  readonly #hold: Hold;
+  readonly #reservation: Reservation;
   readonly #signal = new JobSignal(
     () => this.#findInterruption(),
     () => this.#setTimer(MAX_STOP_MS, () => this.#abandon()),
@@ -125,7 +125,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     this.#assigned = rest;
     this.#maxRunMs = assigned.maxRunMs;
     const job = { queue: consumer.queue, consumer: consumer.consumer, id, serial, token };
-    this.#hold = new Hold(client, job, request, () => this.#update());
+    this.#reservation = new Reservation(client, job, request, () => this.#update());
     client.openJobs.holders.add(this);
   }
 
@@ -168,7 +168,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     this.#progress ??= new ProgressSender({
       clock: this.#client.environment.clock,
       signal: this.ended,
-      store: (progress) => this.#client.machine().progress({ ...this.#hold.job, progress }),
+      store: (progress) => this.#client.machine().progress({ ...this.#reservation.job, progress }),
     });
     await this.#progress.set(bytes);
   }
@@ -176,7 +176,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   async log(line: string): Promise<void> {
     if (this.hasEnded) return;
     const { environment, machine } = this.#client;
-    const { queue, id, token } = this.#hold.job;
+    const { queue, id, token } = this.#reservation.job;
     this.#log ??= new LogSender({
       clock: environment.clock,
       store: async (line) => (await machine().log({ queue, id, token, line }))?.isFull === true,
@@ -207,16 +207,16 @@ export class TakenJob<T> implements Job<T>, RunningJob {
 
   /** Aborted when the attempt has ended in any way. It is costly, and created on first use. */
   get ended(): AbortSignal {
-    return this.#hold.ended;
+    return this.#reservation.ended;
   }
 
   get hasEnded(): boolean {
-    return this.#hold.end !== null;
+    return this.#reservation.end !== null;
   }
 
   /** Also true if the cancellation came after the function's end, and so has not aborted `signal`. */
   get isCancelled(): boolean {
-    return this.#hold.isCancelled;
+    return this.#reservation.isCancelled;
   }
 
   /** True if the job was still in use `MAX_STOP_MS` after its interruption. */
@@ -235,7 +235,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   }
 
   get queue(): string {
-    return this.#hold.job.queue;
+    return this.#reservation.job.queue;
   }
 
   get maxRunMs(): number | undefined {
@@ -244,7 +244,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
 
   /** The time until the job is lost, unless it is extended. */
   get remainingMs(): number {
-    return this.#hold.remainingMs;
+    return this.#reservation.remainingMs;
   }
 
   /**
@@ -252,7 +252,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
    * can't start it, because one request to the cluster fetches the jobs of many callers.
    */
   startTrace(): this {
-    this.#span = JobSpan.start(this.#hold.job.queue, this.#assigned);
+    this.#span = JobSpan.start(this.#reservation.job.queue, this.#assigned);
     return this;
   }
 
@@ -265,7 +265,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   keep(failures: Failures<T>, maxRunMs: number | undefined): void {
     this.#failures = failures;
     this.#maxRunMs ??= maxRunMs;
-    this.#hold.keep();
+    this.#reservation.keep();
   }
 
   /**
@@ -303,7 +303,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   /** Returns the children with their results still encoded. @throws the reason of `ended` */
   async fetchChildren(): Promise<readonly SentChild[]> {
     if (this.#assigned.hasChildren !== true) return [];
-    const parent = { queue: this.#hold.job.queue, id: this.id, serial: this.#assigned.serial };
+    const parent = { queue: this.#reservation.job.queue, id: this.id, serial: this.#assigned.serial };
     const children = await fetchChildren(
       this.#client.environment,
       this.#client.machine(),
@@ -325,7 +325,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     let isDone = false;
     try {
       isDone = await this.#send((report) => send(Object.assign(report, outcome)), waitsForRoom);
-      this.#hold.stop(isDone ? "finished" : "lost");
+      this.#reservation.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
       this.#ending ??= false;
       this.#completion ??= outcome;
@@ -343,7 +343,11 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   async waitForRoom<R>(error: unknown, send: () => Promise<R>): Promise<R> {
     if (this.#failures === null) throw error;
     const keep = () => (this.hasEnded || this.isCancelled ? null : this.ended);
-    return this.#failures.roomWaits.repeat(error, send, { ...this.#hold.delivery, canRepeat: this.canRepeat, keep });
+    return this.#failures.roomWaits.repeat(error, send, {
+      ...this.#reservation.delivery,
+      canRepeat: this.canRepeat,
+      keep,
+    });
   }
 
   /** Fails the attempt, unless a call has already ended it, and reports the failure. Never rejects. */
@@ -367,9 +371,9 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   /** Gives back a job that the program has never seen. The attempt does not count, even if it has timed out. */
   releaseUnstarted(delayMs?: number): Promise<void> {
     this.#ending ??= false;
-    this.#hold.stop("released");
+    this.#reservation.stop("released");
     this.#endReturnedSpan();
-    const { queue, consumer } = this.#hold.job;
+    const { queue, consumer } = this.#reservation.job;
     return this.#client.openJobs.leave({ queue, consumer }, delayMs);
   }
 
@@ -415,7 +419,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     }
     if (isAborted(options.signal)) throw abortedError(options.signal);
     this.#ending ??= false;
-    this.#hold.stop("finished");
+    this.#reservation.stop("finished");
     this.#signal.suspend();
     this.#endReturnedSpan();
     const isMoved = await this.#send((report) => this.#client.machine().moveToDelayed({ ...report, delayMs }, options));
@@ -435,8 +439,8 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     try {
       const answer = await this.#sendChildren(descendants);
       if (answer === "aborted") throw new ConclaveError("JOB_FAILED", `Job "${this.id}" ${CHILD_HAS_FAILED}`);
-      if (answer === "cancelled") this.#hold.cancel();
-      this.#hold.stop(answer === "waiting" ? "finished" : "lost");
+      if (answer === "cancelled") this.#reservation.cancel();
+      this.#reservation.stop(answer === "waiting" ? "finished" : "lost");
       if (answer !== "lost") {
         this.#ending ??= false;
         this.#endReturnedSpan();
@@ -457,8 +461,9 @@ export class TakenJob<T> implements Job<T>, RunningJob {
    */
   #sendChildren(descendants: readonly Descendant[]) {
     const { environment, machine } = this.#client;
-    // A call that times out would lose its answer. This call outlasts the hold, so it gets the answer if the job can.
-    const options = { signal: this.ended, timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
+    // A call that times out would lose its answer. This call outlasts the reservation, so it gets the answer if the job
+    // can.
+    const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
     return this.#send(
       (report) =>
         retryUntilAvailable(
@@ -472,14 +477,14 @@ export class TakenJob<T> implements Job<T>, RunningJob {
 
   async #extend(options: CallOptions): Promise<void> {
     checkOptions("job.extend", options, CALL_OPTIONS);
-    await this.#hold.extend(options);
+    await this.#reservation.extend(options);
     if (this.isCancelled) throw this.interruption ?? this.#error("ABORTED");
     if (this.hasEnded) throw this.#error("LOST");
   }
 
   async #updateData(data: T, options: CallOptions): Promise<void> {
     checkOptions("job.updateData", options, CALL_OPTIONS);
-    const { queue, id, token } = this.#hold.job;
+    const { queue, id, token } = this.#reservation.job;
     const request = { queue, id, token, data: encodeJobData(data) };
     const isStored = !this.hasEnded && (await translateRejections(this.#client.machine().updateData(request, options)));
     if (!isStored) throw this.interruption ?? this.#error("LOST");
@@ -487,7 +492,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   }
 
   #findInterruption(): ConclaveError | null {
-    const { end, isCancelled } = this.#hold;
+    const { end, isCancelled } = this.#reservation;
     if (end === "finished") return null;
     if (isCancelled) return this.#error("ABORTED");
     if (end !== null) return this.#error(end === "lost" ? "LOST" : "RELEASED");
@@ -495,12 +500,12 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     return isLate && this.#hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
   }
 
-  /** Reacts to a change of the hold, and to the end of `maxRunMs`. */
+  /** Reacts to a change of the reservation, and to the end of `maxRunMs`. */
   #update(): void {
-    const { end } = this.#hold;
+    const { end } = this.#reservation;
     const { openJobs } = this.#client;
     if (end === "lost" && this.#failures !== null && this.canRepeat && openJobs.holders.has(this))
-      void openJobs.refundIfDiskFull(this.#hold.job);
+      void openJobs.refundIfDiskFull(this.#reservation.job);
     if (end !== null) openJobs.holders.delete(this);
     const { interruption } = this;
     if (end === null) return;
@@ -525,11 +530,11 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   async #failAndReport(thrown: Thrown, cause: "timeout" | undefined): Promise<boolean> {
     const failures = this.#getFailures();
     // If the cluster does not answer, another worker gets the job after its visibility timeout.
-    const options = { timeoutMs: this.#hold.delivery.visibilityTimeoutMs };
+    const options = { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
     const lack = this.canRepeat && !thrown.isUnrecoverable ? findLackOfRoom(thrown.error) : undefined;
     if (lack !== undefined) {
       const returning = this.#sendFailure(thrown, failures.roomWaits.toFailure(lack.message), options);
-      await returning.catch(() => void this.#client.openJobs.refundIfDiskFull(this.#hold.job));
+      await returning.catch(() => void this.#client.openJobs.refundIfDiskFull(this.#reservation.job));
       return false;
     }
     const delayMs = this.isCancelled ? 0 : failures.delayMs(this, this.#assigned.backoff, thrown);
@@ -546,7 +551,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     { delayMs, lacksRoom, cause }: Pick<Failure, "delayMs" | "lacksRoom"> & { readonly cause?: "timeout" | undefined },
     options: CallOptions,
   ): Promise<JobState | null> {
-    this.#hold.stop("finished");
+    this.#reservation.stop("finished");
     this.#signal.suspend();
     const { reason, stack, isUnrecoverable } = thrown;
     const failure = lacksRoom ? { lacksRoom } : { reason: toReason(reason), stack, isUnrecoverable, cause };
@@ -569,7 +574,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
 
   /** Sends the command that ends the attempt, together with the latest progress. */
   #send<R>(send: (report: Report) => Promise<R>, waitsForRoom = false): Promise<R> {
-    const { job } = this.#hold;
+    const { job } = this.#reservation;
     const progress = this.#progress?.unstored;
     const sendOnce = (): Promise<R> => translateRejections(send(progress ? { ...job, progress } : { ...job }));
     return sendOnce().catch((error: unknown) => {
@@ -584,7 +589,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   }
 
   #getFailures(): Failures<T> {
-    return this.#failures ?? new Failures(this.#client.environment, this.#hold.job.queue);
+    return this.#failures ?? new Failures(this.#client.environment, this.#reservation.job.queue);
   }
 
   #error(code: Interruption): ConclaveError {

@@ -24,7 +24,7 @@ export interface Delivery {
   readonly revision: number;
 }
 
-export class Hold {
+export class Reservation {
   readonly job: OfTakenJob;
   readonly delivery: Delivery;
   readonly #client: QueueClientOptions;
@@ -34,7 +34,7 @@ export class Hold {
   #end: End | null = null;
   #isCancelled: boolean;
 
-  /** @param onChange is called when the job is cancelled, and when the hold ends */
+  /** @param onChange is called when the job is cancelled, and when the reservation ends */
   constructor(client: QueueClientOptions, job: OfTakenJob, delivery: Delivery, onChange: () => void) {
     this.job = job;
     this.delivery = delivery;
@@ -61,7 +61,7 @@ export class Hold {
     return this.#expiry.hasExpired ? this.#end : null;
   }
 
-  /** Aborted when the hold ends in any way. It is costly, and created on first use. */
+  /** Aborted when the reservation ends in any way. It is costly, and created on first use. */
   get ended(): AbortSignal {
     return this.#expiry.signal;
   }
@@ -80,7 +80,7 @@ export class Hold {
     this.#onChange();
   }
 
-  /** Ends the hold, unless it has ended. */
+  /** Ends the reservation, unless it has ended. */
   stop(end: End): void {
     this.#end ??= end;
     this.#expiry.abort(this.#endError);
@@ -96,7 +96,7 @@ export class Hold {
     else this.stop("lost");
   }
 
-  /** Keeps extending the job in the background, until the hold ends or the job is cancelled. */
+  /** Keeps extending the job in the background, until the reservation ends or the job is cancelled. */
   keep(): void {
     if (this.end !== null || this.#isCancelled) return;
     const { environment } = this.#client;
@@ -108,7 +108,7 @@ export class Hold {
       const signal = this.ended;
       retryUntilAvailable(environment, () => this.extend({ signal, timeoutMs }), signal).then(
         () => this.keep(),
-        () => {}, // The hold has ended, or ends at its expiry.
+        () => {}, // The reservation has ended, or ends at its expiry.
       );
     });
   }
