@@ -97,9 +97,9 @@ const FLOODS: Readonly<Record<string, (i: number) => Uint8Array>> = {
   dependencies: withJob(20, (job, i) =>
     add({ ...entryOf(i), parent: { queue: "mail", id: jobOf(`${job}`).id, onFailure: "wait" } }),
   ),
-  "series of jobs": (i) => {
-    const series = { id: `series ${i}`, previous: null, template: `${i}`.padEnd(100), timeMs: 2 ** 40 + i };
-    return call(queues, "addToSeries", { queue: "mail", ...series, job: { ...entryOf(i), id: `job ${i}` } });
+  "job schedulers": (i) => {
+    const scheduler = { id: `scheduler ${i}`, previous: null, template: `${i}`.padEnd(100), timeMs: 2 ** 40 + i };
+    return call(queues, "addSchedulerJob", { queue: "mail", ...scheduler, job: { ...entryOf(i), id: `job ${i}` } });
   },
   "queues that number their jobs": (i) => add(entryOf(i), `queue ${i}`),
   queues: (i) => push(i, {}, `queue ${i}`),

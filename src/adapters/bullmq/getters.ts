@@ -141,7 +141,7 @@ export abstract class Getters extends Connection {
 
   async getJobSchedulersCount(): Promise<number> {
     const request = { queue: this.queue, skip: 0, limit: 0, isReversed: false };
-    return (await this.link.read((machine) => machine.seriesPage(request), ["schedules"])).count;
+    return (await this.link.read((machine) => machine.jobSchedulers(request), ["schedules"])).count;
   }
 
   async getCountsPerPriority(priorities: number[]): Promise<number[]> {

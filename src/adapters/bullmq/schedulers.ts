@@ -1,11 +1,11 @@
 /**
- * The layer of the backend for job schedulers. Each is a series of the queue, see `machine/series.ts`.
+ * The layer of the backend for job schedulers. The queue stores them, see `machine/job-schedulers.ts`.
  * BullMQ computes the times of cron patterns, and leaves those of intervals to its backend.
  */
 
 import type { JobsOptions, RepeatableOptions } from "bullmq";
 import { STARTS } from "../../features/queue/caller/call-order.ts";
-import type { SeriesRequest } from "../../features/queue/machine/series.ts";
+import type { SchedulerJobRequest } from "../../features/queue/machine/job-schedulers.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { CallWindow } from "./call-window.ts";
@@ -60,24 +60,24 @@ export abstract class Schedulers extends Producer {
     const { every } = repetition;
     return this.#upsertInTurn(id, async (machine) => {
       for (let skipped = 0; ; ) {
-        const series = await machine.series({ queue: this.queue, id });
-        const old: Template | undefined = series === null ? undefined : JSON.parse(series.template);
+        const scheduler = await machine.jobScheduler({ queue: this.queue, id });
+        const old: Template | undefined = scheduler === null ? undefined : JSON.parse(scheduler.template);
         const nowMs = programTimeMs();
-        const lastMs = old?.every === every ? series?.timeMs : undefined;
-        const keepsTime = series?.isReplaceable && lastMs !== undefined;
+        const lastMs = old?.every === every ? scheduler?.timeMs : undefined;
+        const keepsTime = scheduler?.isReplaceable && lastMs !== undefined;
         // If the job for the pattern's next time was promoted, and has run, the job after it stays the next one.
-        const ofPattern = skipped > 0 && series?.isReplaceable ? series.timeMs : patternMs;
+        const ofPattern = skipped > 0 && scheduler?.isReplaceable ? scheduler.timeMs : patternMs;
         const firstMs = every ? (keepsTime ? lastMs : nextTimeOf(repetition, lastMs, nowMs)) : ofPattern;
         const timeMs = firstMs + skipped * (every ?? 0);
-        const offset = repetition.offset || (series?.isReplaceable ? old?.offset : every ? firstMs % every : 0);
+        const offset = repetition.offset || (scheduler?.isReplaceable ? old?.offset : every ? firstMs % every : 0);
         const template = { ...repetition, offset, data, opts: JSON.stringify(templateOptions) } as Template;
-        const previous = series && { job: series.job, isReplaced: series.isReplaceable };
+        const previous = scheduler && { job: scheduler.job, isReplaced: scheduler.isReplaceable };
         const request = {
           ...this.#toRequest(id, template, timeMs, jobOptions),
           previous,
           template: JSON.stringify(template),
         };
-        const answer = await machine.addToSeries(request);
+        const answer = await machine.addSchedulerJob(request);
         if (answer === "added") return [request.job.id, Math.max(0, timeMs - nowMs)];
         if (answer === "changed") continue;
         if (++skipped > (every ? MAX_SKIPPED_TIMES : 1)) {
@@ -105,15 +105,15 @@ export abstract class Schedulers extends Producer {
     takenId?: string,
   ): Promise<string | null> {
     return this.link.insist(async (machine) => {
-      const series = await machine.series({ queue: this.queue, id });
-      if (series === null || series.job !== takenId) return null;
-      const template: Template = JSON.parse(series.template);
-      const timeMs = template.every ? nextTimeOf(template, series.timeMs, programTimeMs()) : patternMs;
+      const scheduler = await machine.jobScheduler({ queue: this.queue, id });
+      if (scheduler === null || scheduler.job !== takenId) return null;
+      const template: Template = JSON.parse(scheduler.template);
+      const timeMs = template.every ? nextTimeOf(template, scheduler.timeMs, programTimeMs()) : patternMs;
       const request = {
         ...this.#toRequest(id, template, timeMs, jobOptions),
-        previous: { job: series.job, isReplaced: false },
+        previous: { job: scheduler.job, isReplaced: false },
       };
-      return (await machine.addToSeries(request)) === "added" ? request.job.id : null;
+      return (await machine.addSchedulerJob(request)) === "added" ? request.job.id : null;
     });
   }
 
@@ -122,7 +122,7 @@ export abstract class Schedulers extends Producer {
     { name, data }: Template,
     timeMs: number,
     options: JobsOptions & { readonly repeat?: RepeatableOptions },
-  ): Omit<SeriesRequest, "previous"> {
+  ): Omit<SchedulerJobRequest, "previous"> {
     const [jobId, timestamp] = [`repeat:${id}:${timeMs}`, programTimeMs()];
     const repeat = { ...options.repeat, offset: options.repeat?.offset ?? undefined }; // Redis stores no null.
     // For a pattern, the worker computes the next time from `prevMillis`.
@@ -135,20 +135,20 @@ export abstract class Schedulers extends Producer {
   /** Returns 0 if the scheduler was removed, and 1 if there was none. */
   async removeJobScheduler(given: GivenId): Promise<number> {
     const id = String(given);
-    const remove = (machine: Machine) => machine.removeSeries({ queue: this.queue, id });
+    const remove = (machine: Machine) => machine.removeJobScheduler({ queue: this.queue, id });
     return Number(!(isName(id) && (await this.link.sendOneInTurn(remove, [`schedule ${id}`]))));
   }
 
   /** Returns the fields of a scheduler as a flat list of names and values, and the time of its next job. */
   async getJobScheduler(given: GivenId): Promise<[string[] | null, string | null]> {
     const id = String(given);
-    const series = isName(id)
-      ? await this.link.read((machine) => machine.series({ queue: this.queue, id }), [`schedule ${id}`])
+    const scheduler = isName(id)
+      ? await this.link.read((machine) => machine.jobScheduler({ queue: this.queue, id }), [`schedule ${id}`])
       : null;
-    if (series === null) return [null, null];
-    const fields = Object.entries({ ...JSON.parse(series.template), ic: series.count });
+    if (scheduler === null) return [null, null];
+    const fields = Object.entries({ ...JSON.parse(scheduler.template), ic: scheduler.count });
     const stored = fields.filter(([name, value]) => value !== null && (value !== "{}" || name === "name"));
-    return [stored.flat().map(String), `${series.timeMs}`];
+    return [stored.flat().map(String), `${scheduler.timeMs}`];
   }
 
   async getJobSchedulerData(id: string): Promise<Record<string, string>> {
@@ -166,7 +166,7 @@ export abstract class Schedulers extends Producer {
     const all: (readonly [string, number])[] = [];
     while (all.length < limit) {
       const request = { queue: this.queue, skip: skip + all.length, limit: limit - all.length, isReversed: !asc };
-      const { page } = await this.link.read((machine) => machine.seriesPage(request), ["schedules"]);
+      const { page } = await this.link.read((machine) => machine.jobSchedulers(request), ["schedules"]);
       if (page.length === 0) break;
       all.push(...page);
     }

@@ -297,9 +297,9 @@ test("upserts of job schedulers hold up only the calls that depend on them", asy
   await using system = await start();
   const { queue, hooks, calls, listen } = system;
   using gate = createGate();
-  hooks.set("addToSeries", (send) => gate.promise.then(send));
+  hooks.set("addSchedulerJob", (send) => gate.promise.then(send));
   const upserts = Array.from({ length: 70 }, (_, i) => queue.upsertJobScheduler(`s${i}`, { every: 60_000 }));
-  const countSent = (): number => calls.filter((name) => name === "addToSeries").length;
+  const countSent = (): number => calls.filter((name) => name === "addSchedulerJob").length;
   await eventually("the first upserts", () => countSent() >= 64);
   const dependent = Promise.all([queue.removeJobScheduler("s69"), queue.getJobSchedulersCount()]);
   await listen().waitUntilReady();

@@ -23,8 +23,14 @@ const add = (machine: TestQueues, ...jobs: Partial<Entry>[]) =>
     isFromBullmq: true,
     jobs: jobs.map((job) => ({ ...ENTRY, ...job })),
   });
-const addSeries = (machine: TestQueues, id: string) =>
-  machine.command("addToSeries", { ...of("series"), previous: null, template: "", timeMs: 0, job: { ...ENTRY, id } });
+const addScheduler = (machine: TestQueues, id: string) =>
+  machine.command("addSchedulerJob", {
+    ...of("scheduler"),
+    previous: null,
+    template: "",
+    timeMs: 0,
+    job: { ...ENTRY, id },
+  });
 
 test("a parent waits again for a dependency that `retry` adds again", () => {
   const machine = new TestQueues();
@@ -83,17 +89,17 @@ test("a job can't become a dependency if it or a descendant waits for earlier jo
   }
 });
 
-test("the next job of a series stays when its parent is cancelled", () => {
+test("the next job of a job scheduler stays when its parent is cancelled", () => {
   const machine = new TestQueues();
-  addSeries(machine, "next");
+  addScheduler(machine, "next");
   add(machine, { id: "parent" }, childOf("parent", "next"));
   machine.cancel("parent");
   assert.equal(machine.ids("waiting"), ["next"]);
 });
 
-test("the next job of a series stays when a sweep removes its last dependency", () => {
+test("the next job of a job scheduler stays when a sweep removes its last dependency", () => {
   const machine = new TestQueues();
-  addSeries(machine, "next");
+  addScheduler(machine, "next");
   add(machine, { ...childOf("next", "a"), delayMs: 100 });
   machine.command("waitForChildren", machine.taken(machine.takeReady("worker")));
   machine.command("sweep", { queue: "q", states: ["delayed"], action: "clean" });

@@ -260,7 +260,7 @@ export class ActorStore {
   }
 
   /**
-   * Answers a call that has ended, as soon as everything before it is saved. @param accepted the series of calls to
+   * Answers a call that has ended, as soon as everything before it is saved. @param accepted the sequence of calls to
    * which it belongs
    */
   answer(ended: PendingAnswer, accepted?: AcceptedCalls): void {

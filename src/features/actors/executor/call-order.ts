@@ -31,11 +31,11 @@ export const MAX_OVERTAKEN_BYTES = 1_024;
 const MAX_MESSAGE_LENGTH = 200;
 const NONE: readonly OvertakenCall[] = [];
 
-/** An unbroken series of calls from one caller that one awake actor has accepted. */
+/** An unbroken sequence of calls from one caller that one awake actor has accepted. */
 export class AcceptedCalls {
   readonly actor: symbol;
   readonly user: string | null;
-  /** The number of calls in this series that have no answer yet. */
+  /** The number of calls in this sequence that have no answer yet. */
   open = 0;
   /**
    * True if the actor has dropped one of the calls, or too many answers are unsaved. The later calls must then not run.
@@ -102,7 +102,7 @@ export class AcceptedCalls {
 
 export class CallOrder {
   readonly #clock: Clock;
-  /** The series of accepted calls, each by the id of its most recent call. */
+  /** The sequences of accepted calls, each by the id of its most recent call. */
   readonly #accepted = new SeededMap<AcceptedCalls>();
   #sweptMs = 0;
 
@@ -111,7 +111,7 @@ export class CallOrder {
   }
 
   /**
-   * Adds a call to the series of its previous call. Returns null if the actor has not accepted the previous call, or
+   * Adds a call to the sequence of its previous call. Returns null if the actor has not accepted the previous call, or
    * has forgotten it.
    */
   accept(actor: symbol, call: ActorCall): AcceptedCalls | null {
@@ -125,8 +125,8 @@ export class CallOrder {
   }
 
   /**
-   * Forgets idle series. A series is kept for a moment after all its calls are answered, because the caller might send
-   * another call of the series before the final answer reaches it.
+   * Forgets idle sequences. A sequence is kept for a moment after all its calls are answered, because the caller might
+   * send another call of the sequence before the final answer reaches it.
    */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();

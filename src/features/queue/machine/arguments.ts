@@ -293,18 +293,18 @@ export const createQueueArgs = () => ({
   announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
   detach: args({ ...JOB, parent: fields(JOB) }),
   obliterate: args({ queue: NAME, force: BOOLEAN }),
-  addToSeries: args({
+  addSchedulerJob: args({
     ...SCHEDULE,
     previous: v.nullable(fields({ job: NAME, isReplaced: BOOLEAN })),
     template: v.optional(text(MAX_DATA_BYTES)),
     timeMs: TIME,
     job: fields({ ...SENT_JOB, ...DATED }),
   }),
-  removeSeries: args(SCHEDULE),
+  removeJobScheduler: args(SCHEDULE),
   record: args(JOB),
   ids: args({ ...SELECTION, limit: POSITIVE, skip: COUNT }),
   tally: args({ queue: NAME, priorities: list(COUNT, MAX_BULK_SIZE) }),
-  series: args(SCHEDULE),
-  seriesPage: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
+  jobScheduler: args(SCHEDULE),
+  jobSchedulers: args({ queue: NAME, skip: COUNT, limit: COUNT, isReversed: BOOLEAN }),
   ends: args({ queue: NAME }),
 });

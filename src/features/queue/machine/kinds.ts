@@ -2,11 +2,11 @@
 
 import type { CommandKinds } from "../../../machine/typed/definition.ts";
 import type { OfJob } from "../records.ts";
+import type { SchedulerJobRequest } from "./job-schedulers.ts";
 import type { WaitRequest } from "./late-children.ts";
 import type { OfGroup } from "./manage.ts";
 import type { PushRequest } from "./producers.ts";
 import { countsOf } from "./queries.ts";
-import type { SeriesRequest } from "./series.ts";
 import type { State } from "./state.ts";
 
 /**
@@ -18,7 +18,7 @@ const BOOKKEEPING = [
   "take", "extend", "leave", "progress", "ack", "ackBulk", "nack", "moveToDelayed", "jobExpired",
   "changeDelay", "resume", "wake", "continueSchedule", "deduplicationExpired", "deleteReceipts",
   "cancel", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
-  "detach", "removeSeries", "obliterate", "deleteGarbage", "historyExpired", "historyFull",
+  "detach", "removeJobScheduler", "obliterate", "deleteGarbage", "historyExpired", "historyFull",
 ];
 
 const hasJobs = (state: State, queue: string): boolean =>
@@ -30,7 +30,7 @@ export const createQueueKinds = (): CommandKinds<State> => ({
   push: (state, { isFollowUp, jobs }: PushRequest) =>
     isFollowUp || jobs.some(({ parent }) => parent && state.isActive(parent)) ? "follow-up" : "new",
   waitForChildren: (_, { descendants }: WaitRequest) => (descendants?.length ? "follow-up" : "bookkeeping"),
-  addToSeries: (_, { template }: SeriesRequest) => (template === undefined ? "accepted" : "new"),
+  addSchedulerJob: (_, { template }: SchedulerJobRequest) => (template === undefined ? "accepted" : "new"),
   updateData: (state, job: OfJob) => (state.isActive(job) ? "accepted" : "new"),
   // `obliterate` needs a pause. A queue that has only finished jobs gets one row for that.
   pause: (state, { queue, group }: OfGroup) =>

@@ -15,6 +15,7 @@ import { consumerCommands } from "./attempts.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { detach, releaseWaitingParents } from "./dependencies.ts";
 import { inspectQueries } from "./inspect.ts";
+import { jobSchedulerCommands, jobSchedulerQueries } from "./job-schedulers.ts";
 import { createQueueKinds } from "./kinds.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
@@ -27,7 +28,6 @@ import { producerCommands } from "./producers.ts";
 import { queueQueries } from "./queries.ts";
 import { outboxCommands, refuse } from "./receipts.ts";
 import { scheduleCommands } from "./schedules.ts";
-import { seriesCommands, seriesQueries } from "./series.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
@@ -67,7 +67,7 @@ export const queues = defineMachine({
       ...scheduleCommands,
       ...deduplicationCommands,
       ...logCommands,
-      ...seriesCommands,
+      ...jobSchedulerCommands,
       waitForChildren,
       detach,
       obliterate,
@@ -84,5 +84,5 @@ export const queues = defineMachine({
     },
     releaseWaitingParents,
   ),
-  queries: { ...queueQueries, ...logQueries, ...inspectQueries, ...seriesQueries, overview, refuseQuery: refuse },
+  queries: { ...queueQueries, ...logQueries, ...inspectQueries, ...jobSchedulerQueries, overview, refuseQuery: refuse },
 });

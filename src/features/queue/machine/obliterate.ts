@@ -12,8 +12,8 @@ import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 
 /**
- * Deletes a paused queue with all its jobs, schedules, series and limits. The answer `more` asks for another command.
- * The pause ends last, so that no job starts in between.
+ * Deletes a paused queue with all its jobs, schedules, job schedulers and limits. The answer `more` asks for another
+ * command. The pause ends last, so that no job starts in between.
  */
 export function obliterate(
   state: State,
@@ -35,7 +35,7 @@ function* deleteAll(queue: QueueState, context: Context): Generator<unknown> {
   const { state, name } = queue;
   for (const { id } of state.schedules.valuesOf(name))
     yield scheduleCommands.unschedule(state, { queue: name, id }, context);
-  for (const { id } of state.series.valuesOf(name)) yield state.series.delete(name, id);
+  for (const { id } of state.jobSchedulers.valuesOf(name)) yield state.jobSchedulers.delete(name, id);
   // Needs several passes, because removing a job can move other jobs to another position or state.
   while (Object.values(countsOf(state, name)).some((count) => count > 0)) {
     for (const jobState of ["waiting-children", ...JOB_STATES] as const) {

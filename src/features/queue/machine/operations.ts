@@ -17,7 +17,7 @@ import type {
   Sweep,
   SweepRequest,
 } from "./operation-records.ts";
-import { continuesSeries, createCanceller, createClearer, createRemover } from "./removal.ts";
+import { continuesJobScheduler, createCanceller, createClearer, createRemover } from "./removal.ts";
 import { createRetrier } from "./retry.ts";
 import { isNewestFirst, select } from "./selection.ts";
 import { openQueue } from "./settle.ts";
@@ -50,7 +50,7 @@ export const operationCommands = {
     const job = state.jobs.get(of.queue, of.id);
     const schedule = job && pendingSchedule(openQueue(state, of.queue), job, context);
     if (schedule) return { ...UNCHANGED, schedule };
-    if (job !== undefined && continuesSeries(state, of.queue, job)) {
+    if (job !== undefined && continuesJobScheduler(state, of.queue, job)) {
       throw invalid("This is the next job of a job scheduler, which would stop with it. Remove the scheduler instead.");
     }
     return beginAt(state, of, { action: "cancel" }, context);

@@ -54,21 +54,21 @@ export function createClearer(state: State, context: Context): Visitor {
 
 export const createCanceller = (state: State, context: Context): Visitor => ({
   change({ queue, job }) {
-    if (isFinished(job) || continuesSeries(state, queue, job)) return 0;
+    if (isFinished(job) || continuesJobScheduler(state, queue, job)) return 0;
     cancelJob(openQueue(state, queue), job, context);
     return 1;
   },
 });
 
-/** Returns true if the worker of this job has to add the next job of a series. */
-export const continuesSeries = ({ queues }: State, queue: string, job: StoredJob): boolean =>
-  !isFinished(job) && queues.get(queue)?.seriesJobs.has(job.id) === true;
+/** Returns true if the worker of this job has to add the next job of a job scheduler. */
+export const continuesJobScheduler = ({ queues }: State, queue: string, job: StoredJob): boolean =>
+  !isFinished(job) && queues.get(queue)?.schedulerJobs.has(job.id) === true;
 
-/** Returns undefined if a job may be removed. A schedule or a series would stop without its next job. */
+/** Returns undefined if a job may be removed. A schedule or a job scheduler would stop without its next job. */
 function refuseRemoval(state: State, { queue, job }: Visit, context: Context): Refusal | undefined {
   if (isFinished(job)) return undefined;
   const schedule = pendingSchedule(state.queues.get(queue) as QueueState, job, context);
-  if (schedule !== null || continuesSeries(state, queue, job)) return { reason: "scheduled" };
+  if (schedule !== null || continuesJobScheduler(state, queue, job)) return { reason: "scheduled" };
   return job.taken === undefined ? undefined : { reason: "active" };
 }
 

@@ -148,7 +148,7 @@ function nextWakeMs({ row, lists, sleeping }: QueueState): number {
 
 function isEmpty({ state, name, row }: QueueState): boolean {
   // The table `jobs` needs no check, because each job keeps a row in `groups`. Jobs without a group keep the row "".
-  const tables = [state.groups, state.deduplications, state.schedules, state.series, state.operations];
+  const tables = [state.groups, state.deduplications, state.schedules, state.jobSchedulers, state.operations];
   if (row.pause !== null || row.timerMs !== NEVER || tables.some((table) => table.countOf(name) > 0)) return false;
   return Object.values(row.limits).every((limit) => limit === undefined);
 }

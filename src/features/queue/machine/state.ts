@@ -115,8 +115,8 @@ export interface ScheduleRow extends Row {
   readonly isAdded: boolean;
 }
 
-/** A sequence of jobs, in which clients add each next job. See `series.ts`. */
-export interface SeriesRow extends Row {
+/** A sequence of jobs, in which clients add each next job. See `job-schedulers.ts`. */
+export interface JobSchedulerRow extends Row {
   /** The id and the time of the most recently added job. */
   readonly job: string;
   readonly timeMs: number;
@@ -218,8 +218,8 @@ export class State extends Tables {
   readonly receipts: Table<Row> = this.addTable({ isExempt: true });
   readonly outbox: Table<Row & { readonly round: number }> = this.addTable({ sizeOf, isExempt: true });
 
-  readonly series: Table<SeriesRow> = this.addTable({
-    onChange: (name, before, after) => this.#queue(name).indexSeries(before, after),
+  readonly jobSchedulers: Table<JobSchedulerRow> = this.addTable({
+    onChange: (name, before, after) => this.#queue(name).indexJobScheduler(before, after),
   });
   /** The most recent number that a queue has used as a job id. It outlasts the queue's jobs, so that no id repeats. */
   readonly numbers: Table<Row & { readonly last: number }> = this.addTable();
@@ -274,9 +274,11 @@ export class QueueState {
   /** The number of waiting jobs for each priority above 0, and their sum. */
   readonly priorities = new Map<number, number>();
   prioritized = 0;
-  /** The series by their times, and the ids of their most recent jobs. */
-  readonly seriesByTime = emptyTree<SeriesRow, undefined>((a, b) => a.timeMs - b.timeMs || compareTexts(a.id, b.id));
-  readonly seriesJobs = new Set<string>();
+  /** The job schedulers by their times, and the ids of their most recent jobs. */
+  readonly schedulersByTime = emptyTree<JobSchedulerRow, undefined>(
+    (a, b) => a.timeMs - b.timeMs || compareTexts(a.id, b.id),
+  );
+  readonly schedulerJobs = new Set<string>();
   /** The number of drains during which no job may start. */
   drains = 0;
   /** Job ids by consumer. `consumers` has the active jobs, and `stalled` has the jobs with a `stalledConsumer`. */
@@ -369,14 +371,14 @@ export class QueueState {
     if (after !== undefined && Number.isFinite(after.wakeMs)) this.sleeping.set(after, undefined);
   }
 
-  indexSeries(before: SeriesRow | undefined, after: SeriesRow | undefined): void {
+  indexJobScheduler(before: JobSchedulerRow | undefined, after: JobSchedulerRow | undefined): void {
     if (before !== undefined) {
-      this.seriesByTime.delete(before);
-      this.seriesJobs.delete(before.job);
+      this.schedulersByTime.delete(before);
+      this.schedulerJobs.delete(before.job);
     }
     if (after !== undefined) {
-      this.seriesByTime.set(after, undefined);
-      this.seriesJobs.add(after.job);
+      this.schedulersByTime.set(after, undefined);
+      this.schedulerJobs.add(after.job);
     }
   }
 

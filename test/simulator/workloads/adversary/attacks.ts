@@ -154,7 +154,7 @@ const OWN_ARGS: Readonly<Record<string, object>> = {
       { ...ENTRY, parent: { queue: ADVERSARY, id: "a", onFailure: "wait" } },
     ],
   },
-  "queues.addToSeries": { job: ENTRY },
+  "queues.addSchedulerJob": { job: ENTRY },
   "queues.detach": { id: "b", parent: { queue: ADVERSARY, id: "a" } },
   "queues.retry": { state: "failed" },
   "queues.trimLog": { keep: 1 },

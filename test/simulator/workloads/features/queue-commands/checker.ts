@@ -2,7 +2,7 @@
 
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { JobRecordView } from "../../../../../src/features/queue/machine/inspect.ts";
-import type { SeriesRow } from "../../../../../src/features/queue/machine/state.ts";
+import type { JobSchedulerRow } from "../../../../../src/features/queue/machine/state.ts";
 import { type Child, isDependency, type OfJob } from "../../../../../src/features/queue/records.ts";
 import { joinNames } from "../../../../../src/features/shared/checks.ts";
 import type { ReportViolation } from "../../../invariants.ts";
@@ -12,7 +12,7 @@ import { type ArgsOf, QUEUES, REPEATED } from "./random-commands.ts";
 import type { BrokenRule } from "./state-rules.ts";
 
 /** The commands that may remove jobs. `push` may do so for `deduplication`, and a timer continues an operation. */
-const REMOVING = /^(remove|removeSeries|sweep|obliterate|operation|continueOperation|push|addToSeries)( |$)/;
+const REMOVING = /^(remove|removeJobScheduler|sweep|obliterate|operation|continueOperation|push|addSchedulerJob)( |$)/;
 
 const isOwn = (queue: string | undefined): boolean => QUEUES.some((name) => name === queue);
 const recordOf = (job: OfJob, machine: MachineReader) => machine.query("record", job) as JobRecordView | null;
@@ -55,7 +55,7 @@ export class CommandChecker {
       else this.#finished.delete(joinNames(queue, id));
       this.#checkRemoval(command, transition);
       this.#checkDependencies(transition, machine);
-      this.#checkSeries(command, transition, machine);
+      this.#checkJobSchedulers(command, transition, machine);
     }
     const broken = QUEUES.flatMap((queue) => machine.query("brokenRules", { queue }) as BrokenRule[]);
     for (const [invariant, detail] of broken) this.#report(invariant, `after ${command}: ${detail}`);
@@ -116,18 +116,22 @@ export class CommandChecker {
     }
   }
 
-  /** Checks that a series keeps its next job, until a worker has had the chance to add the job after it. */
-  #checkSeries(command: string, { queue, type, id, from, cause }: LoggedTransition, machine: MachineReader): void {
+  /** Checks that a job scheduler keeps its next job, until a worker has had the chance to add the job after it. */
+  #checkJobSchedulers(
+    command: string,
+    { queue, type, id, from, cause }: LoggedTransition,
+    machine: MachineReader,
+  ): void {
     if (type === "added") this.#addedBy.set(joinNames(queue, id), command);
-    // Another job can reuse the id after the job of the series has finished.
-    if (this.#addedBy.get(joinNames(queue, id)) !== "addToSeries") return;
+    // Another job can reuse the id after the job of the scheduler has finished.
+    if (this.#addedBy.get(joinNames(queue, id)) !== "addSchedulerJob") return;
     const isRemoved = type === "removed" && from !== "completed" && from !== "failed";
     const isCancelled = type === "cancelling" || (cause === "cancelled" && from !== "active");
-    // `addToSeries` can replace the job by a job with the same id.
+    // `addSchedulerJob` can replace the job by a job with the same id.
     if (!isCancelled && (!isRemoved || recordOf({ queue, id }, machine)?.data !== undefined)) return;
-    for (const series of REPEATED) {
-      if ((machine.query("series", { queue, id: series }) as SeriesRow | null)?.job !== id) continue;
-      this.#report("schedule-exact", `${command} takes job ${id} from the series ${series}`);
+    for (const scheduler of REPEATED) {
+      if ((machine.query("jobScheduler", { queue, id: scheduler }) as JobSchedulerRow | null)?.job !== id) continue;
+      this.#report("schedule-exact", `${command} takes job ${id} from the scheduler ${scheduler}`);
     }
   }
 }

@@ -12,7 +12,7 @@ export async function stopAdding(send: Send): Promise<void> {
     await send("setLimits", { queue, limits: {} });
     for (const group of GROUPS) await send("setGroupLimits", { queue, group, limits: {} });
     for (const id of REPEATED)
-      for (const name of ["unschedule", "removeSeries"] as const) await send(name, { queue, id });
+      for (const name of ["unschedule", "removeJobScheduler"] as const) await send(name, { queue, id });
   }
 }
 

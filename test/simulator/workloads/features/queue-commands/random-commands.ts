@@ -34,7 +34,7 @@ export type Send = <Name extends CallName>(name: Name, args: ArgsOf<Name>) => Pr
 
 export const QUEUES = ["mixed", "mixed 2"] as const;
 export const GROUPS = ["x", "y"];
-/** The ids of the schedules, and of the series. */
+/** The ids of the schedules, and of the job schedulers. */
 export const REPEATED = ["r", "s"];
 export const VISIBILITY_TIMEOUT_MS = 1_000;
 /** `push` gives numbers to the jobs that have no id. */
@@ -61,7 +61,7 @@ const WEIGHTS: Readonly<Record<Used, number>> = {
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
   retry: 5, cancel: 3, detach: 2, remove: 4, sweep: 5, continueOperation: 6, obliterate: 1,
   pause: 1, resume: 1, setLimits: 1, setGroupLimits: 1, changeLimits: 1, throttle: 1, announce: 1,
-  schedule: 1, continueSchedule: 1, unschedule: 1, addToSeries: 3, removeSeries: 1,
+  schedule: 1, continueSchedule: 1, unschedule: 1, addSchedulerJob: 3, removeJobScheduler: 1,
 };
 /** Every run uses the commands with at least this weight. */
 const USUAL_WEIGHT = 6;
@@ -84,9 +84,9 @@ export class RandomCommands {
   async sendOne(prng: Prng, send: Send, timeMs: number): Promise<void> {
     const name = prng.pick(this.#names);
     const args = new Arguments(prng, this.#added, this.#attempts, timeMs).of(name);
-    if (name === "addToSeries") {
-      const { queue, id, template } = args as ArgsOf<"addToSeries">;
-      const row = await send("series", { queue, id });
+    if (name === "addSchedulerJob") {
+      const { queue, id, template } = args as ArgsOf<"addSchedulerJob">;
+      const row = await send("jobScheduler", { queue, id });
       const previous = row && { job: row.job, isReplaced: template !== undefined && row.isReplaceable };
       Object.assign(args, { previous });
     }
@@ -201,14 +201,14 @@ class Arguments {
         return { queue, id, lastMs: Number(lastMs), nextMs: Number(lastMs) + 500 };
       },
       unschedule: () => repeated,
-      addToSeries: () => ({
+      addSchedulerJob: () => ({
         ...repeated,
         previous: null,
         timeMs,
         job: { ...this.#entry(), id: prng.pick(IDS) },
         ...this.#some({ template: "template" }, 0.7),
       }),
-      removeSeries: () => repeated,
+      removeJobScheduler: () => repeated,
     };
     return create[name]();
   }

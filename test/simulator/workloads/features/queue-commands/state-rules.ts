@@ -89,16 +89,16 @@ function* findWrongIndexes(queue: QueueState, jobs: readonly OpenJob[]): Generat
   );
   yield* compare("prioritized", [queue.prioritized], [priorities.length]);
 
-  const series = [...state.series.valuesOf(name)];
+  const schedulers = [...state.jobSchedulers.valuesOf(name)];
   yield* compare(
-    "seriesJobs",
-    [...queue.seriesJobs],
-    series.map(({ job }) => job),
+    "schedulerJobs",
+    [...queue.schedulerJobs],
+    schedulers.map(({ job }) => job),
   );
   yield* compare(
-    "seriesByTime",
-    queue.seriesByTime.keysArray().map(({ id }) => id),
-    series.map(({ id }) => id),
+    "schedulersByTime",
+    queue.schedulersByTime.keysArray().map(({ id }) => id),
+    schedulers.map(({ id }) => id),
   );
 
   const groups = [...state.groups.valuesOf(name)];
