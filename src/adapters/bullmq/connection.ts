@@ -156,7 +156,7 @@ interface Appearance {
   readonly sinceMs: number;
 }
 
-export abstract class Connection extends BackendBase {
+export abstract class BackendConnection extends BackendBase {
   closing: Promise<void> | undefined;
   protected readonly conclave: Client;
   protected readonly isWorker: boolean;

@@ -9,7 +9,7 @@ import { type Child, JOB_STATES, kindOfChild } from "../../features/queue/record
 import { MAX_EVENT_VALUE_BYTES } from "../../features/queue/transitions.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
-import { Connection, type ReadSubject, subjectsOfJob } from "./connection.ts";
+import { BackendConnection, type ReadSubject, subjectsOfJob } from "./connection.ts";
 import { notSupported } from "./errors.ts";
 import { type GivenId, toJobJson, toJobKey, toRange, toReturnValue } from "./translate.ts";
 
@@ -55,7 +55,7 @@ function toDependencies(kind: ChildKind, children: readonly Child[]): Dependenci
   return { [kind]: Object.fromEntries(children.map((child) => [toJobKey(child), toValue(child)])) };
 }
 
-export abstract class Getters extends Connection {
+export abstract class Getters extends BackendConnection {
   /** The fields of the queue's metadata that only describe this process: the version of BullMQ, and its `streams`. */
   protected readonly ownMeta: Record<string, string> = {};
 

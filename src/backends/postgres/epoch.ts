@@ -9,7 +9,7 @@ import { ConclaveError } from "../../platform/errors.ts";
 import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Connection } from "./connection.ts";
-import { type Change, type Fence, type FileRange, type FileRow, fenceAfter, type Tables } from "./tables.ts";
+import { type Change, type Fence, type FileRange, type FileRow, fenceAfter, type PostgresTables } from "./tables.ts";
 
 /** The holder writes at least this often, to show that it runs. */
 const HEARTBEAT_MS = 750;
@@ -32,7 +32,7 @@ interface Write {
  * The methods wait while the database is unreachable. They throw ConclaveError `DATA_LOCKED` once `lost` is aborted.
  */
 export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
-  readonly #tables: Tables;
+  readonly #tables: PostgresTables;
   readonly #clock: Clock;
   readonly #lost = new AbortController();
   readonly lost: AbortSignal = this.#lost.signal;
@@ -49,7 +49,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   /** The time at which a write most recently ended a silence of over `MAX_SILENCE_MS`. */
   #lateMs = Number.NEGATIVE_INFINITY;
 
-  private constructor(tables: Tables, clock: Clock, fence: Fence, closing: AbortSignal) {
+  private constructor(tables: PostgresTables, clock: Clock, fence: Fence, closing: AbortSignal) {
     this.#tables = tables;
     this.#clock = clock;
     this.#fence = fence;
@@ -65,7 +65,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
    * @param closing once it is aborted, writes wait for the database for at most `MAX_SILENCE_MS`
    */
   static async acquire(
-    tables: Tables,
+    tables: PostgresTables,
     clock: Clock,
     seen: Fence,
     holder: string,
@@ -79,7 +79,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
   }
 
   /** Continues an epoch with the result of `handOver`, which can come from another thread. */
-  static resume(tables: Tables, clock: Clock, fence: Fence, closing: AbortSignal): Epoch {
+  static resume(tables: PostgresTables, clock: Clock, fence: Fence, closing: AbortSignal): Epoch {
     const epoch = new Epoch(tables, clock, fence, closing);
     void epoch.#keep();
     return epoch;
@@ -129,7 +129,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     return this.#orLose(this.#tables.readFiles(this.#fence, this.lost));
   }
 
-  /** See `Tables.read`. */
+  /** See `PostgresTables.read`. */
   read(ranges: readonly FileRange[]): Promise<Uint8Array[]> {
     return this.#orLose(this.#tables.read(this.#fence, ranges, this.lost));
   }

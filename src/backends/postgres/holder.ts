@@ -20,8 +20,8 @@ import { Epoch } from "./epoch.ts";
 import { MessageTable } from "./messages.ts";
 import { Mover } from "./mover.ts";
 import { OutboxTable } from "./outbox.ts";
-import { Relay } from "./relay.ts";
-import type { Fence, Tables } from "./tables.ts";
+import { PostgresRelay } from "./relay.ts";
+import type { Fence, PostgresTables } from "./tables.ts";
 
 /** The functions among these options run on the program's thread, even if the node has its own thread. */
 export interface HolderOptions {
@@ -46,7 +46,7 @@ export interface HolderOptions {
 }
 
 /** @param tables the tables of the program's thread, which the node uses if it has no thread of its own */
-export const shapeOf = (tables: Tables): Shape<HolderOptions> => ({
+export const shapeOf = (tables: PostgresTables): Shape<HolderOptions> => ({
   threadFile: "backends/postgres/conclave-postgres-thread.ts",
   obstacle: tables.driver.isCopyable ? undefined : "its pool has a function of the program, or another driver",
   start: (given, loopback, onTurn) => startHolder(tables, given, loopback, onTurn),
@@ -54,7 +54,7 @@ export const shapeOf = (tables: Tables): Shape<HolderOptions> => ({
 
 /** Starts the node, and publishes its address. Releases the lock if that fails, or when the node is closed. */
 export async function startHolder(
-  tables: Tables,
+  tables: PostgresTables,
   given: EmbeddedNodeOptions<HolderOptions>,
   loopback: Loopback,
   onTurn?: () => void,
@@ -70,7 +70,7 @@ export async function startHolder(
   // Separate connections, so that messages do not wait for the flush of a write, and so that neither waits while a
   // transaction of the program has locked the outbox.
   const [forMessages, forOutbox] = [tables.connectAgain(), tables.connectAgain()];
-  const relay = new Relay(new MessageTable(forMessages, tables.schema, environment.clock), environment);
+  const relay = new PostgresRelay(new MessageTable(forMessages, tables.schema, environment.clock), environment);
   const port = direct && { network: environment.network, url: direct.url, id: environment.random.id() };
   const onEvent = (event: NodeEvent): void => {
     if (event.type === "recovered") epoch.write({ type: "begin", lastIndex: event.lastIndex }).catch(() => {});

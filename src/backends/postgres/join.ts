@@ -33,7 +33,7 @@ import { openDriver } from "./driver.ts";
 import { type HolderOptions, shapeOf } from "./holder.ts";
 import { DatabaseLock, type HeldDatabaseLock } from "./lock.ts";
 import { OutboxTable } from "./outbox.ts";
-import { Tables } from "./tables.ts";
+import { PostgresTables } from "./tables.ts";
 
 /** The longest delay between attempts to reach the node. It is not shorter, because each attempt crosses a network. */
 const MAX_REDIAL_MS = 100;
@@ -82,7 +82,7 @@ export async function joinPostgres(
  *
  * @throws ConclaveError `DATA_FOREIGN`
  */
-async function chooseClusterName(tables: Tables, given: string, { command }: CommandOptions): Promise<string> {
+async function chooseClusterName(tables: PostgresTables, given: string, { command }: CommandOptions): Promise<string> {
   const stored = (await peekClusterName((file) => tables.peekFile(file))) ?? given;
   if (stored === given || command !== undefined) return stored;
   throw otherNameError(`The schema ${tables.schema}`, "schema", stored, given);
@@ -116,7 +116,7 @@ export async function connectToPostgres(
   });
 }
 
-async function openTables(database: unknown, schema?: string, environment = realEnvironment): Promise<Tables> {
+async function openTables(database: unknown, schema?: string, environment = realEnvironment): Promise<PostgresTables> {
   // Prisma's URLs have a parameter `schema`, which Conclave ignores. Two deployments whose URLs differ only in that
   // parameter would share one cluster by accident.
   const [, ofUrl = "public"] = (typeof database === "string" && /[?&]schema=([^&]*)/.exec(database)) || [];
@@ -124,10 +124,10 @@ async function openTables(database: unknown, schema?: string, environment = real
     const remedy = `Name the schema for Conclave with the option \`schema\`, such as "conclave_${ofUrl}".`;
     throw invalidArgument(`The parameter "schema" in the URL has no effect on Conclave. ${remedy}`);
   }
-  return new Tables(await openDriver(database), schema ?? DEFAULT_SCHEMA, environment);
+  return new PostgresTables(await openDriver(database), schema ?? DEFAULT_SCHEMA, environment);
 }
 
-const closeIfFails = <T>(tables: Tables, use: () => Promise<T>): Promise<T> =>
+const closeIfFails = <T>(tables: PostgresTables, use: () => Promise<T>): Promise<T> =>
   use().catch(async (error: unknown) => {
     await tables.connection.close();
     throw error;
@@ -156,7 +156,7 @@ function findDirectPort({ host, port, url }: StorageOptions, { security }: Envir
 }
 
 interface NodeParts {
-  readonly tables: Tables;
+  readonly tables: PostgresTables;
   readonly options: StorageOptions;
   readonly config: Config;
   readonly environment: Environment;

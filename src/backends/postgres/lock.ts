@@ -23,8 +23,8 @@ import { preferDirectLinks } from "./direct.ts";
 import { ENDED_SILENCE_MS, Epoch, MAX_SILENCE_MS } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";
 import { MessageTable } from "./messages.ts";
-import { Relay } from "./relay.ts";
-import { type ClusterRow, MAX_EPOCHS, type Tables } from "./tables.ts";
+import { PostgresRelay } from "./relay.ts";
+import { type ClusterRow, MAX_EPOCHS, type PostgresTables } from "./tables.ts";
 
 /** How often a process looks at the lock: while it is connected to the node, and while it is not. */
 const POLL_MS = 1_000;
@@ -61,10 +61,10 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly network: Network;
   /** Returns the highest index that an answer to the client of this process has shown. */
   getSeenIndex = (): number => 0;
-  readonly #tables: Tables;
+  readonly #tables: PostgresTables;
   readonly #environment: Pick<Environment, "clock" | "random">;
   readonly #name: string;
-  readonly #relay: Relay;
+  readonly #relay: PostgresRelay;
   #row: ClusterRow | null = null;
   /** The row of `cluster` as it was when it most recently showed a running node. */
   #known: ClusterRow | null = null;
@@ -90,12 +90,12 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   #failure: ConclaveError | null = null;
 
   /** @param name of this process, for operators */
-  constructor(tables: Tables, environment: Pick<Environment, "clock" | "random" | "network">, name: string) {
+  constructor(tables: PostgresTables, environment: Pick<Environment, "clock" | "random" | "network">, name: string) {
     this.place = `schema ${tables.schema}`;
     this.#tables = tables;
     this.#environment = environment;
     this.#name = name;
-    this.#relay = new Relay(new MessageTable(tables.connection, tables.schema, environment.clock), environment);
+    this.#relay = new PostgresRelay(new MessageTable(tables.connection, tables.schema, environment.clock), environment);
     this.network = this.#observe(preferDirectLinks(this.#relay, environment.network, environment.clock));
   }
 

@@ -60,7 +60,7 @@ interface Packet {
 
 const keyOf = (peer: string, link: number): string => `${peer} ${link}`;
 
-export class Relay implements Network {
+export class PostgresRelay implements Network {
   /** Other relays pass this address to `connect`. It is also the name of the channel for this relay's notifications. */
   readonly address: string;
   readonly #table: MessageTable;

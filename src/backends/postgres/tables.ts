@@ -103,7 +103,7 @@ export function fenceAfter(fence: Fence, change: Change): Fence {
 }
 
 /** The methods throw as `Connection.run` does. */
-export class Tables {
+export class PostgresTables {
   readonly connection: Connection;
   readonly driver: Driver;
   /** The quoted name of the schema. */

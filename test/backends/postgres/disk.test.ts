@@ -6,7 +6,7 @@ import { TableDisk } from "../../../src/backends/postgres/disk.ts";
 import { type DriverClient, openDriver } from "../../../src/backends/postgres/driver.ts";
 import { Epoch } from "../../../src/backends/postgres/epoch.ts";
 import { MAX_READ_BYTES, MAX_READ_RANGES } from "../../../src/backends/postgres/reader.ts";
-import { Tables } from "../../../src/backends/postgres/tables.ts";
+import { PostgresTables } from "../../../src/backends/postgres/tables.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { testFiles } from "../../platform/runtime/disk-contract.ts";
 import { inMemoryTables, inPostgres } from "../../storage/kills/storages.ts";
@@ -41,7 +41,7 @@ async function openDisk(schema = `s${++schemas}`) {
     return client;
   };
   const { clock } = realEnvironment;
-  const tables = new Tables({ ...driver, createClient }, schema, realEnvironment);
+  const tables = new PostgresTables({ ...driver, createClient }, schema, realEnvironment);
   await tables.create();
   const seen = await tables.readCluster(null, null);
   const epoch = seen && (await Epoch.acquire(tables, clock, seen, `${Math.random()}`, new AbortController().signal));

@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
-import { CallOrder } from "../../../src/features/actors/executor/call-order.ts";
+import { CallSequencer } from "../../../src/features/actors/executor/call-sequencer.ts";
 import { RemoteCalls } from "../../../src/features/actors/executor/remote-calls.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
@@ -195,12 +195,12 @@ test("the streams of a user count toward one rate, whenever they have begun", as
 });
 
 test("an executor forgets the sequences of a user who acknowledges no answers, and keeps those of other users", async () => {
-  const order = new CallOrder(realEnvironment.clock);
+  const sequencer = new CallSequencer(realEnvironment.clock);
   const actor = Symbol();
   const run = (user: string, conversation: string, number: number): boolean => {
     const place = [number, 0, number === 1 ? null : `${conversation}.${number - 1}`] as const;
     const call = { ...USER_CALL, user, conversation, number, place };
-    return order.accept(actor, call)?.end(call, READ_ANSWER) !== undefined;
+    return sequencer.accept(actor, call)?.end(call, READ_ANSWER) !== undefined;
   };
   const conversations = [..."abcdefghijklmnopqrst"];
   for (const conversation of conversations)

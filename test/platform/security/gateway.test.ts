@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import * as assert from "uvu/assert";
 import type { MessageTable } from "../../../src/backends/postgres/messages.ts";
-import { Relay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
+import { PostgresRelay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
 import { Participant } from "../../../src/join/takeover/participant.ts";
 import type { NodeLock } from "../../../src/join/takeover/takeover.ts";
 import { onAbort } from "../../../src/platform/runtime/async/abort.ts";

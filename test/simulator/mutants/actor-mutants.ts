@@ -441,7 +441,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     caughtBy: ["actors-exact"],
     edits: [
       {
-        file: "features/actors/executor/call-order.ts",
+        file: "features/actors/executor/call-sequencer.ts",
         find: "const after = call.place?.[2] ?? null;",
         replace: "const after = null;",
       },

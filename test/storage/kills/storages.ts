@@ -8,7 +8,7 @@ import { TableDisk } from "../../../src/backends/postgres/disk.ts";
 import { type DriverClient, openDriver } from "../../../src/backends/postgres/driver.ts";
 import { Epoch } from "../../../src/backends/postgres/epoch.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
-import { Tables } from "../../../src/backends/postgres/tables.ts";
+import { PostgresTables } from "../../../src/backends/postgres/tables.ts";
 import type { StorageOptions } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Disk } from "../../../src/platform/runtime/environment.ts";
@@ -109,7 +109,7 @@ function inTables(pool: TestPool, schema: string, recover: () => unknown): TestS
   };
   const withFiles: TestStorage["withFiles"] = async (use) => {
     const { clock, random } = realEnvironment;
-    const tables = new Tables(await openDriver(pool), schema, realEnvironment);
+    const tables = new PostgresTables(await openDriver(pool), schema, realEnvironment);
     if (!(await tables.exist())) await tables.create();
     const seen = await tables.readCluster(null, null);
     const epoch = seen && (await Epoch.acquire(tables, clock, seen, random.id(), new AbortController().signal));

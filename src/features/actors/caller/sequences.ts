@@ -1,6 +1,6 @@
 /**
  * The caller's side of the order of calls. The open calls from one client or method to one actor form a sequence. The
- * calls are sent without waiting for answers, and each call names the previous call. See `call-order.ts` for the
+ * calls are sent without waiting for answers, and each call names the previous call. See `call-sequencer.ts` for the
  * actor's side.
  */
 

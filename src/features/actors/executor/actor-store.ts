@@ -33,7 +33,7 @@ import {
 } from "../messages.ts";
 import type { CallEffects } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
-import type { AcceptedCalls } from "./call-order.ts";
+import type { AcceptedCalls } from "./call-sequencer.ts";
 import { type LoadOptions, loadActor } from "./load-actor.ts";
 import { RowSet } from "./row-set.ts";
 import { encodeState, writeState } from "./saved-state.ts";

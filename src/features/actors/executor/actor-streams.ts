@@ -8,7 +8,7 @@ import type { ActorAnswer } from "../messages.ts";
 import { STREAM } from "../stream-messages.ts";
 import type { ActorStore } from "./actor-store.ts";
 import type { CallContext } from "./call-context.ts";
-import type { AcceptedCalls } from "./call-order.ts";
+import type { AcceptedCalls } from "./call-sequencer.ts";
 import type { MethodRun } from "./method-run.ts";
 import type { Stream, Streams } from "./streams.ts";
 

@@ -26,7 +26,7 @@ import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-
 import { ActorStreams } from "./actor-streams.ts";
 import { CallContext, type CallContextOptions } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
-import type { AcceptedCalls, CallOrder } from "./call-order.ts";
+import type { AcceptedCalls, CallSequencer } from "./call-sequencer.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import { IdleTimer } from "./idle-timer.ts";
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
@@ -35,7 +35,7 @@ import type { Streams } from "./streams.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly id: string;
-  readonly order: CallOrder;
+  readonly sequencer: CallSequencer;
   readonly streams: Streams;
   readonly turns: Turns;
   readonly revocations: Revocations;
@@ -95,8 +95,8 @@ export class AwakeActor {
   /** The call of the ordinary method that runs. */
   #running: ActorCall | null = null;
   /**
-   * Identifies this actor for `CallOrder`. It is replaced when a save is rejected, so that later calls can't continue
-   * the order of the calls that were dropped.
+   * Identifies this actor for `CallSequencer`. It is replaced when a save is rejected, so that later calls can't
+   * continue the order of the calls that were dropped.
    */
   #identity = Symbol();
   /** Lets `#drain` continue when a stream or a method that interleaves has ended. */
@@ -181,7 +181,7 @@ export class AwakeActor {
       const remedy = "Retry later, or spread the work over more actors.";
       return failed(new ConclaveError("BUSY", `${MAX_WAITING} calls already wait for "${name}". ${remedy}`));
     }
-    const accepted = this.#options.order.accept(this.#identity, call);
+    const accepted = this.#options.sequencer.accept(this.#identity, call);
     if (accepted === null) return MOVED;
     const mayDeadlock = call.chain.length > 0 && this.#working !== null;
     const answer = new Promise<ActorAnswer>((resolve) => {

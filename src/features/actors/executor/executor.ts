@@ -36,7 +36,7 @@ import type { Placement } from "../placement.ts";
 import { readStreamRequest, STREAM, type StreamItems } from "../stream-messages.ts";
 import { Attempts, isUnsaved } from "./attempts.ts";
 import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
-import { CallOrder } from "./call-order.ts";
+import { CallSequencer } from "./call-sequencer.ts";
 import { type Probe, readProbe } from "./deadlocks.ts";
 import { DueCalls } from "./due-calls.ts";
 import { RemoteCalls, readCall } from "./remote-calls.ts";
@@ -67,7 +67,7 @@ export class ActorExecutor {
    * The loops of `#joinUntil` that have not ended. The constructor starts the first loop, and each `replace` another.
    */
   readonly #runs = new Set<Promise<void>>();
-  #membership: Membership | null = null;
+  #registration: ExecutorRegistration | null = null;
 
   constructor(options: ActorExecutorOptions) {
     this.#options = options;
@@ -76,22 +76,22 @@ export class ActorExecutor {
 
   /** The present id of this process as an executor. It changes with each new lease. */
   get id(): string | null {
-    return this.#membership?.id ?? null;
+    return this.#registration?.id ?? null;
   }
 
   /** The streams of the actors that this process runs now. */
   get streams(): Streams | null {
-    return this.#membership?.streams ?? null;
+    return this.#registration?.streams ?? null;
   }
 
   /** Runs a method of an actor. Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
-    return this.#membership?.handle(call) ?? Promise.resolve(MOVED);
+    return this.#registration?.handle(call) ?? Promise.resolve(MOVED);
   }
 
   /** Passes a deadlock probe to an actor, if the actor is awake. */
   receiveProbe(name: string, probe: Probe): void {
-    this.#membership?.receiveProbe(name, probe);
+    this.#registration?.receiveProbe(name, probe);
   }
 
   /**
@@ -118,7 +118,7 @@ export class ActorExecutor {
   }
 
   #leave(): void {
-    if (!this.#ending.signal.aborted) void this.#membership?.leave();
+    if (!this.#ending.signal.aborted) void this.#registration?.leave();
     this.#ending.abort();
   }
 
@@ -131,8 +131,8 @@ export class ActorExecutor {
     const backoff = new Backoff(this.#options.environment);
     while (!signal.aborted) {
       try {
-        this.#membership = new Membership(this.#options);
-        await this.#membership.run();
+        this.#registration = new ExecutorRegistration(this.#options);
+        await this.#registration.run();
       } catch (error) {
         if (hasCode(error, "CLOSED") || signal.aborted) break;
         // The cluster has rejected this executor, for example because its secret lacks the right, or there are too many
@@ -148,17 +148,17 @@ export class ActorExecutor {
 }
 
 /**
- * One registration of this process as an executor, from the command `join` until its lease ends. Each membership has a
- * new id, so it owns none of the slots of an earlier membership.
+ * One registration of this process as an executor, from the command `join` until its lease ends. Each registration has
+ * a new id, so it owns none of the slots of an earlier registration.
  */
-class Membership {
+class ExecutorRegistration {
   readonly id: string;
   readonly streams: Streams;
   readonly #options: ActorExecutorOptions;
   readonly #lease: LeaseHandle;
   readonly #definitions: ReadonlyMap<string, AnyActor>;
   readonly #slots: RunningSlots;
-  readonly #order: CallOrder;
+  readonly #sequencer: CallSequencer;
   readonly #turns: Turns;
   readonly #revocations: Revocations;
   readonly #attempts: Attempts;
@@ -177,7 +177,7 @@ class Membership {
     this.#turns = new Turns(environment.clock);
     this.#revocations = new Revocations({ environment, lease: this.#lease, machine });
     this.streams = new Streams({ clock: environment.clock, turns: this.#turns, revocations: this.#revocations });
-    this.#order = new CallOrder(environment.clock);
+    this.#sequencer = new CallSequencer(environment.clock);
     const cancel = (call: ActorCall): void => this.#findAwake(call.name)?.cancel(call);
     this.#attempts = new Attempts({ clock: environment.clock, machine, run: (call) => this.#run(call), cancel });
     this.#remoteCalls = new RemoteCalls(options.environment, (call) =>
@@ -338,7 +338,7 @@ class Membership {
       lease: this.#lease.signal,
       machine,
       broadcast: (message) => void this.#broadcast(name, message),
-      order: this.#order,
+      sequencer: this.#sequencer,
       streams: this.streams,
       turns: this.#turns,
       revocations: this.#revocations,

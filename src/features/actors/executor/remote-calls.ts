@@ -28,7 +28,7 @@ import {
   idOf,
   MOVED,
 } from "../messages.ts";
-import { MAX_OVERTAKEN_BYTES } from "./call-order.ts";
+import { MAX_OVERTAKEN_BYTES } from "./call-sequencer.ts";
 
 /** The longest chain of calls from actor to actor. */
 const MAX_CHAIN = 1_000;
@@ -97,7 +97,9 @@ class Period {
     return true;
   }
 
-  /** Counts every answer, because an answer that is not saved now can be saved with a later call (`call-order.ts`). */
+  /**
+   * Counts every answer, because an answer that is not saved now can be saved with a later call (`call-sequencer.ts`).
+   */
   addAnswer(call: ActorCall, answer: ActorAnswer): void {
     if (answer.type === "done") this.#addResult(call, Math.min(answer.result.byteLength, MAX_OVERTAKEN_BYTES));
     if (answer.type === "failed") this.#addResult(call, MAX_OVERTAKEN_BYTES);

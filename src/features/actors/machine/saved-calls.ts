@@ -49,7 +49,7 @@ export interface CallAttempt {
 
 /**
  * A call that has changed nothing, and after which a later call from the same caller is saved. Its encoded answer is
- * saved too, because the caller might not have received it. See `call-order.ts`.
+ * saved too, because the caller might not have received it. See `call-sequencer.ts`.
  */
 export type OvertakenCall = readonly [call: CallAttempt, answer: Uint8Array];
 

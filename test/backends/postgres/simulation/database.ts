@@ -18,7 +18,7 @@ const createTables = (nowMs: number) => ({
   epochs: [] as { readonly epoch: number; readonly holder: unknown; readonly lastIndex: number }[],
   files: new Map<unknown, { name: unknown; bytes: Buffer }>(),
 });
-type Tables = ReturnType<typeof createTables>;
+type PostgresTables = ReturnType<typeof createTables>;
 
 /** The kinds of writes, with the text by which they are known. */
 const TEXTS = {
@@ -39,7 +39,7 @@ export type Kind = keyof typeof TEXTS;
 export const kindOf = (text: string): Kind | undefined =>
   (Object.keys(TEXTS) as Kind[]).find((kind) => text.includes(TEXTS[kind]));
 
-function change({ cluster, epochs, files }: Tables, kind: Kind, [a, b, c]: unknown[], nowMs: number): void {
+function change({ cluster, epochs, files }: PostgresTables, kind: Kind, [a, b, c]: unknown[], nowMs: number): void {
   Object.assign(
     cluster,
     kind === "mark" ? { status: "rolled-back" } : { writes: cluster.writes + 1, writtenMs: nowMs },

@@ -100,7 +100,7 @@ export class AcceptedCalls {
   }
 }
 
-export class CallOrder {
+export class CallSequencer {
   readonly #clock: Clock;
   /** The sequences of accepted calls, each by the id of its most recent call. */
   readonly #accepted = new SeededMap<AcceptedCalls>();
