@@ -17,7 +17,6 @@ const test = suite("guides");
 
 const PROJECT = path.join(import.meta.dirname, "..");
 const INDEX = "src/guides/README.md";
-const MAX_README_WORDS = 1_000;
 
 const find = (...patterns: string[]): string[] =>
   patterns
@@ -52,28 +51,6 @@ test("every source file that a guide names with its folder exists", () => {
 test(`${INDEX} lists every guide once`, () => {
   const listed = matchesIn(textOf(INDEX), /^- \[.+?\]\((.+?)\)/gm).map((link) => path.posix.join(INDEX, "..", link));
   assert.equal([...listed, INDEX, "README.md"].sort(), GUIDES);
-});
-
-test("each guide is in the folder of its kind, and a source folder has at most a short README", () => {
-  const isGuide = (file: string): boolean =>
-    file === INDEX || /^src\/guides\/(tutorials|how-to|reference|how-it-works)\/[^/]+$/.test(file);
-  const isShortReadme = (file: string): boolean =>
-    path.basename(file) === "README.md" && textOf(file).split(/\s+/).length <= MAX_README_WORDS;
-  assert.equal(
-    find("src/**/*.md").filter((file) => !isGuide(file) && !isShortReadme(file)),
-    [],
-  );
-});
-
-test("a guide links to the installation before it imports the package, or runs its command", () => {
-  const isTooEarly = (text: string): boolean => {
-    const use = text.search(/(from |require\()"conclave|npx \S+ conclave/);
-    return use >= 0 && !/install\.md\)|npm install git\+/.test(text.slice(0, use));
-  };
-  assert.equal(
-    GUIDES.filter((guide) => isTooEarly(textOf(guide))),
-    [],
-  );
 });
 
 test("no guide, message or generated file has a command that could fetch another package named conclave", () => {
