@@ -6,7 +6,6 @@
  *
  * Ids are random, and each request that has one can read its job. With logins, take the tenant from the login and not
  * from the request, because a user who chooses it gets any number of turns. Also check that `job.group` is that tenant.
- * A browser that adds jobs itself needs a token with the verb `group`, see src/guides/how-to/share-a-queue-between-tenants.md.
  */
 
 import { readFileSync } from "node:fs";
