@@ -73,19 +73,6 @@ async function clickInBrowser(url: string): Promise<void> {
   });
 }
 
-/** Sends a message to a room until it arrives: messages are lost until the server has subscribed. */
-async function receiveOwnMessage(_url: string, { output }: Running): Promise<void> {
-  const socket = new WebSocket(`ws://127.0.0.1:${/^port (\d+)$/m.exec(output)?.[1]}`);
-  const received = new Promise((resolve) => {
-    socket.addEventListener("message", ({ data }) => resolve(data), { once: true });
-  });
-  await new Promise((resolve) => socket.addEventListener("open", resolve, { once: true }));
-  const timer = setInterval(() => socket.send("hello"), 50);
-  assert.is(await received, "hello");
-  clearInterval(timer);
-  socket.close();
-}
-
 /** The program around the changed lines in a guide. */
 const CLIENT = `
   import { join } from "conclave";
@@ -120,23 +107,12 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       check: (_url, running) => running.text(/^sent$/m),
     },
   ],
-  "src/guides/how-to/replace-redis-in-socket-io.md": [
+  "src/guides/how-to/replace-redis.md": [
     {
       begin: "// sockets.mjs",
       after: `console.log((await io.fetchSockets()).length);`,
       check: (_url, running) => running.text(/^0$/m),
     },
-    {
-      begin: 'server.on("connection"',
-      before: `
-        import { WebSocketServer } from "ws";
-        const server = new WebSocketServer({ port: 0, host: "127.0.0.1" });
-        ${CLIENT}`,
-      after: `console.log("port", server.address().port);`,
-      check: receiveOwnMessage,
-    },
-  ],
-  "src/guides/how-to/replace-redis-in-rate-limiters.md": [
     {
       begin: "// server.mjs",
       after: UNTIL_LISTENING,
@@ -177,7 +153,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       before: 'import { join } from "conclave";\nawait join({ oneHost: true });',
     },
   ],
-  "src/guides/how-to/back-up-and-restore.md": [{ begin: 'import { join } from "conclave";\n\nconst peers' }],
+  "src/guides/how-to/back-up-and-restore.md": [{ begin: 'import { join } from "conclave";' }],
   "src/guides/how-to/use-etcd.md": [
     {
       begin: 'import { connect } from "conclave/etcd";',
@@ -197,11 +173,6 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst node',
       check: (_url, running) => running.text(/^start number 1$/m),
     },
-    { begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\nimport pg from "pg"' },
-    {
-      begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\n// The URL',
-      before: "process.env.CONCLAVE_DATABASE_URL = process.env.DATABASE_URL;",
-    },
     {
       begin: 'import { join } from "conclave";\nimport { postgres } from "conclave/postgres";\n\nconst address',
       before: `
@@ -212,17 +183,10 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         await other.put("from", "outside", { timeoutMs: 60_000 });
         await other.close();`,
     },
-    {
-      begin: 'import { connect } from "conclave";',
-      before: 'import { join } from "conclave";\nawait join({ storage: postgres(process.env.DATABASE_URL) });',
-    },
   ],
   "src/guides/how-to/add-a-job-in-a-transaction.md": [
     { begin: "// orders.mjs", check: (_url, running) => running.text(/^mail to ann/m) },
     { begin: "import { drizzle }", before: MAILS, check: (_url, running) => running.text(/^mail to bob/m) },
-    { begin: "import { Kysely", before: MAILS, check: (_url, running) => running.text(/^mail to eve/m) },
-    { begin: "import { DataSource", before: MAILS, check: (_url, running) => running.text(/^mail to tom/m) },
-    { begin: "import { DataTypes", before: MAILS, check: (_url, running) => running.text(/^mail to sue/m) },
   ],
   "src/guides/how-to/give-users-tokens.md": [
     {

@@ -221,7 +221,7 @@ export const expiry: Feature = {
 };
 
 export const counters: Feature = {
-  title: "[`counter`](count-across-processes.md)",
+  title: "[`counter`](store-and-watch-keys.md#count-across-processes)",
   addTests(test) {
     test("a counter has the sum of what all clients have added, also after a change of leader", async ([a], store) => {
       const { results, unknown } = await callDuringFailover(store, (client) => client.counter("visits").add());
@@ -243,7 +243,7 @@ export const counters: Feature = {
 };
 
 export const settings: Feature = {
-  title: "[`settings`](share-settings.md)",
+  title: "[`settings`](store-and-watch-keys.md#share-settings)",
   addTests(test) {
     test("settings keep their types, and can be read together", async ([a, b]) => {
       const settings: Settings<App> = a.settings<App>("app/");

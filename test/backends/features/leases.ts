@@ -6,7 +6,7 @@ import { codeOf } from "../../support/network.ts";
 import type { Feature } from "../feature.ts";
 
 export const leases: Feature = {
-  title: "[`lease`](use-leases.md)",
+  title: "[`lease`](store-and-watch-keys.md#remove-keys-when-their-process-dies)",
   addTests(test) {
     test("the end of a lease deletes the keys that were last put with it", async ([a, b], { killLeader }) => {
       const [lease, other] = [await a.lease({ ttlMs: 20_000 }), await a.lease({ ttlMs: 20_000 })];

@@ -107,7 +107,7 @@ async function startSite(client: Client, name: string) {
 }
 
 export const socketIo: Feature = {
-  title: "[Socket.IO](replace-redis-in-socket-io.md)",
+  title: "[Socket.IO](replace-redis.md#socketio)",
   ifMissing: notSupported((client) => createAdapter(client)),
   addTests(test) {
     test(

@@ -18,7 +18,7 @@ import { sleep } from "../../support/virtual-time.ts";
 import type { Feature } from "../feature.ts";
 
 export const keyv: Feature = {
-  title: "[Keyv](replace-redis-in-keyv.md)",
+  title: "[Keyv](replace-redis.md#keyv)",
   addTests(test) {
     test("instances of Keyv with the same namespace share their values, also after a change of leader", async ([
       one,
@@ -71,7 +71,7 @@ export const keyv: Feature = {
 };
 
 export const redlock: Feature = {
-  title: "[`redlock`](replace-redlock.md)",
+  title: "[`redlock`](replace-redis.md#redlock)",
   addTests(test) {
     test("a lock is held after a change of leader, and the next one has a larger fencing token", async ([a, b], {
       killLeader,

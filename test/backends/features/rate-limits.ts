@@ -64,7 +64,7 @@ async function statusesOf(count: number, urls: readonly string[]): Promise<numbe
 }
 
 export const expressRateLimit: Feature = {
-  title: "[`express-rate-limit`](replace-redis-in-rate-limiters.md)",
+  title: "[`express-rate-limit`](replace-redis.md#rate-limiters)",
   addTests(test) {
     test(
       "Express apps share the limit of express-rate-limit",
@@ -109,7 +109,7 @@ async function startFastify(client: Client, name: string): Promise<FastifyInstan
 }
 
 export const fastifyRateLimit: Feature = {
-  title: "[`@fastify/rate-limit`](replace-redis-in-rate-limiters.md)",
+  title: "[`@fastify/rate-limit`](replace-redis.md#rate-limiters)",
   addTests(test) {
     test(
       "Fastify apps share the limits of @fastify/rate-limit, and routes with own limits count by themselves",
@@ -132,7 +132,7 @@ export const fastifyRateLimit: Feature = {
 };
 
 export const rateLimiterFlexible: Feature = {
-  title: "[`rate-limiter-flexible`](replace-redis-in-rate-limiters.md)",
+  title: "[`rate-limiter-flexible`](replace-redis.md#rate-limiters)",
   addTests(test) {
     test("the methods of rate-limiter-flexible work with shared counters", async (clients) => {
       const [one, other] = clients.map(
