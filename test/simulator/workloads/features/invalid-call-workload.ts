@@ -24,13 +24,14 @@ const CALLS: readonly (readonly [ErrorCode, (client: Client, worker: Worker) => 
   ["INVALID_ARGUMENT", (client) => client.query(untyped(KEY))],
   ["INVALID_ARGUMENT", (client) => client.tryLock(KEY, { ttlMs: 1 })],
   ["INVALID_ARGUMENT", (client) => client.rateLimiter(KEY, { limit: 1, windowMs: 1 }).take("", 2)],
-  ["INVALID_ARGUMENT", (client) => client.publish(KEY, { list: [new Error(KEY)] })],
+  ["INVALID_ARGUMENT", (client) => client.publish(KEY, { list: [new Map([[KEY, new Error(KEY)]])] })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).push(null, { priority: -1 })],
   ["INVALID_ARGUMENT", (client) => client.queue(KEY).schedule(KEY, null, { cron: "61 * * * *" })],
   ["INVALID_ARGUMENT", () => defineActor({ name: "", state: () => ({}), methods: {} })],
   ["INVALID_ARGUMENT", () => join(untyped({ machine: () => new Sum() }))],
-  ["BUSY", (client) => client.queue(KEY, { maxBytes: 1 }).push(KEY)],
-  ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [NODE, NODE], allowedOrigins: ["http://a"] })],
+  ["BUSY", (client) => client.queue(KEY, { maxBytes: 1 }).push({ list: [KEY] })],
+  ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [NODE, NODE] })],
+  ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [NODE], allowedOrigins: ["http://a/"] })],
   ["CONFIG_INVALID", (_, worker) => joinWith(worker, { nodes: [{ ...NODE, ulr: "" }] })],
 ];
 

@@ -168,9 +168,11 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     // Starts without the machine `tickets`, so that the first backup lacks it.
     for (const id of ids) await cluster.start(id, {});
     await write();
-    backups.set(`${value}`, await backUp(client));
+    const first = await backUp(client);
+    backups.set(`${value}`, first);
     await cluster.stop();
-    for (const id of ids) await cluster.start(id, PROGRAM);
+    // A program can keep the option `restore`, which must have no effect on a node that has data.
+    for (const id of ids) await cluster.start(id, forbidding("backup-restored", "although it has data"), first);
     for (let left = DISASTERS; ; left--) {
       checkNumber("ticket", await client.machine(tickets).next());
       if (left === 0) return await checkDamage(context, worker, cluster, client);

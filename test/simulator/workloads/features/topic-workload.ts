@@ -37,7 +37,7 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
     messages.push(message);
     const term = client.leader?.term;
     try {
-      await client.publish(TOPIC, message.number);
+      await client.publish(TOPIC, BigInt(message.number)); // Messages can have types that JSON lacks.
       if (term !== undefined && term === client.leader?.term) message.term = term;
       return message.number;
     } catch (error) {
@@ -53,9 +53,11 @@ export const createTopicWorkload: CreateFeatureWorkload = ({ report }) => {
     const { received } = subscriber;
     let last: Message | undefined;
     let isClosed = false;
-    const onMessage = (number: number): void => {
+    const onMessage = (value: bigint): void => {
+      const number = Number(value);
       const message = messages[number];
       const fail = (why: string): void => report("topics-exact", `${name} receives message ${number} ${why}`);
+      if (typeof value !== "bigint") fail(`as a ${typeof value}`);
       if (received.has(number)) fail("twice");
       if (isClosed) fail("after it has closed its subscription");
       if (message?.hasFailed !== false) fail("although it was not published");
