@@ -102,7 +102,7 @@ export class Leases {
   }
 
   /** Returns a handle without asking the cluster. @throws ConclaveError `CLOSED`, `INVALID_ARGUMENT` */
-  create(requestedTtlMs = this.#defaultTtlMs, what = "The lease"): LeaseHandle {
+  create(requestedTtlMs: number = this.#defaultTtlMs, what = "The lease"): LeaseHandle {
     const { backend } = this.#context;
     if (this.#isClosing) throw closedError();
     checkTtl(requestedTtlMs);
@@ -188,7 +188,7 @@ export class Leases {
    * Waits until the cluster has confirmed the end of all leases that are ending now. Waits at most `ttlMs`, because the
    * leases expire by then anyway.
    */
-  waitForEnds(ttlMs = this.#defaultTtlMs): Promise<void> {
+  waitForEnds(ttlMs: number = this.#defaultTtlMs): Promise<void> {
     return waitAtMost(this.#context.environment, ttlMs, Promise.all(this.#ending));
   }
 

@@ -1,6 +1,6 @@
 /** The package for JSR. */
 
-// @full-tier @node-only
+// @node-only
 
 import { globSync, readFileSync } from "node:fs";
 import * as path from "node:path";

@@ -91,7 +91,7 @@ test.virtual("the jobs of one call that have the same `at` start in their order"
   const queue = cluster.client.queue<number>("a");
   const at = cluster.now() + HOUR;
   // Each reading of this clock is later than the previous one, as while a call encodes many jobs.
-  const { clock } = cluster.client.queueContext.environment;
+  const { clock } = cluster.client["queueContext"].environment;
   const [timeMs, jobs] = [clock.timeMs.bind(clock), [1, 2, 3].map((data) => ({ data, at }))];
   let readings = 0;
   const whileSlow = (call: () => Promise<unknown>): Promise<unknown> => {

@@ -171,8 +171,8 @@ export abstract class BackendConnection extends BackendBase {
     this.isWorker = isWorker;
     this.conclave = client;
     this.queue = toQueueName(this.qualifiedName);
-    this.link = new QueueLink(client.queueContext, this.queue);
-    if (name !== "" && !claimDatabase(client.queueContext, this.queue, options.connection)) {
+    this.link = new QueueLink(client["queueContext"], this.queue);
+    if (name !== "" && !claimDatabase(client["queueContext"], this.queue, options.connection)) {
       this.link.warn("shares-jobs", SHARES_JOBS);
     }
   }

@@ -25,11 +25,11 @@ export function checkClient(client: Client): void {
   if (typeof client?.lock !== "function") {
     throw invalidArgument("createBackend needs a client, or a function that returns a node, such as `() => join()`.");
   }
-  if (client.queueContext === undefined) {
+  if (client["queueContext"] === undefined) {
     const remedy = "Use `join`, or `connect` to Conclave's nodes.";
     throw new ConclaveError("NOT_SUPPORTED", `A client of etcd has no queues. ${remedy}`);
   }
-  if (isAborted(client.queueContext.environment.closed)) {
+  if (isAborted(client["queueContext"].environment.closed)) {
     const remedy = "Pass an open client, or a function that calls `join` each time, because its result gets closed.";
     throw new ConclaveError("CLOSED", `The client for createBackend is closed. ${remedy}`);
   }

@@ -149,7 +149,7 @@ export class EtcdClient extends BaseClient {
 }
 
 /** The members of `Client` that need state machines or nodes of Conclave. */
-const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient | "queueContext">]: string } = {
+const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: string } = {
   machine: "machines of features",
   command: "replicated state machines",
   query: "replicated state machines",

@@ -324,7 +324,7 @@ export class Tables {
    *
    * @param hasPayloads true if sizes include payloads, as they do for the disk quota
    */
-  chargedShare(hasPayloads = false, chargedName = this.#chargedName): Share | null {
+  chargedShare(hasPayloads = false, chargedName: string | null = this.#chargedName): Share | null {
     const growths = this.#growthByName(hasPayloads);
     const shareOf = (name: string): Share => {
       let bytes = -(growths.get(name) ?? 0);

@@ -48,7 +48,7 @@ async function start({
   const node = await join({ id: "a", peers, dataDir: "data", environment, thread: false, ...options });
   const { client } = node;
   const calls: string[] = [];
-  const queues = client.queueContext;
+  const queues = client["queueContext"];
   const hooks = new Map<string, Hook>();
   const methods = Object.entries({ ...queues.machine(), wait: queues.waits.wait.bind(queues.waits) }).map(
     ([name, call]) => [
@@ -122,7 +122,10 @@ test("a worker emits drained only when no job waits, also if another worker leav
   let started = 0;
   const worker = work(async () => {}, { concurrency: Number.MAX_VALUE }).on("active", () => started++);
   await eventually("the wait", () => calls.includes("wait"));
-  void client.queueContext.waits.wait({ queue: "work", consumer: "frozen", count: 10 }, new AbortController().signal);
+  void client["queueContext"].waits.wait(
+    { queue: "work", consumer: "frozen", count: 10 },
+    new AbortController().signal,
+  );
   await client.get("follows the waits");
   const drained = new Promise((resolve) => worker.once("drained", () => resolve(started)));
   await queue.addBulk(Array.from({ length: 10 }, () => ({ name: "a", data: {} })));

@@ -14,7 +14,7 @@ const test = virtualSuite("queue: idle workers");
 const untilIdle = (client: Client, count: number): Promise<unknown> =>
   eventually(`${count} idle workers`, async () => (await client.queue("q").status()).idleWorkers === count);
 
-const waitsOf = (client: Client) => client.queueContext.waits;
+const waitsOf = (client: Client) => client["queueContext"].waits;
 
 /** Waits for a job without taking it. Resolves when the leader notifies this consumer, or the client closes. */
 const waitSilently = (client: Client, consumer: string): Promise<unknown> =>
@@ -125,7 +125,7 @@ test("a worker whose request waits for its commit is not replaced", () =>
         [leader, "client"],
         cluster.ids.filter((id) => id !== leader),
       );
-      return slow.queueContext
+      return slow["queueContext"]
         .machine()
         .take({ queue: "q", consumer: "t", first: 0, count: 1, maxAttempts: 5, visibilityTimeoutMs: 60_000 });
     });

@@ -64,7 +64,7 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
   /** Waits for the jobs of any queue without taking them, like a process that is frozen, or that stops working. */
   const waitSilently = (worker: Worker): void => {
     const { client, prng, process } = worker;
-    const waits = client.queueContext.waits;
+    const waits = client["queueContext"].waits;
     const request = {
       queue: prng.pick([...queues.values()]).name,
       consumer: process.environment.random.id(),
@@ -101,7 +101,7 @@ export const createQueueWaitWorkload: CreateFeatureWorkload = ({ report, transit
     /** Now the clients of the workers make no calls that could lead them to the leader. */
     async finish(last) {
       const live = [...queues].filter(
-        ([{ client, process }]) => process.isAlive && !client.queueContext.openJobs.isClosing,
+        ([{ client, process }]) => process.isAlive && !client["queueContext"].openJobs.isClosing,
       );
       await Promise.all(live.map(([, { name }]) => checkStart(last, name, MAX_LAST_PROBES)));
     },
