@@ -8,7 +8,7 @@ import { stripVTControlCharacters } from "node:util";
 import * as assert from "uvu/assert";
 import { describeEvent, type ProcessEvent } from "../../../../src/tools/cli/console/index.ts";
 import { suite } from "../../../support/suite.ts";
-import { FIELDS, SAMPLE_EVENTS } from "./sample-events.ts";
+import { SAMPLE_EVENTS } from "./sample-events.ts";
 
 const test = suite("console: events");
 
@@ -24,7 +24,6 @@ function listOfEvents(): string {
       const message = stripVTControlCharacters(text).replaceAll("|", "\\|");
       return `| \`${event.type}\` | ${level} | ${fieldsOf(event).join(", ")} | ${message} |`;
     });
-  const fields = Object.entries(FIELDS).map(([name, meaning]) => `| \`${name}\` | ${meaning} |`);
   return `# Log events
 
 This page lists every event that a node, a directory or \`conclave start\` can log. Use it to look up a line of a log, or
@@ -32,7 +31,7 @@ to choose the events on which you alert. [Monitor a cluster](../how-to/monitor-a
 the events.
 
 The option \`--log-level\` selects the lowest level that is shown: \`debug\`, \`info\` (the default), \`warn\` or \`error\`. With
-\`--log-format json\`, each line is an object with \`time\`, \`level\`, \`process\`, \`type\`, and the [fields](#fields) of the event:
+\`--log-format json\`, each line is an object with \`time\`, \`level\`, \`process\`, \`type\`, and the fields of the event:
 
 \`\`\`json
 {"time":"2026-01-02T03:04:05.678Z","level":"info","process":"n1","type":"following","term":3,"leader":"n2"}
@@ -43,12 +42,6 @@ Programs get the same events from the option \`onEvent\` of \`join\`.
 | event | level | fields | message, with sample values |
 | --- | --- | --- | --- |
 ${rows.join("\n")}
-
-## Fields
-
-| field | meaning |
-| --- | --- |
-${fields.join("\n")}
 `;
 }
 

@@ -1,4 +1,4 @@
-/** Samples of every event, and the meaning of their fields. The compiler checks that none is missing. */
+/** Samples of every event. The compiler checks that none is missing. */
 
 import { createConfiguration, logIndex, term } from "../../../../src/raft/index.ts";
 import type { ProcessEvent } from "../../../../src/tools/cli/console/index.ts";
@@ -7,7 +7,6 @@ type Type = ProcessEvent["type"];
 /** An event whose level depends on its fields has a sample for each level. */
 type Samples = { readonly [T in Type]: Sample<T> | readonly Sample<T>[] };
 type Sample<T extends Type> = Extract<ProcessEvent, { readonly type: T }>;
-type FieldOf<Event> = Event extends unknown ? Exclude<keyof Event, "type"> : never;
 
 const at = { term: term(3) };
 const members = createConfiguration([{ id: "n1", url: "ws://127.0.0.1:7101" }]);
@@ -203,77 +202,3 @@ const SAMPLES: Samples = {
 };
 
 export const SAMPLE_EVENTS: readonly ProcessEvent[] = Object.values(SAMPLES).flat();
-
-/** The meaning of each field. */
-export const FIELDS: Readonly<Record<FieldOf<ProcessEvent>, string>> = {
-  actor: "the name of the actor: `node` or `directory`",
-  by: "the id or URL of the node that answered",
-  bytes: "the size of the snapshot or backup, or the part of it that is done",
-  child: "the name of the process",
-  code: "an error code, or the close code of a WebSocket",
-  command: "the command of a machine",
-  stack: "the stack of an error",
-  commitIndex: "the last index that is known to be committed",
-  isDiskFull: "Whether the cause is a lack of disk space. The node then waits for space.",
-  isCommitted: "whether the change can no longer be rolled back",
-  configuration: "the members with their URLs, roles and priorities",
-  count: "how many times, or how many sessions, jobs or payloads",
-  directory: "the URL of the directory",
-  diskBytes: "the size of the replicated state together with its payloads",
-  diskQuotaBytes: "the disk quota, or 0 while snapshots fail",
-  clusterId: "the id of the new cluster",
-  dueAt: "when the next backup is saved",
-  error: "the message of the error",
-  exitCode: "the exit code, or null after a signal",
-  expected: "whether the user or an orderly stop has ended the process",
-  file: "the file of the backup, or the command that has received it",
-  follower: "the id of the follower",
-  from: "the id of the sender",
-  groups: "the ids of the nodes, grouped by equal state",
-  id: "the id of the member",
-  index: "an index in the log",
-  isRestored: "whether restoring the backup was tested",
-  hasSecret: "whether other connections need a secret",
-  caller: "the subject of a secret, or its id",
-  job: "the id of the job, or of the most recent of several jobs",
-  lagMs: "the longest delay of the event loop, in milliseconds",
-  lastIndex: "the last index in the log",
-  lastTerm: "the term of the last log entry",
-  leader: "the id of the leader",
-  line: "a line that the process has written to standard error",
-  logBytes: "the size of the remaining log",
-  machine: "the name of a state machine, or an empty text for the store",
-  missingPayloads: "the number of damaged payloads that the backup lacks",
-  name: "the id of a node, or the name of a state machine, a queue or the like",
-  nodes: "the ids of the nodes with the same state",
-  others: "the ids of other nodes",
-  peer: "the id of the other node, or its URL if the id is unknown",
-  pid: "the process id",
-  isPreVote: "whether it is a pre-vote, which does not start a term",
-  queue: "the name of a queue, or an empty text for several queues",
-  quotaBytes: "the memory quota of the replicated state",
-  reachable: "the ids of the voters that still answer",
-  reason: "the reason, as a word or a sentence",
-  rejection: "why the vote was rejected, or null if it was granted",
-  rejected: "how many messages were rejected so far",
-  remoteAddress: "the IP address of the other process, or null if this process has connected to it",
-  request: "the administrative action",
-  resumedAt: "the number of bytes that were fetched before",
-  savedAt: "when the backup was saved",
-  signal: "the signal that ended the process, or null",
-  snapshotIndex: "the last index that the newest snapshot contains, or 0",
-  stateBytes: "the estimated memory of the replicated state, without caches",
-  step: "the step of a backup or restore: `downloaded`, `checked` or `copied`",
-  term: "the Raft term",
-  through: "the last index that was removed, or the URL of a member",
-  to: "the id of the receiver",
-  tookMs: "the duration in milliseconds",
-  totalBytes: "the size of the whole backup, or of the snapshot with its payload files",
-  tornBytes: "the size of an incomplete write that was removed from the end of the log",
-  isStarting: "whether the node has not led or followed a leader since its start",
-  isTransfer: "whether the leader has asked this node to take over",
-  url: "the address of the process",
-  version: "the version of the state machine",
-  votes: "the ids of the nodes that voted for the leader",
-  waitsFor: "the ids of the nodes that have not registered this node yet",
-};
