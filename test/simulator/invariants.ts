@@ -71,7 +71,7 @@ export const INVARIANTS = {
     "A node with an older copy of its disk, or with a copy of a running node's disk, stops and never leads.",
   "ready-means-safe": "A ready node is a member with its present disk, and has all entries committed before its start.",
   "voters-kept":
-    "Replicas reach three or five voters on different hosts by themselves. A replica that shuts down hands over its vote. A replica that exits as a voter reports this. The number of voters does not fall just because a replica is absent.",
+    "Replicas reach three or five voters on different hosts by themselves. A replica that shuts down hands over its vote. A replica that exits as a voter reports this. The number of voters does not fall just because a replica is absent, or in a rolling deployment that waits for readiness.",
   "majority-stays-healthy":
     "A release that crashes soon after its start never takes the majority from healthy replicas.",
   "loss-tolerated": "Three ready replicas survive the loss of any one replica.",

@@ -2,15 +2,22 @@
  * Judges the health of each member, after the model of HashiCorp's raft-autopilot.
  *
  * A member is healthy while it is connected, has disk space, is in the state `serving`, responds and keeps up with the
- * log. It is proven once it has been healthy for the stable time (`STABLE_MS`). Any lapse, and any restart, begins that
- * time again.
+ * log. Only the leader sees whether a member responds and keeps up, so followers judge by the other conditions.
  *
- * Only the leader sees whether a member responds and keeps up. Followers judge by the other conditions, so that a newly
- * elected leader already knows which members are proven. A node that has just started may be elected before it has
- * watched the members for the stable time, so it also adopts the judgement of the leader.
+ * A replica is proven once one leader has found it healthy for the stable time (`STABLE_MS`). Any lapse, and any
+ * restart, begins that time again. Only the leader measures the time, and it tells the members which replicas are
+ * proven. The next leader must not come to another result with its own clock, because a deployment relies on the
+ * result when it stops the present leader.
  */
 
-import { type Configuration, canKeepUp, getConfiguration, getFailureTolerance, getVoters } from "../../raft/index.ts";
+import {
+  type Configuration,
+  canKeepUp,
+  getConfiguration,
+  getFailureTolerance,
+  getLeader,
+  getVoters,
+} from "../../raft/index.ts";
 import type { Peer } from "../../transport/mailbox/index.ts";
 import type { NodeStatus } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
@@ -32,20 +39,24 @@ export function hasUnprovenVoter(configuration: Configuration, health: NodeStatu
   return voters.length >= 3 && voters.some((id) => health[id] === "healthy");
 }
 
+interface HealthRecord {
+  /** The connection to the member, or null for this node. If it changes, the member might have restarted. */
+  readonly link: Peer | null;
+  readonly stableMs: number;
+  /** The start of the stable time. Null while this node does not measure that time. */
+  sinceMs: number | null;
+}
+
 export class MemberHealth {
   readonly #context: NodeContext;
   readonly #admission: Pick<Admission, "isDiskFull">;
   readonly #machines: Pick<MachineActivation, "canRunActive">;
   readonly #startMs: number;
-  /**
-   * The healthy members, by id. `link` is the connection to the member, or null for this node. If it changes, the
-   * member might have restarted.
-   */
-  #healthy = new Map<string, { readonly link: unknown; readonly sinceMs: number; readonly stableMs: number }>();
-  /**
-   * The members that the leader has reported as proven. They skip the stable time once this node finds them healthy.
-   */
-  readonly #provenByLeader = new WeakSet<Peer>();
+  /** The healthy members, by id. */
+  #healthy = new Map<string, HealthRecord>();
+  #proven = new Set<string>();
+  /** The term and the health of all members when this node last sent `#proven`. */
+  #announced = "";
 
   constructor(
     context: NodeContext,
@@ -59,9 +70,8 @@ export class MemberHealth {
   }
 
   get(id: string): Health {
-    const record = this.#healthy.get(id);
-    if (record === undefined) return "unhealthy";
-    return this.#context.raft.nowMs - record.sinceMs >= record.stableMs ? "proven" : "healthy";
+    if (!this.#healthy.has(id)) return "unhealthy";
+    return this.#proven.has(id) ? "proven" : "healthy";
   }
 
   /** See `NodeStatus.failureTolerance`. */
@@ -74,32 +84,48 @@ export class MemberHealth {
     return Object.fromEntries(getConfiguration(this.#context.raft).members.map(({ id }) => [id, this.get(id)]));
   }
 
-  handleLeaderStatus({ health }: NodeStatus): void {
-    for (const peer of this.#context.peers.all)
-      if (health[peer.hello.name] === "proven") this.#provenByLeader.add(peer);
-    this.maintain();
+  /** Adopts the list of the leader of `term`. */
+  handleProven(term: number, ids: readonly string[]): void {
+    if (term >= this.#context.raft.term) this.#proven = new Set(ids);
   }
 
   /** Judges the health of all members again. Called at every maintenance. */
   maintain(): void {
-    const { raft, peers } = this.#context;
+    const { raft, peers, discovery } = this.#context;
     const configuration = getConfiguration(raft);
     const isFirstStart =
       raft.term <= 1 && getVoters(configuration).length === 1 && raft.nowMs - this.#startMs < STABLE_MS;
     const stableMs = isFirstStart ? FIRST_STABLE_MS : STABLE_MS;
-    const unready = this.#getUnreadyLearners(configuration);
-    const readyMs = this.#getReadyMs(configuration);
-    const records = configuration.members.flatMap(({ id }) => {
+    const earlier = this.#healthy;
+    this.#healthy = new Map();
+    for (const { id } of configuration.members) {
       const link = peers.get(id);
-      const before = this.#healthy.get(id);
-      const record = before?.link === link ? before : { link, sinceMs: raft.nowMs, stableMs };
-      if (!this.#canServe(id) || !this.#isKeepingUp(id, record === before)) return [];
-      if (link !== null && this.#provenByLeader.delete(link))
-        return [[id, { link, sinceMs: raft.nowMs, stableMs: 0 }] as const];
-      const isWaiting = unready.includes(id) && this.get(id) !== "proven";
-      return [[id, { ...record, sinceMs: isWaiting ? readyMs : Math.min(record.sinceMs, raft.nowMs) }] as const];
-    });
-    this.#healthy = new Map(records);
+      const before = earlier.get(id);
+      const record = before?.link === link ? before : { link, stableMs, sinceMs: null };
+      if (this.#canServe(id) && this.#isKeepingUp(id, record === before)) this.#healthy.set(id, record);
+    }
+    if (discovery === null) return;
+    const isLeader = raft.role.name === "leader";
+    // Without a leader, each node watches for lapses, because it might be the next leader.
+    if (isLeader || getLeader(raft) === null) {
+      const hasStayedHealthy = (id: string): boolean => earlier.has(id) && earlier.get(id) === this.#healthy.get(id);
+      this.#proven = new Set([...this.#proven].filter(hasStayedHealthy));
+    }
+    const unready = this.#getUnreadyLearners(configuration);
+    for (const [id, record] of this.#healthy) {
+      record.sinceMs = isLeader && !unready.includes(id) ? (record.sinceMs ?? raft.nowMs) : null;
+      if (record.sinceMs !== null && raft.nowMs - record.sinceMs >= record.stableMs) this.#proven.add(id);
+    }
+    if (isLeader) this.#announce();
+  }
+
+  /** Sends the proven replicas after any change of health, so that a member that returns gets them too. */
+  #announce(): void {
+    const { raft, peers } = this.#context;
+    const summary = JSON.stringify([raft.term, this.all]);
+    if (summary === this.#announced) return;
+    this.#announced = summary;
+    for (const peer of peers.all) peers.send(peer, { type: "proven", term: raft.term, ids: [...this.#proven] });
   }
 
   /**
@@ -113,16 +139,6 @@ export class MemberHealth {
     if (voters.length === 1) return learners.slice(1);
     // Holds no learner back while a voter is unhealthy, because a learner has to be able to replace that voter.
     return learners.length > 0 && voters.every(isHealthy) && hasUnprovenVoter(configuration, this.all) ? learners : [];
-  }
-
-  /**
-   * Returns when the learners that are not ready will be ready, unless the members or their health change. This time is
-   * computed in advance, because maintenance is rare on a follower, which has to agree with its leader.
-   */
-  #getReadyMs(configuration: Configuration): number {
-    const voters = getVoters(configuration).flatMap((id) => this.#healthy.get(id) ?? []);
-    if (voters.length <= 1) return Number.POSITIVE_INFINITY;
-    return Math.max(...voters.map(({ sinceMs, stableMs }) => sinceMs + stableMs));
   }
 
   #canServe(id: string): boolean {

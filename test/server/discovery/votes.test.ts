@@ -1,7 +1,7 @@
 /** Votes follow proven health, with whole replicas. */
 
 import * as assert from "uvu/assert";
-import type { ClusterNode } from "../../../src/index.ts";
+import type { ClusterNode, ReplicaOptions } from "../../../src/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { getVoters, type Replicas, until, withReplicas } from "./replicas.ts";
@@ -9,9 +9,13 @@ import { getVoters, type Replicas, until, withReplicas } from "./replicas.ts";
 const test = virtualSuite("replicas: votes");
 
 /** Starts replicas 1 to `count` in one zone, and returns the first one when all of them vote. */
-async function startVoters(replicas: Replicas, count: number): Promise<ClusterNode> {
+async function startVoters(
+  replicas: Replicas,
+  count: number,
+  ofFirst: Partial<ReplicaOptions> = {},
+): Promise<ClusterNode> {
   const numbers = Array.from({ length: count }, (_, i) => i + 1);
-  const first = await replicas.found(1);
+  const first = await replicas.found(1, ofFirst);
   await Promise.all(numbers.slice(1).map((number) => replicas.start(number)));
   await until(async () => (await getVoters(first)).split(",").length === count && replicas.areReady(...numbers));
   return first;
@@ -68,6 +72,23 @@ test(
       await replicas.stop(old);
       assert.is(await getVoters(node), `r${old + 1},r${old + 2},r${old + 3}`);
     }
+  }),
+);
+
+test(
+  "a rolling deployment keeps three voters if it stops a leader whose clock runs fast",
+  withReplicas(async (replicas) => {
+    const environment = replicas.environmentOf(1);
+    const clock = { ...environment.clock, nowMs: () => 1.1 * environment.clock.nowMs() };
+    await startVoters(replicas, 3, { environment: { ...environment, clock } });
+    await replicas.start(4);
+    await until(() => replicas.areReady(4));
+    await replicas.stop(2);
+    const node = await replicas.start(5);
+    // Replica 5 is ready once the leader finds replica 4 proven. On the other clocks, only 9 s have passed by then.
+    await until(() => replicas.areReady(5));
+    await replicas.stop(1);
+    assert.is(await getVoters(node), "r3,r4,r5");
   }),
 );
 

@@ -81,11 +81,19 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "new-leader-knows-no-proven",
-    rule: "A replica that has just started learns from the leader which members are proven.",
+    rule: "A new leader knows from the previous leader which replicas are proven.",
     ...CRASHING,
     caughtBy: ["majority-stays-healthy"],
+    edits: [{ file: "server/membership/member-health.ts", find: "if (isLeader) this.#announce();", replace: "" }],
+  },
+  {
+    name: "followers-measure-stable-time",
+    rule: "Only the leader measures the stable time, so that a rolling deployment keeps three voters.",
+    ...DEPLOYED,
+    caughtBy: ["voters-kept"],
     edits: [
-      { file: "server/membership/readiness.ts", find: "this.#health.handleLeaderStatus(answer.status);", replace: "" },
+      { file: "server/membership/member-health.ts", find: "if (isLeader) this.#announce();", replace: "" },
+      { file: "server/membership/member-health.ts", find: "isLeader && !unready", replace: "!unready" },
     ],
   },
   {

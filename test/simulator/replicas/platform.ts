@@ -291,10 +291,16 @@ export class Platform {
     await Promise.all(restarted.map((pod) => this.#close(pod)));
   }
 
-  /** Replaces the replicas one by one. Each replacement starts when the previous new replica is ready. */
+  /**
+   * Replaces the replicas one by one. Each replacement starts when the previous new replica is ready. Without faults,
+   * three voters have to remain if each old replica stops only after its replacement is ready.
+   */
   async #roll(stopsFirst: boolean, kills: boolean): Promise<void> {
-    for (const old of this.#fleet.pods) {
-      const stop = async (): Promise<void> => (kills ? this.#destroy(old) : this.#close(old));
+    const { pods } = this.#fleet;
+    const keepsVoters = (): boolean =>
+      !stopsFirst && pods.length >= 3 && this.#scheduler.nowMs >= this.#availability.excusedUntilMs;
+    for (const old of pods) {
+      const stop = async (): Promise<void> => (kills ? this.#destroy(old) : this.#close(old, keepsVoters()));
       if (stopsFirst) await stop();
       await this.#untilReady(this.#startSome(1));
       if (!stopsFirst) await stop();
@@ -401,8 +407,8 @@ export class Platform {
   }
 
   /** Stops a replica permanently. If a fault kept it from handing over its vote, the operator starts it again. */
-  async #close(pod: Pod): Promise<void> {
-    this.#availability.minVoters = 0;
+  async #close(pod: Pod, keepsVoters = false): Promise<void> {
+    if (!keepsVoters) this.#availability.minVoters = 0;
     await this.#stop(pod);
     const configurations = this.#fleet.pods.flatMap(({ raft }) => (raft === null ? [] : [getConfiguration(raft)]));
     const mayVote = this.#isDisturbed ? configurations : [this.#configuration];

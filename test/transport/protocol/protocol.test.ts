@@ -104,6 +104,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "state-digest": fc.record({ type: literal("state-digest"), index: count, form: fc.constant("1.0"), digest: name }),
   describe: fc.record({ type: literal("describe"), member: fc.option(url, { nil: null }) }),
   "start-cluster": fc.record({ type: literal("start-cluster"), isForced: fc.boolean() }),
+  proven: fc.record({ type: literal("proven"), term: count, ids: fc.subarray(["n1", "n2", "n3"]) }),
   leave: fc.record({ type: literal("leave"), term: count }),
   compare: fc.record({ type: literal("compare") }),
   "service-state": fc.record({ type: literal("service-state"), state: fc.constantFrom("serving", "stopping") }),
