@@ -256,20 +256,23 @@ withPromtool(
   },
 );
 
-withPromtool("a critical alert fires if no node answers", () => {
+withPromtool("a critical alert fires if no node of one cluster answers", () => {
   promtool(["test", "rules"], {
     rule_files: [ALERTS],
     tests: [
       {
         interval: "1m",
-        input_series: ["n1", "n2"].map((node) => ({ series: `up{job="conclave",instance="${node}"}`, values: "0x9" })),
+        input_series: ["n1", "n2"].flatMap((node) => [
+          { series: `up{job="conclave-a",instance="${node}"}`, values: "1x9" },
+          { series: `up{job="conclave-b",instance="${node}"}`, values: "0x9" },
+        ]),
         promql_expr_test: [
           {
             expr: 'ALERTS{severity="critical",alertstate="firing"}',
             eval_time: "5m",
             exp_samples: [
               {
-                labels: 'ALERTS{alertname="ConclaveNoLeader",alertstate="firing",job="conclave",severity="critical"}',
+                labels: 'ALERTS{alertname="ConclaveNoLeader",alertstate="firing",job="conclave-b",severity="critical"}',
                 value: 1,
               },
             ],

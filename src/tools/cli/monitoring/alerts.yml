@@ -1,9 +1,9 @@
-# Alert rules for Prometheus. The scrape configuration has to name the job "conclave".
+# Alert rules for Prometheus. Each cluster needs a scrape job of its own, named "conclave" or "conclave-NAME".
 groups:
   - name: conclave
     rules:
       - alert: ConclaveNoLeader
-        expr: conclave_server_has_leader == 0 or sum by (job) (up{job="conclave"}) == 0
+        expr: conclave_server_has_leader == 0 or sum by (job) (up{job=~"conclave(-.+)?"}) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -13,7 +13,7 @@ groups:
             `npx --no-install conclave client status` shows the connections.
 
       - alert: ConclaveNodeDown
-        expr: up{job="conclave"} == 0
+        expr: up{job=~"conclave(-.+)?"} == 0
         for: 1m
         labels: { severity: warning }
         annotations:
