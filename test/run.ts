@@ -2,11 +2,12 @@
  * Runs the test files in a few processes, on the runtime that runs this file, and adds up the results that uvu reports.
  * The last line is `N passed, N failed`. Each file declares when and how it runs: see support/test-files.ts.
  *
- *     node test/run.ts [PATTERN...] [--full] [--slow-only] [--without TAG] [--list]
+ *     node test/run.ts [PATTERN...] [--full] [--slow-only] [--virtual-only] [--without TAG] [--list]
  *
  * - PATTERN selects the files whose path contains it.
  * - `--full` includes slow tests (`test.slow` in support/suite.ts), and gives random tests all their values.
  * - `--slow-only`, with `--full`, leaves out the tests that a run without `--full` covers.
+ * - `--virtual-only` runs only the quick tests in virtual time, for example with another `CONCLAVE_TEST_SEED`.
  * - `--without` leaves out the files that have a tag. `--without full-tier` also leaves out each `test.full`.
  * - `--list` prints the selected files, and runs nothing.
  */
@@ -20,6 +21,7 @@ import { type FileRun, TestProcess } from "./support/test-process.ts";
 
 const PROCESSORS = os.availableParallelism();
 const RUNTIME = "Deno" in globalThis ? "deno" : "Bun" in globalThis ? "bun" : "node";
+const SEED = process.env["CONCLAVE_TEST_SEED"];
 
 interface Result {
   readonly passed: number;
@@ -31,6 +33,7 @@ const { positionals, values } = parseArgs({
   options: {
     full: { type: "boolean", default: false },
     "slow-only": { type: "boolean", default: false },
+    "virtual-only": { type: "boolean", default: false },
     without: { type: "string", multiple: true, default: [] },
     list: { type: "boolean", default: false },
   },
@@ -52,6 +55,7 @@ const files = findTestFiles()
   .map(readTestFile)
   .filter((file) => !without.some((tag) => file.tags.has(tag)))
   .filter((file) => !values["slow-only"] || file.hasSlowTests || needsAllTests(file))
+  .filter((file) => !values["virtual-only"] || file.hasVirtualTests)
   .sort((a, b) => Number(b.tags.has("long")) - Number(a.tags.has("long")) || a.name.localeCompare(b.name));
 
 /** The test files share this folder, so that the package is not built for each of them. */
@@ -72,6 +76,7 @@ const numberAfter = (output: string, label: string): number => {
 
 /** Returns the kinds of tests that run in a file. */
 function selectTests(file: TestFile): TestKind[] {
+  if (values["virtual-only"]) return ["virtual"];
   // A test in virtual time uses no sockets, disks or timers of its runtime, so a sample is enough on Deno and Bun.
   if (!values.full) return RUNTIME === "node" || file.tags.has("every-runtime") ? ["real", "virtual"] : ["real"];
   const slow: TestKind[] = without.includes("full-tier") ? ["slow"] : ["slow", "full"];
@@ -94,6 +99,7 @@ function report(file: string, run: FileRun, earlierFiles: readonly string[]): vo
   if (failed > 0) {
     console.log(output);
     if (!hasExited && total + skipped === 0) console.log("  The file has run no test. Does it end with `test.run()`?");
+    if (SEED !== undefined) console.log(`  To repeat it: CONCLAVE_TEST_SEED=${SEED} npx node test/${file}`);
     if (earlierFiles.length > 0) console.log(`  Its process had already run: ${earlierFiles.join(" ")}\n`);
     return;
   }

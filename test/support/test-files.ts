@@ -39,6 +39,8 @@ export interface TestFile {
   /** The path within test/. */
   readonly name: string;
   readonly tags: ReadonlySet<Tag>;
+  /** True if the file might have tests in virtual time. */
+  readonly hasVirtualTests: boolean;
   /** True if the file has tests that a quick run skips. */
   readonly hasSlowTests: boolean;
   /** True if the file has tests that do less in a quick run, for example with fewer random values. */
@@ -80,6 +82,7 @@ export function readTestFile(name: string): TestFile {
   return {
     name,
     tags: parseTags(sources[0] ?? "", name),
+    hasVirtualTests: sources.some((source) => /\bvirtualSuite\b|\.virtual\b/.test(source)),
     hasSlowTests: sources.some((source) => /\.slow\b|\btest\.full\b/.test(source)),
     hasShortenedTests: sources.some((source) => /\bruns\(|IS_QUICK_RUN/.test(source)),
     hasSlowRealTests: sources.some((source) => /(?<!virtual)\.slow\b|\btest\.full\b|IS_QUICK_RUN/.test(source)),
