@@ -19,14 +19,16 @@ import {
   movesText,
   ratiosOf,
   ratiosText,
+  short,
 } from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
+import { median } from "../../../scripts/bench/samples.ts";
 import { PROJECT, scriptCommand } from "../../end-to-end/cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("scripts: bench/compare.ts");
 
-const GUIDES = ["README.md", "src/guides/reference/benchmarks.md"];
+const GUIDES = ["README.md", "src/guides/reference/benchmarks.md", "src/guides/how-to/scale-beyond-one-leader.md"];
 const TABLES = {
   ratios: ratiosText,
   details: detailsText,
@@ -40,6 +42,8 @@ const PUBLISHED = /^(<!-- (ratios|details|moves|backlog|quiet|backends) of (\w+\
 
 /** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
 const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
+/** The calls per second of one system, such as `2,600<!-- rate in compare.json: puts 64 Conclave -->`. */
+const RATE = /[\d.,]+(<!-- rate in (\w+\.json): (.+?) -->)/g;
 
 const readResults = (name: string): Comparison & BacklogResults & QuietResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
@@ -52,6 +56,12 @@ function quote(_: string, comment: string, work: string, callers: string, system
   return `${found.ratio}${comment}`;
 }
 
+function quoteRate(_: string, comment: string, name: string, row: string): string {
+  const found = readResults(name).measurements.find((one) => `${one.work} ${one.callers} ${one.system}` === row);
+  assert.ok(found, `${comment} was not measured`);
+  return `${short(median(found.rounds.map(({ ops }) => ops)))}${comment}`;
+}
+
 test("the tables and ratios in the guides show the published results", () => {
   const shown = new Set<string>();
   const generate = (_: string, comment: string, table: keyof typeof TABLES, name: string): string => {
@@ -60,7 +70,7 @@ test("the tables and ratios in the guides show the published results", () => {
   };
   for (const guide of GUIDES) {
     const text = readFileSync(path.join(PROJECT, guide), "utf8");
-    const generated = text.replace(PUBLISHED, generate).replace(QUOTED, quote);
+    const generated = text.replace(PUBLISHED, generate).replace(QUOTED, quote).replace(RATE, quoteRate);
     if (process.env["RESULTS"] === "write") writeFileSync(path.join(PROJECT, guide), generated);
     else assert.ok(text === generated, `${guide} is out of date: run "RESULTS=write npm test -- bench/compare"`);
   }
