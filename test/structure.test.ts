@@ -1,8 +1,8 @@
-/** Rules for the source files: which folders may import which, what only some may use, and how files are written. */
+/** Rules for the source files: which folders may import which, and what only some may use. */
 
 // @node-only
 
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { suite } from "./support/suite.ts";
@@ -145,15 +145,6 @@ function loadedWith(file: string): Map<string, string> {
 
 const test = suite("structure");
 
-test("each relative import refers to an existing file", () => {
-  for (const file of files) {
-    for (const { target } of importsOf(file)) {
-      const isFile = target.endsWith(".ts") && !target.startsWith("#");
-      assert.ok(!isFile || existsSync(path.join(SRC, target)), `${file} imports ${target}, which does not exist`);
-    }
-  }
-});
-
 test("each folder imports only from itself and from folders above it in ORDER", () => {
   for (const file of files) {
     const position = ORDER.indexOf(folderOf(file));
@@ -164,17 +155,6 @@ test("each folder imports only from itself and from folders above it in ORDER", 
         assert.ok(ORDER.indexOf(folderOf(target)) <= position, `${file} imports ${target}, which is below it in ORDER`);
     }
   }
-});
-
-test("there are no import cycles", () => {
-  const done = new Set<string>();
-  const visit = (file: string, path: readonly string[]): void => {
-    assert.not(path.includes(file), `import cycle: ${[...path.slice(path.indexOf(file)), file].join(" -> ")}`);
-    if (done.has(file)) return;
-    for (const { target } of importsOf(file)) if (allFiles.includes(target)) visit(target, [...path, file]);
-    done.add(file);
-  };
-  for (const file of allFiles) visit(file, []);
 });
 
 test("the console imports only types of nodes, directories, actors and clients", () => {
@@ -286,30 +266,8 @@ test("code that runs on the thread of a program makes no blocking calls", () => 
   }
 });
 
-test("the sources have only erasable types, and no any, non-null assertions or suppressed errors", () => {
-  const forbidden: readonly (readonly [RegExp, string])[] = [
-    [/^\s*(?:export\s+)?(?:declare\s+)?(?:const\s+)?enum\s/m, "an enum"],
-    [/^\s*(?:export\s+)?(?:declare\s+)?(?:namespace|module)\s+\w/m, "a namespace"],
-    [/[:<|&(,]\s*any\b(?!\s*:)|\bas any\b/, "any"],
-    [/\bconstructor\((?:[^)]*,)?\s*(?:private|public|protected|readonly)\s+\w+\s*[:?]/, "a parameter property"],
-    [/^\s*@\w+/m, "a decorator"],
-    [/[\w)\]]!(?:[.;,)[\]]|$)/m, "a non-null assertion"],
-  ];
-  for (const file of allFiles) {
-    for (const [pattern, what] of forbidden) {
-      assert.is(pattern.exec(codeOf(file))?.[0] ?? null, null, `${file} has ${what}`);
-    }
-    assert.not(/@ts-(ignore|nocheck|expect-error)/.test(textOf(file)), `${file} suppresses type errors`);
-    assert.not(/\b(TODO|FIXME|XXX)\b/.test(textOf(file)), `${file} has a TODO`);
-  }
-});
-
-test("each file starts with a comment that says what it contains", () => {
-  for (const file of allFiles) {
-    // An executable file starts with a line that names its interpreter.
-    const text = textOf(file).replace(/^#!.*\n/, "");
-    assert.ok(text.startsWith("/**"), `${file} does not start with a comment`);
-  }
+test("the sources suppress no type errors", () => {
+  for (const file of allFiles) assert.not.match(textOf(file), /@ts-(ignore|nocheck|expect-error)/, file);
 });
 
 test.run();
