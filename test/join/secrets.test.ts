@@ -117,8 +117,9 @@ test("a client that fetches tokens stays connected while the secret of the clust
       node = await start("n1", { secret: secrets });
       await client.get(names[0] ?? "");
     }
-    assert.throws(() =>
-      deriveSecret(parseSecret(SECRET), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }),
+    assert.throws(
+      () => deriveSecret(parseSecret(SECRET), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }),
+      /Allow a common prefix/,
     );
   }));
 

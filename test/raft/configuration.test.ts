@@ -333,10 +333,10 @@ test("decoding throws if the bytes are not a valid configuration", () => {
   ];
   for (const value of invalid) {
     const bytes = new TextEncoder().encode(JSON.stringify(value));
-    assert.throws(() => decodeConfiguration(bytes), undefined, JSON.stringify(value));
+    assert.throws(() => decodeConfiguration(bytes), /invalid configuration/, JSON.stringify(value));
   }
-  assert.throws(() => decodeConfiguration(new Uint8Array([0xff, 0xfe])));
-  assert.throws(() => decodeConfiguration(new TextEncoder().encode("{")));
+  assert.throws(() => decodeConfiguration(new Uint8Array([0xff, 0xfe])), /not JSON/);
+  assert.throws(() => decodeConfiguration(new TextEncoder().encode("{")), /not JSON/);
 });
 
 test.run();

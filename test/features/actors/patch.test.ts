@@ -95,7 +95,8 @@ test("a patch grows with the number of changes, and is hardly larger than a stat
 test("a patch that is cut off, reaches beyond its base or has too large a result is rejected", () => {
   const base = Uint8Array.from(listOf(100, scramble));
   const patch = createPatch(base, Uint8Array.of(...base, 1));
-  for (let end = 0; end < patch.length; end++) assert.throws(() => applyPatch(base, patch.subarray(0, end), 101));
+  for (let end = 0; end < patch.length; end++)
+    assert.throws(() => applyPatch(base, patch.subarray(0, end), 101), /ends? too early/);
   assert.throws(() => applyPatch(base.subarray(1), patch, 101), /beyond its base/);
   assert.throws(() => applyPatch(base, patch, 100), /too large/);
 });

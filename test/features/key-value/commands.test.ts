@@ -181,7 +181,7 @@ test("a transaction with more than 128 conditions or operations is neither encod
   const bytes = encodeCommand(empty);
   for (const [position, name] of (["compare", "success", "failure"] as const).entries()) {
     const [first] = full[name];
-    assert.throws(() => encodeCommand({ ...full, [name]: [...full[name], first] }), RangeError);
+    assert.throws(() => encodeCommand({ ...full, [name]: [...full[name], first] }), /can have 128 items, not 129/);
     // An empty transaction ends with its three counts.
     const forged = Uint8Array.from([...bytes, ...new Uint8Array(10_000)]);
     forged[bytes.byteLength - 3 + position] = 129;

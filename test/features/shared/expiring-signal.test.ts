@@ -37,7 +37,7 @@ test("reading an expired signal aborts it and calls its listeners, even if its t
   clock.now = 1_000;
   assert.ok(expiry.signal.aborted);
   assert.equal(events, ["Error: late"]);
-  assert.throws(() => expiry.signal.throwIfAborted(), "late");
+  assert.throws(() => expiry.signal.throwIfAborted(), /^late$/);
 });
 
 test("a signal that is first read after its end is aborted with the reason of that end", () => {
@@ -78,7 +78,7 @@ test("a signal that is linked to an expiring one checks the clock, too", () => {
   assert.not(linked.aborted);
   clock.now = 1_001;
   assert.ok(linked.aborted);
-  assert.throws(() => linked.throwIfAborted(), "late");
+  assert.throws(() => linked.throwIfAborted(), /^late$/);
   assert.equal(events, ["Error: late", "linked"]);
 });
 
@@ -88,7 +88,7 @@ test("aborting the other signal aborts the linked one, but not the expiring one"
   const linked = linkExpiringSignal(expiry.signal, other.signal);
   other.abort(new Error("enough"));
   assert.ok(linked.aborted);
-  assert.throws(() => linked.throwIfAborted(), "enough");
+  assert.throws(() => linked.throwIfAborted(), /^enough$/);
   assert.not(expiry.signal.aborted);
 });
 

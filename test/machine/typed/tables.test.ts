@@ -74,7 +74,7 @@ test("a snapshot has the rows from the moment of its call, and is rejected if an
   const pieces = [...snapshot];
   assert.equal([contentOf(load(pieces)), state.bytes], [before, 0]);
   assert.ok(pieces.length > 2);
-  for (const i of pieces.keys()) assert.throws(() => load(pieces.toSpliced(i, 1)));
+  for (const i of pieces.keys()) assert.throws(() => load(pieces.toSpliced(i, 1)), /of a state are missing/);
 });
 
 test("the quota sees the largest name that grows, with its size before, and no rows that are uncharged", () => {

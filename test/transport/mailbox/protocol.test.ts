@@ -74,7 +74,7 @@ test("a packed codec accepts what its schema accepts, and throws on everything e
   const codec = packed(v.object({ index: v.number() }));
   assert.equal(codec.decode(encode(codec, { index: 7 })), { index: 7 });
   const other = packed(v.object({ index: v.string() }));
-  assert.throws(() => codec.decode(encode(other, { index: "7" })));
+  assert.throws(() => codec.decode(encode(other, { index: "7" })), /Expected number/);
   void fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       try {

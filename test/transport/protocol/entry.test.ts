@@ -74,7 +74,7 @@ const anyList = (list: Uint8Array): Uint8Array[] => decodeList(list, Number.POSI
 test("a list with too many items is rejected", () => {
   const list = encodeList([new Uint8Array(0), new Uint8Array(0)]);
   assert.is(decodeList(list, 2).length, 2);
-  assert.throws(() => decodeList(list, 1), RangeError);
+  assert.throws(() => decodeList(list, 1), /can have 1 items, not 2/);
 });
 
 test("decoded entries equal the encoded ones", () =>

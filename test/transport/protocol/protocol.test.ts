@@ -254,19 +254,23 @@ const anything = packed(v.unknown());
 const control = ({ type = "", ...fields }: { type?: string; [field: string]: unknown }): Uint8Array =>
   new ByteWriter().u8(0).shortText(type).raw(encode(anything, fields)).finish();
 
-for (const [what, message] of [
-  ["a session that is not a number", { type: "keep-session", session: "1" }],
-  ["a negative session", { type: "keep-session", session: -1 }],
-  ["a message without a type", {}],
-  ["a batch that is encoded like other messages", { type: "commands", batch: new Uint8Array(0) }],
-  ["a query that is not bytes", { type: "poll", id: 1, waitMs: 1, query: "k" }],
+for (const [what, message, error] of [
+  ["a session that is not a number", { type: "keep-session", session: "1" }, /Expected number/],
+  ["a negative session", { type: "keep-session", session: -1 }, /Expected >=0/],
+  ["a message without a type", {}, /type of the message is unknown/],
+  [
+    "a batch that is encoded like other messages",
+    { type: "commands", batch: new Uint8Array(0) },
+    /received "commands"/,
+  ],
+  ["a query that is not bytes", { type: "poll", id: 1, waitMs: 1, query: "k" }, /^bytes$/],
 ] as const) {
-  test(`a node rejects ${what}`, () => assert.throws(() => nodeProtocol.message.decode(control(message))));
+  test(`a node rejects ${what}`, () => assert.throws(() => nodeProtocol.message.decode(control(message)), error));
 }
 
 test("a node rejects an empty message, and one of an unknown kind", () => {
-  assert.throws(() => nodeProtocol.message.decode(new Uint8Array(0)));
-  assert.throws(() => nodeProtocol.message.decode(Uint8Array.of(17)));
+  assert.throws(() => nodeProtocol.message.decode(new Uint8Array(0)), /unknown kind of message/);
+  assert.throws(() => nodeProtocol.message.decode(Uint8Array.of(17)), /unknown kind of message/);
 });
 
 test("unknown fields of a message are ignored", () => {
@@ -276,7 +280,7 @@ test("unknown fields of a message are ignored", () => {
 
 test("a client rejects a leader with an invalid address", () => {
   const message = { type: "leader" as const, view: { term: 1, leader: { id: "n1", url: "not an address" } } };
-  assert.throws(() => clientProtocol.message.decode(encode(clientProtocol.message, message)));
+  assert.throws(() => clientProtocol.message.decode(encode(clientProtocol.message, message)), /not a valid address/);
 });
 
 test("commands require the right to write, and membership changes require that of an administrator", () => {
@@ -296,6 +300,6 @@ test("a message type without a declared right does not compile", () => {
 });
 
 test("a client rejects every answer, because it answers no messages itself", () =>
-  assert.throws(() => clientProtocol.answer.decode(new Uint8Array(0))));
+  assert.throws(() => clientProtocol.answer.decode(new Uint8Array(0)), /does not answer/));
 
 test.run();
