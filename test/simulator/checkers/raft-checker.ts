@@ -105,12 +105,6 @@ export class RaftChecker {
     return this.#committedTerms.length;
   }
 
-  /** Returns null for a configuration or a no-op. */
-  getCommittedData(index: number): Uint8Array | null {
-    const entry = this.#entries.get(`${index}/${this.#committedTerms[index - 1]}`);
-    return entry?.configuration === null && entry.data.byteLength > 0 ? entry.data : null;
-  }
-
   serverStarted(id: string, raft: Raft, disk: DurableLog): void {
     const { report } = this.#options;
     const { log, term, votedFor, commitIndex, snapshot } = raft;
