@@ -24,7 +24,7 @@ import { KnownCluster } from "./known-cluster.ts";
 import { LastSeenIndex } from "./last-seen-index.ts";
 import { type LeaderInfo, LeaderTracker, type LinkFailure } from "./leader-tracker.ts";
 import { checkTtl, clusterLeases, Leases, submitWithLease } from "./leases.ts";
-import { type MachineClient, type MachineClientOptions, machineClient } from "./machine-client.ts";
+import { type MachineClient, machineClient } from "./machine-client.ts";
 import type { CommandOptions, ConnectOptions, ReadOptions, WatchOptions } from "./options.ts";
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
@@ -76,7 +76,6 @@ export class ClientActor implements StateMachineClient {
   readonly #commands: Commands;
   readonly #queries: Queries;
   readonly #watches: Watches;
-  readonly #machineOptions: MachineClientOptions;
   readonly #machines = new WeakMap<object, unknown>();
   readonly #listeners: Listeners = { leader: new Set(), "link-failed": new Set() };
   readonly #closing = new AbortController();
@@ -157,7 +156,6 @@ export class ClientActor implements StateMachineClient {
     this.cluster = createClusterAdmin(shared);
     const { maxValueBytes = DEFAULT_LIMITS.maxValueBytes } = options;
     this.topics = new Topics({ ...shared, context, system: this.#system, maxValueBytes });
-    this.#machineOptions = { ...shared, client: this };
     this.#leaderTracker.start();
   }
 
@@ -217,7 +215,7 @@ export class ClientActor implements StateMachineClient {
 
   /** Returns the client of a typed machine. It is created once for each definition. */
   machine<State, Emitted, C, Q, A>(machine: Machine<State, Emitted, C, Q, A>): MachineClient<C, Q, A, Emitted> {
-    const created = this.#machines.get(machine) ?? machineClient(machine as AnyMachine, this.#machineOptions);
+    const created = this.#machines.get(machine) ?? machineClient(machine as AnyMachine, this);
     this.#machines.set(machine, created);
     return created as MachineClient<C, Q, A, Emitted>;
   }

@@ -7,31 +7,24 @@
 import { isSameText } from "../platform/codec/bytes.ts";
 import type { Hole, PayloadHandle, SnapshotPiece } from "../platform/codec/payload.ts";
 import type { Metric } from "../platform/codec/prometheus.ts";
-import { ConclaveError, hasCode } from "../platform/errors.ts";
 import type { Limits } from "../platform/limits.ts";
 import { UNRESTRICTED } from "../platform/security/rights.ts";
-import {
-  type Activation,
-  type CommandBatch,
-  decodeEntryData,
-  type EntryData,
-  processOf,
-  timesOf,
-} from "../transport/protocol/entry.ts";
+import { CLUSTER_VERSIONS } from "../transport/link/hello.ts";
+import { type CommandBatch, decodeEntryData, type EntryData, processOf, timesOf } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
 import type { Applied, Outcome } from "../transport/protocol/outcome.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
+import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./cluster-version.ts";
 import { type ApplyTracer, CommandRunner } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
 import { FailureReports, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
-import type { ChangeListener, IdleWorkers, RawMachine, SupportedMachine, Topic } from "./machine.ts";
+import type { ChangeListener, IdleWorkers, RawMachine, Topic } from "./machine.ts";
+import { customMachineMissing } from "./machines.ts";
 import { StateQuota } from "./quota.ts";
 import {
-  checkProtocolVersion,
   deadlinePieces,
-  FIRST_PROTOCOL_VERSION,
   leasePieces,
   readHead,
   readMachine,
@@ -55,7 +48,7 @@ export class ReplicatedState {
   readonly #machine: RawMachine;
   readonly #failures: FailureReports;
   readonly #runner: CommandRunner;
-  #protocolVersion = FIRST_PROTOCOL_VERSION;
+  #version = FIRST_VERSION;
   #sessions = new ClientSessions();
   #revokedSecrets: ReadonlySet<string> = new Set();
   readonly #quota = new StateQuota({
@@ -119,35 +112,28 @@ export class ReplicatedState {
   /** Sets the listener that is notified of every change. */
   onChange(listener: ChangeListener): void {
     this.#onChange = listener;
-    this.#machine.onChange?.(listener);
+    this.#machine.onChange(listener);
   }
 
-  /** The machines made with `defineMachine` that this program can run. */
-  get supported(): readonly SupportedMachine[] {
-    return this.#machine.supported?.() ?? [];
+  /** `missing` if this node lacks the option `machine`. See `CustomMachine`. */
+  get customMachine(): "missing" | "inactive" | "active" {
+    const { custom } = this.#machine;
+    if (custom === undefined) return "missing";
+    return custom.isActive ? "active" : "inactive";
   }
 
   /** The metrics of the machine's state. */
   get metrics(): readonly Metric[] {
-    return this.#machine.metrics?.() ?? [];
+    return this.#machine.metrics();
   }
 
-  /** Checks that this version of a machine could be activated now, see `RawMachine.checkActivation`. */
-  checkActivation(activation: Activation): void {
-    this.#machine.checkActivation?.(activation);
+  get version(): ClusterVersion {
+    return this.#version;
   }
 
-  /**
-   * The active protocol version. All members support this version or a later one. Entries and snapshots must not need a
-   * higher version.
-   */
-  get protocolVersion(): number {
-    return this.#protocolVersion;
-  }
-
-  /** The format of snapshots. Nodes with different formats can't compare their states. */
-  get snapshotFormat(): string {
-    return `${this.#protocolVersion}`;
+  /** The highest cluster version that this node supports. */
+  get highestVersion(): number {
+    return this.#machine.highestVersion ?? CLUSTER_VERSIONS.highest;
   }
 
   /** The ids of all secrets that were revoked. */
@@ -157,7 +143,7 @@ export class ReplicatedState {
 
   /** The estimated memory of the state, without caches. */
   get stateBytes(): number {
-    const { bytes = 0, cacheBytes = 0 } = this.#machine;
+    const { bytes, cacheBytes } = this.#machine;
     const clientBytes = this.#sessions.bytes + this.#leases.bytes;
     return bytes - cacheBytes + clientBytes + this.#deadlines.sizes.bytes;
   }
@@ -169,7 +155,7 @@ export class ReplicatedState {
 
   /** The size of the payloads in the state, whether they are in files yet or not. */
   get payloadBytes(): number {
-    return this.#machine.payloadBytes ?? 0;
+    return this.#machine.payloadBytes;
   }
 
   /** See `CommandRunner.addedPayloadBytes`. */
@@ -214,7 +200,7 @@ export class ReplicatedState {
    *
    * @param data null for an entry of Raft itself, such as a configuration
    * @param term the term of the entry
-   * @throws ConclaveError as `RawMachine.activate`
+   * @throws ConclaveError `DATA_TOO_NEW`, `MACHINE_MISSING` if the entry activates code that this node lacks
    */
   apply(index: number, data: Uint8Array | null, term = 1): Applied | null {
     this.#checkUsable();
@@ -232,10 +218,10 @@ export class ReplicatedState {
     const last = this.time;
     this.#deadlines.time = advanceTime(last, term, times, tick?.readings ?? [], tick?.downtime);
     this.adjustTime?.(this.#deadlines, last);
-    this.#runner.beginEntry(index, this.#deadlines, this.#leases, this.#revokedSecrets);
+    this.#runner.beginEntry(index, this.#version.active, this.#deadlines, this.#leases, this.#revokedSecrets);
     this.#leases.beginEntry(index, this.#quota.bytes);
     const applied = this.#applyData(index, decoded, times.timeMs);
-    this.#machine.trim?.(this.#quota.room, () => this.#runner.nextContext());
+    this.#machine.trim(this.#quota.room, () => this.#runner.nextContext());
     return applied;
   }
 
@@ -262,10 +248,18 @@ export class ReplicatedState {
       case "renew-leases":
         for (const id of decoded.ids) this.#leases.renew(id);
         return { type: "leases-renewed" };
-      case "activate":
-        if (decoded.name !== "") return this.#activateMachine(decoded);
-        this.#protocolVersion = Math.max(this.#protocolVersion, checkProtocolVersion(decoded.version));
-        return { type: "protocol-activated", version: decoded.version };
+      case "support-version":
+        this.#version = { ...this.#version, supported: decoded.version, supportedSinceMs: timeMs };
+        return { type: "version-supported" };
+      case "activate-version":
+        checkClusterVersion(decoded.version, this.highestVersion);
+        if (decoded.version <= this.#version.active) return null;
+        this.#version = { ...this.#version, active: decoded.version, supported: decoded.version };
+        return { type: "version-activated", version: decoded.version };
+      case "activate-machine":
+        if (this.#machine.custom === undefined) throw customMachineMissing();
+        this.#machine.custom.isActive = true;
+        return { type: "machine-activated" };
       case "set-quota":
         return { type: "quota-set", hasChanged: this.#quota.set(decoded) };
       case "set-disk-quota":
@@ -291,28 +285,9 @@ export class ReplicatedState {
     return { type: "ticked" };
   }
 
-  /**
-   * Creates or upgrades a machine. If a function of the machine throws, it throws on every node, so all
-   * nodes report the error and continue.
-   */
-  #activateMachine(activation: Activation): Applied {
-    const context = this.#runner.nextContext();
-    let hasEffect = false;
-    try {
-      hasEffect = this.#machine.activate?.(activation, context) ?? false;
-    } catch (error) {
-      if (hasCode(error, "MACHINE_MISSING")) throw error;
-      this.#failures.add(this.#appliedIndex, error);
-    }
-    this.#onChange({ type: "replaced" });
-    return { type: "machine-activated", activation, hasEffect };
-  }
-
   /** Checks the commands of a batch before it enters the log. @throws ConclaveError as `RawMachine.checkCommand` */
   checkCommands(commands: readonly Uint8Array[], limits: Limits): void {
-    const machine = this.#machine;
-    if (machine.checkCommand === undefined) return;
-    for (const command of callsAmong(commands)) machine.checkCommand(command, limits);
+    for (const command of callsAmong(commands)) this.#machine.checkCommand(command, limits);
   }
 
   /**
@@ -331,16 +306,15 @@ export class ReplicatedState {
     return this.#machine.query(query, time);
   }
 
-  /** Returns null if the query has to wait. @throws ConclaveError `BAD_MESSAGE` if the machine has no method `poll` */
+  /** Returns null if the query has to wait. */
   poll(query: Uint8Array, quietUntil = 0): Uint8Array | null {
     // A restore replaces the state of the machine a moment before it reports that.
-    if (this.#machine.poll !== undefined) return this.#machine.poll(query, this.#isRestoring ? 0 : quietUntil);
-    throw new ConclaveError("BAD_MESSAGE", "This state machine does not support queries that wait for changes.");
+    return this.#machine.poll(query, this.#isRestoring ? 0 : quietUntil);
   }
 
   /** Returns the topic that a query to `poll` waits for, see `RawMachine.topicOf`. */
   topicOf(query: Uint8Array): Topic | null {
-    return this.#machine.topicOf?.(query) ?? null;
+    return this.#machine.topicOf(query);
   }
 
   /**
@@ -355,9 +329,11 @@ export class ReplicatedState {
     if (index <= this.#appliedIndex) {
       throw new RangeError(`${index} is not after the applied index ${this.#appliedIndex}`);
     }
-    this.#machine.skipNumbers?.(index);
+    this.#machine.skipNumbers(index);
     // Lost entries might have renewed leases, so the time since the last entry of this state must not count.
     this.#deadlines.time = { ...this.time, host: null };
+    // The processes of the new generation might have another release.
+    this.#version = { ...this.#version, supported: this.#version.active };
     this.#leases.revokeAll(index, hasGracePeriod);
     this.#sessions = new ClientSessions();
     this.#appliedIndex = index;
@@ -372,7 +348,7 @@ export class ReplicatedState {
     const index = this.#appliedIndex;
     const payloads: PayloadHandle[] = [];
     const parts = {
-      protocolVersion: this.#protocolVersion,
+      version: this.#version,
       deadlines: deadlinePieces(this.#deadlines),
       leases: leasePieces(this.#leases),
       sessions: this.#sessions.snapshot(),
@@ -400,10 +376,10 @@ export class ReplicatedState {
     const payloads: PayloadHandle[] = [];
     const iterator = withoutHandles(pieces, payloads);
     try {
-      const head = await readHead(iterator, payloads);
-      const { protocolVersion, deadlines, leases, sessions, revokedSecrets } = head;
+      const head = await readHead(iterator, payloads, this.highestVersion);
+      const { version, deadlines, leases, sessions, revokedSecrets } = head;
       await this.#machine.restore(readMachine(iterator, index), payloads);
-      this.#protocolVersion = protocolVersion;
+      this.#version = version;
       this.#sessions = new ClientSessions(sessions);
       this.#revokedSecrets = new Set(revokedSecrets);
       this.#quota.bytes = head.quotaBytes;

@@ -1,7 +1,7 @@
 /**
  * The format of a snapshot of the replicated state. Each piece starts with a tag, in this order:
  *
- *     protocolVersion   the active protocol version, if it is not the first one
+ *     version           the cluster version, which decides the format of the rest
  *     sessions          client sessions, each with its stored outcomes
  *     revokedSecrets    the ids of revoked secrets, if there are any
  *     quota             the quota, once it is set
@@ -21,11 +21,10 @@
 import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import type { Hole, PayloadHandle, SnapshotPiece } from "../platform/codec/payload.ts";
 import { nextPayload } from "../platform/codec/value-codec.ts";
-import { ConclaveError } from "../platform/errors.ts";
 import { emptyTree } from "../platform/runtime/collections/tree.ts";
-import { PROTOCOL_VERSIONS } from "../transport/link/hello.ts";
 import { readPrincipal, writePrincipal } from "../transport/protocol/entry.ts";
 import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/outcome.ts";
+import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./cluster-version.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
 import { packPieces } from "./pieces.ts";
@@ -40,19 +39,16 @@ const Tag = {
   deadlines: 5,
   leases: 6,
   revokedSecrets: 7,
-  protocolVersion: 8,
+  version: 8,
   lastBackup: 10,
   quota: 20,
   diskQuota: 21,
 } as const;
 const Item = { session: 1, outcome: 2, outcomeWithHoles: 3 } as const;
 
-/** The protocol version of a new cluster. Snapshots name the version only if it is higher. */
-export const FIRST_PROTOCOL_VERSION = 1;
-
 /** The content of a snapshot. It must not change while the pieces are read. */
 export interface SnapshotContent {
-  readonly protocolVersion: number;
+  readonly version: ClusterVersion;
   readonly deadlines: Iterable<Uint8Array>;
   readonly leases: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
@@ -105,10 +101,13 @@ function* taggedPieces(index: number, state: SnapshotContent, payloads: PayloadH
 }
 
 function* headPieces(state: SnapshotContent, payloads: PayloadHandle[]): Generator<Uint8Array> {
-  const { protocolVersion, deadlines, leases, sessions, revokedSecrets, quotaBytes, diskQuota } = state;
-  if (protocolVersion > FIRST_PROTOCOL_VERSION) {
-    yield new ByteWriter(5).u8(Tag.protocolVersion).u32(protocolVersion).finish();
-  }
+  const { version, deadlines, leases, sessions, revokedSecrets, quotaBytes, diskQuota } = state;
+  yield new ByteWriter(17)
+    .u8(Tag.version)
+    .u32(version.active)
+    .u32(version.supported)
+    .u53(version.supportedSinceMs)
+    .finish();
   yield* packPieces(Uint8Array.of(Tag.sessions), itemsOf(sessions, payloads), (piece, write) => write(piece));
   if (revokedSecrets.length > 0) {
     const writer = new ByteWriter(64).u8(Tag.revokedSecrets);
@@ -156,9 +155,13 @@ interface SnapshotHead extends Omit<SnapshotContent, "deadlines" | "leases" | "m
   readonly leases: Leases;
 }
 
-/** @throws RangeError if the pieces are not a snapshot; as `checkProtocolVersion` */
-export async function readHead(pieces: AsyncIterator<Uint8Array>, payloads: PayloadHandle[]): Promise<SnapshotHead> {
-  let protocolVersion = FIRST_PROTOCOL_VERSION;
+/** @throws RangeError if the pieces are not a snapshot; as `checkClusterVersion` */
+export async function readHead(
+  pieces: AsyncIterator<Uint8Array>,
+  payloads: PayloadHandle[],
+  highestVersion: number,
+): Promise<SnapshotHead> {
+  let version = FIRST_VERSION;
   const sessions = new SessionsReader();
   const revokedSecrets: string[] = [];
   const deadlines = new Deadlines();
@@ -171,13 +174,13 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>, payloads: Payl
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      const head = { protocolVersion, deadlines, leases, revokedSecrets, quotaBytes, diskQuota, lastBackupMs };
+      const head = { version, deadlines, leases, revokedSecrets, quotaBytes, diskQuota, lastBackupMs };
       return { ...head, sessions: sessions.finish() };
     }
     if (tag === Tag.sessions) sessions.read(reader, payloads);
     else if (tag === Tag.deadlines) deadlines.read(reader);
     else if (tag === Tag.leases) leases.read(reader);
-    else if (tag === Tag.protocolVersion) protocolVersion = checkProtocolVersion(reader.u32());
+    else if (tag === Tag.version) version = readVersion(reader, highestVersion);
     else if (tag === Tag.quota) quotaBytes = reader.u53();
     else if (tag === Tag.diskQuota)
       diskQuota = { bytes: reader.u53(), maxBytes: reader.u53(), acceptedBytes: reader.u53() };
@@ -187,18 +190,10 @@ export async function readHead(pieces: AsyncIterator<Uint8Array>, payloads: Payl
   }
 }
 
-/**
- * Checks that a node supports a protocol version, and returns that version.
- *
- * @param highest the highest version of the node that has to read it
- * @throws ConclaveError `DATA_TOO_NEW` if that node does not have the version
- */
-export function checkProtocolVersion(version: number, highest = PROTOCOL_VERSIONS.highest): number {
-  if (version <= highest) return version;
-  throw new ConclaveError(
-    "DATA_TOO_NEW",
-    `The cluster uses protocol version ${version}, and this release of Conclave has version ${highest}. Start a newer release.`,
-  );
+function readVersion(reader: ByteReader, highestVersion: number): ClusterVersion {
+  const active = reader.u32();
+  checkClusterVersion(active, highestVersion);
+  return { active, supported: reader.u32(), supportedSinceMs: reader.u53() };
 }
 
 class SessionsReader {

@@ -72,6 +72,8 @@ export interface Limits extends LimitSettings {
   readonly smallPayloadFileBytes: number;
   /** The pause after a node has verified all of its payload files, until it verifies them again. */
   readonly verifyPayloadsAfterMs: number;
+  /** How long all processes must have supported a new cluster version before the leader activates it. */
+  readonly activationDelayMs: number;
 }
 
 const KiB = 1024;
@@ -162,6 +164,7 @@ export const deriveLimits = (settings: LimitSettings): Limits => ({
   maxSegmentBytes: Math.min(8 * MiB, Math.ceil(settings.maxLogBytes / MIN_SEGMENTS)),
   smallPayloadFileBytes: Math.min(MiB, Math.ceil(settings.maxLogBytes / 64)),
   verifyPayloadsAfterMs: 6 * 3_600_000,
+  activationDelayMs: 600_000,
 });
 
 export const DEFAULT_LIMITS: Limits = deriveLimits(DEFAULT_LIMIT_SETTINGS);

@@ -31,7 +31,6 @@ const BUSY_RETRY_MS = 250;
 
 interface Computation {
   readonly index: number;
-  readonly form: string;
   readonly pieces: Iterator<SnapshotPiece>;
   readonly digest: Digest;
   timer: Timer | null;
@@ -158,9 +157,8 @@ export class StateCheck {
     const { clock, replicated, onEvent } = this.#context;
     if (this.#computation !== null || this.#context.state.isStopped) return;
     try {
-      const form = replicated.snapshotFormat; // Reads the format now, because it may change before the digest is complete.
       const pieces = replicated.snapshot().pieces[Symbol.iterator]();
-      const computation: Computation = { index, form, pieces, digest: new Digest(), timer: null };
+      const computation: Computation = { index, pieces, digest: new Digest(), timer: null };
       this.#computation = computation;
       clock.defer(() => this.#continue(computation));
     } catch (error) {
@@ -170,7 +168,7 @@ export class StateCheck {
 
   #continue(computation: Computation): void {
     const { clock, onEvent } = this.#context;
-    const { index, form, pieces, digest } = computation;
+    const { index, pieces, digest } = computation;
     if (this.#computation !== computation) return;
     const endMs = clock.nowMs() + MAX_SLICE_MS;
     try {
@@ -186,7 +184,7 @@ export class StateCheck {
       return;
     }
     this.#computation = null;
-    const own: StateDigest = { type: "state-digest", index, form, digest: digest.value };
+    const own: StateDigest = { type: "state-digest", index, digest: digest.value };
     this.#add(this.#context.raft.config.id, own);
     this.#sendToMembers(own);
     this.#compare(index);
@@ -208,7 +206,7 @@ export class StateCheck {
     if (own === undefined || state.isStopped) return;
     const digests = new Map<string, string>();
     for (const [id, all] of this.#digests) {
-      const digest = all.find((one) => one.index === index && one.form === own.form);
+      const digest = all.find((one) => one.index === index);
       if (digest !== undefined) digests.set(id, digest.digest);
     }
     const { agreed, groups, isUndecidable } = compareDigests(getConfiguration(raft), digests);

@@ -19,7 +19,7 @@
  * Every format has a version. A release rejects a file of a newer version with `DATA_TOO_NEW`, or `DATA_LOCKED` for the lock.
  * The version in `identity.json` also covers the names in this table, `observed-*.json`, and files without content.
  * To change a format, increment its version, and let the decoder read the previous one, too. Write the new one only
- * when the cluster has activated a protocol version that includes it, so that an upgrade can be rolled back until then.
+ * when the cluster has activated a cluster version that includes it, so that an upgrade can be rolled back until then.
  */
 
 export {

@@ -282,6 +282,7 @@ function runScripts<Q>(scripts: Script<Q>[], question: Q, answer: NodeAnswerTo):
 
 const STATUS = {
   version: "1.0.0",
+  clusterVersion: 1,
   role: "follower",
   roleSince: 0,
   failure: null,

@@ -2,31 +2,31 @@
 
 import * as assert from "uvu/assert";
 import { type Client, Rejection } from "../../src/index.ts";
+import { defineMachine } from "../../src/machine/index.ts";
 import type { TestCluster } from "../../src/tools/testing/index.ts";
 import { countEntries, whenAborted } from "../features/clients.ts";
 import { clusterWithMachines } from "../support/machines.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { definePlainMachine } from "../support/plain-machine.ts";
+import { Numbers } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep, virtualHost } from "../support/virtual-time.ts";
 
 const test = virtualSuite("client: leases");
 
-const club = definePlainMachine({
+const club = defineMachine({
   name: "club",
-  version: 1,
-  state: () => ({ members: new Set<string>() }),
+  state: () => new Numbers(),
   timerCommands: ["leave"],
   commands: {
     join(state, name: string, context) {
-      state.members.add(name);
+      state.add(name);
       context.attach(name, "leave", name);
       if (name === "") throw new Rejection("NO_NAME");
     },
     work: (_state, { ms }: { ms: number; padding: Uint8Array }) => virtualHost?.block(ms),
-    leave: (state, name: string) => void state.members.delete(name),
+    leave: (state, name: string) => state.delete(name),
   },
-  queries: { members: (state) => [...state.members] },
+  queries: { members: (state) => state.ids },
 });
 
 const createCluster = (): Promise<TestCluster> => clusterWithMachines({ machines: [club] });

@@ -10,10 +10,9 @@ import { testCluster } from "../../src/tools/testing/index.ts";
 import type { Answer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
 import { codeOf, Events } from "../support/network.ts";
-import { definePlainMachine } from "../support/plain-machine.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
-import { type Fakes, failing, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
+import { type Fakes, once, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 const test = virtualSuite("client: requests");
 
@@ -65,8 +64,6 @@ test("a revocation without an answer ends with UNKNOWN_OUTCOME, and a request fo
     assert.equal(await Promise.all(calls.map(codeOf)), ["UNKNOWN_OUTCOME", "TIMEOUT"]);
   }));
 
-const counter = definePlainMachine({ name: "counter", version: 1, state: () => ({}), commands: { add: () => {} } });
-
 const CALLS: Readonly<Record<string, (client: Client, signal: AbortSignal) => Promise<unknown>>> = {
   "a command": (client, signal) => client.put("b", "1", { signal }),
   "a read": (client, signal) => client.get("a", { signal }),
@@ -75,7 +72,7 @@ const CALLS: Readonly<Record<string, (client: Client, signal: AbortSignal) => Pr
   "the start of a watch": (client, signal) => client.watch("", { signal }).next(),
   "a membership change": (client, signal) => client.cluster.change(REMOVAL, { signal }),
   "a backup": (client, signal) => client.cluster.backup({ signal })[Symbol.asyncIterator]().next(),
-  "a call of a machine": (client, signal) => client.machine(counter).add(undefined, { signal }),
+  "a query of a machine": (client, signal) => client.query(Uint8Array.of(1), { signal }),
 };
 
 for (const [what, call] of Object.entries(CALLS)) {
@@ -158,13 +155,6 @@ test("a snapshot that is taken after its backup was aborted is released", () =>
     assert.is(await code, "ABORTED");
     answer?.ok({ type: "snapshot", index: 5, total: 1, origin: new Uint8Array(1) });
     assert.equal(await n1.released.first(1), [5]);
-  }));
-
-test("a call of a machine ends at once if the secret does not allow to read its version", () =>
-  withFakes(async ({ client, n1 }) => {
-    n1.readScript = [failing(scriptedError("FORBIDDEN")), silent];
-    const { add } = (await client()).machine(counter);
-    assert.is(await codeOf(add(undefined, { timeoutMs: Number.POSITIVE_INFINITY })), "FORBIDDEN");
   }));
 
 test("a call of an actor that ends while there is no leader is not sent later, and is not of unknown outcome", async () => {

@@ -17,7 +17,7 @@ export class Program extends Running {
   #calls = 0;
 
   constructor(name: string, file: string, settings: object, env: Readonly<Record<string, string>> = {}) {
-    const [runtime, args] = command(path.join(import.meta.dirname, "programs", file));
+    const [runtime, args] = command(path.resolve(import.meta.dirname, "programs", file));
     super(runtime, [...args, JSON.stringify(settings)], env);
     this.name = name;
     this.child.stdin?.on("error", () => {}); // The program may have ended.
@@ -78,16 +78,16 @@ export class EmbeddedCluster {
   }
 
   /** Starts a program with a node. Resolves when the node runs, or when the program has ended. */
-  async startMember(id: string, version: MemberSettings["version"]): Promise<Program> {
-    const settings: MemberSettings = { id, config: this.#config, dataDir: this.folder, version };
+  async #startMember(id: string, hasLedger: boolean): Promise<Program> {
+    const settings: MemberSettings = { id, config: this.#config, dataDir: this.folder, hasLedger };
     const program = this.startProgram(id, "member.ts", settings);
     await Promise.race([program.event("ready"), program.exited]);
     return program;
   }
 
   /** Resolves when all nodes are admitted. Until then, a new cluster needs every one of them. */
-  async startMembers(version: MemberSettings["version"]): Promise<Program[]> {
-    const members = await Promise.all([...this.urls.keys()].map((id) => this.startMember(id, version)));
+  async startMembers({ hasLedger = false } = {}): Promise<Program[]> {
+    const members = await Promise.all([...this.urls.keys()].map((id) => this.#startMember(id, hasLedger)));
     for (const member of members)
       while ((await member.call<NodeStatus>("status")).role === "joining") await sleep(POLL_MS);
     return members;
@@ -121,7 +121,7 @@ export async function withEmbeddedCluster(
   }
 }
 
-/** Waits until all members have applied the present log. Returns the entries of each one's `ledger.ts`. */
+/** Waits until all members have applied the present log. Returns the entries of each one's ledger. */
 export async function entriesOf<T>(members: readonly Program[]): Promise<T[][]> {
   const status = (member: Program): Promise<NodeStatus> => member.call("status");
   const endIndex = Math.max(...(await Promise.all(members.map(status))).map(({ lastIndex }) => lastIndex));

@@ -66,7 +66,7 @@ test.slow(
   "a lock holder that is paused for three times its lease loses the lock, its signal is aborted, and its late write is rejected",
   () =>
     withEmbeddedCluster(3, async (cluster) => {
-      await cluster.startMembers(0);
+      await cluster.startMembers();
       const timeline = new Timeline();
       const store = new FencedStore(timeline);
       const start = (name: string): Program => {
@@ -196,7 +196,7 @@ test.slow(
   "each time the elected worker is killed, another one is elected, and two are never elected at the same time",
   () =>
     withEmbeddedCluster(3, async (cluster) => {
-      await cluster.startMembers(0);
+      await cluster.startMembers();
       const settings: ElectedWorkerSettings = { nodes: [...cluster.urls.values()] };
       const checker = new ElectionChecker();
       let workers: readonly Program[] = [];

@@ -1,26 +1,26 @@
-/** Upgrades from this code to a build of it with a new protocol version, and back. */
+/** Upgrades fixed nodes to the next release, and back. */
 
 // @full-tier @long
 
-import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import type { Client } from "../../src/client.ts";
 import { suite } from "../support/suite.ts";
-import { Cluster, type Command, command, scriptCommand } from "./cluster.ts";
+import { Cluster, type Command, scriptCommand } from "./cluster.ts";
+import { NextRelease } from "./next-release.ts";
 import { CALLS, checkUnderLoad } from "./recorded-load.ts";
 
 const test = suite("end-to-end: releases");
 
 const PRESENT = scriptCommand("start-node.ts");
-/** A future release with a new protocol version. */
-const NEXT = command(path.join(import.meta.dirname, "programs", "next-release.ts"), "node");
 
-async function withPresentRelease(body: (cluster: Cluster) => Promise<void>): Promise<void> {
+async function withPresentRelease(body: (cluster: Cluster, next: NextRelease) => Promise<void>): Promise<void> {
   const cluster = await Cluster.prepare(3);
+  const next = new NextRelease(cluster.folder);
+  next.hasDelayPassed = true;
   try {
     await Promise.all(cluster.ids.map((id) => cluster.startNode(id, [], PRESENT)));
-    await body(cluster);
+    await body(cluster, next);
   } finally {
     await cluster.stop();
   }
@@ -71,7 +71,7 @@ async function assertEqualStates(cluster: Cluster, client: Client): Promise<void
 test.slow(
   "a cluster is upgraded node by node, also after it was rolled back, without a failed call",
   () =>
-    withPresentRelease(async (cluster) => {
+    withPresentRelease(async (cluster, { node: next }) => {
       const longestMs = await checkUnderLoad(cluster, async (load) => {
         const replaceNodes = async (ids: readonly string[], release: Command): Promise<void> => {
           for (const id of ids) {
@@ -88,11 +88,11 @@ test.slow(
           recipes.run(await cluster.client(), "second client"),
         ]);
         const upgrade = async (): Promise<void> => {
-          // The last node would activate the new protocol version.
+          // The last node would activate the new cluster version.
           const [, ...allButOne] = cluster.ids;
-          await replaceNodes(allButOne, NEXT);
+          await replaceNodes(allButOne, next);
           await replaceNodes(allButOne, PRESENT);
-          await replaceNodes(cluster.ids, NEXT);
+          await replaceNodes(cluster.ids, next);
         };
         await Promise.race([upgrade(), callers]);
         recipes.isOver = true;
@@ -106,9 +106,9 @@ test.slow(
 );
 
 test.slow(
-  "an upgrade to a new protocol version can be rolled back until the last node is upgraded, and then the old release is rejected",
+  "an upgrade to a new cluster version can be rolled back until the last node is upgraded, and then the old release is rejected",
   () =>
-    withPresentRelease(async (cluster) => {
+    withPresentRelease(async (cluster, { node: next }) => {
       const client = await cluster.client();
       const replace = async (id: string, release: Command): Promise<void> => {
         await cluster.node(id).kill("SIGTERM");
@@ -116,12 +116,12 @@ test.slow(
         await client.put("last replaced", id);
       };
       await client.put("last replaced", "none"); // The first start needs all nodes.
-      await replace("n1", NEXT);
-      await replace("n2", NEXT);
+      await replace("n1", next);
+      await replace("n2", next);
       await replace("n2", PRESENT);
-      await replace("n2", NEXT);
-      await replace("n3", NEXT);
-      await Promise.all(cluster.ids.map((id) => cluster.node(id).line(({ type }) => type === "protocol-activated")));
+      await replace("n2", next);
+      await replace("n3", next);
+      await Promise.all(cluster.ids.map((id) => cluster.node(id).line(({ type }) => type === "version-activated")));
 
       await cluster.node("n3").kill("SIGTERM");
       const [port] = await freePorts(1);
@@ -130,11 +130,11 @@ test.slow(
         assert.equal(await rejected.exited, { code: 1, signal: null });
         assert.match(
           rejected.errors,
-          /The cluster uses protocol version \d+, .* has version \d+\. Start a newer release\./,
+          /The data has cluster version \d+, .* only version \d+\. Install the newer release again\./,
         );
       }
       assert.is((await client.cluster.members()).length, 3, "n4 was not added");
-      await cluster.startNode("n3", [], NEXT);
+      await cluster.startNode("n3", [], next);
       await assertEqualStates(cluster, client);
     }),
   { timeoutMs: 200_000 },

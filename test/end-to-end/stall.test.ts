@@ -46,7 +46,7 @@ test.slow(
     withEmbeddedCluster(
       3,
       async (cluster) => {
-        const members = await cluster.startMembers(1);
+        const members = await cluster.startMembers({ hasLedger: true });
         await Promise.all(members.map((member) => member.call("startWriting")));
         await Promise.all(members.map((member) => member.call("waitForWrites", WRITES)));
 

@@ -7,6 +7,7 @@ import { UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
 import type { PayloadHandle } from "../../src/platform/codec/payload.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
+import { CLUSTER_VERSIONS } from "../../src/transport/link/index.ts";
 import {
   type CallResult,
   decodeCallResult,
@@ -38,10 +39,9 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   /** The leader's wall clock. `advance` does not change it. */
   timeMs = 1_700_000_000_000;
 
-  constructor(machine: AnyMachine & { readonly commands: C; readonly queries: Q }, version = machine.version) {
+  constructor(machine: AnyMachine & { readonly commands: C; readonly queries: Q }) {
     this.#definition = machine;
     this.#machines = new Machines(new KeyValueMachine(), [machine]);
-    this.activate(version);
   }
 
   /** Replaces the state of the machine by that of its own snapshot. */
@@ -53,11 +53,6 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   /** Shortens the history of changes to the room of the quota, as a node does after its commands. */
   trim(): void {
     this.#machines.trim(this.quota.room, () => this.#context());
-  }
-
-  /** Changes to a newer version of the machine. */
-  activate(version: number): void {
-    this.#machines.activate({ name: this.#definition.name, version });
   }
 
   /** Applies a command, with the lease of that name if one is given. @throws RejectedCall */
@@ -162,6 +157,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     };
     return {
       caller: null,
+      version: CLUSTER_VERSIONS.highest,
       index: ++this.#index,
       position: 0,
       loggedAt: this.timeMs,

@@ -16,11 +16,11 @@ import {
   join,
   Rejection,
 } from "../../src/index.ts";
-import { defineChanges } from "../../src/machine/index.ts";
+import { defineChanges, defineMachine } from "../../src/machine/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { joinWithMachines, type WithMachines } from "../support/machines.ts";
 import { codeOf, Events } from "../support/network.ts";
-import { definePlainMachine } from "../support/plain-machine.ts";
+import { Numbers } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { Tape } from "../support/tape.ts";
 import { choosePorts, sleep } from "../support/virtual-time.ts";
@@ -39,34 +39,33 @@ async function requestUpgrade(port: number, at: string): Promise<string> {
 
 type Transfer = { readonly from: string; readonly to: string; readonly amount: number };
 
-const bank = definePlainMachine({
+const bank = defineMachine({
   name: "bank",
-  version: 1,
-  state: () => ({ accounts: new Map<string, number>() }),
+  state: () => new Numbers(),
   changes: defineChanges<Transfer>(),
   commands: {
     open(state, { name, balance }: { name: string; balance: number }) {
-      if (state.accounts.has(name)) throw new Rejection("EXISTS", { name });
-      state.accounts.set(name, balance);
+      if (state.get(name) !== null) throw new Rejection("EXISTS", { name });
+      state.add(name, balance);
     },
     transfer(state, { from, to, amount }: Transfer, context) {
-      const balance = state.accounts.get(from) ?? 0;
-      state.accounts.set(from, balance - amount);
+      const balance = state.get(from) ?? 0;
+      state.add(from, -amount);
       if (balance < amount) throw new Rejection("INSUFFICIENT_FUNDS", { balance });
-      state.accounts.set(to, (state.accounts.get(to) ?? 0) + amount);
+      state.add(to, amount);
       context.emit({ from, to, amount });
       return balance - amount;
     },
     remind(state, { name, delayMs }: { name: string; delayMs: number }, context) {
-      state.accounts.set(name, 0);
+      state.add(name, 0);
       context.setTimer(name, delayMs, "reminded", { name });
     },
     reminded(state, { name }: { name: string }, context) {
-      state.accounts.set(name, context.loggedAt);
+      state.add(name, context.loggedAt);
       context.emit({ from: name, to: name, amount: 0 });
     },
   },
-  queries: { balance: (state, { name }: { name: string }) => state.accounts.get(name) ?? null },
+  queries: { balance: (state, { name }: { name: string }) => state.get(name) },
 });
 
 interface Cluster {
@@ -111,7 +110,6 @@ test("three nodes in one program replicate a machine", () =>
   withCluster(3, async ({ start, leader }) => {
     const [a, b, c] = await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
     if (a === undefined || b === undefined || c === undefined) throw new Error("three nodes were started");
-    // These calls wait until the cluster has activated the machine.
     await a.client.machine(bank).open({ name: "ann", balance: 10 });
     assert.is(await b.client.machine(bank).transfer({ from: "ann", to: "bob", amount: 4 }), 6);
     assert.is(await c.client.machine(bank).balance({ name: "bob" }), 4);
@@ -199,36 +197,15 @@ test("timers of a machine fire once, and start again under a new leader", () =>
 
 test("a node without a machine that its cluster uses stops with MACHINE_MISSING, and warns of it", () =>
   withCluster(3, async ({ start, nodes }) => {
-    await Promise.all(["n1", "n2", "n3"].map((id) => start(id)));
-    await nodes.get("n1")?.client.machine(bank).open({ name: "ann", balance: 10 });
+    await Promise.all(["n1", "n2", "n3"].map((id) => start(id, { machines: undefined, machine: () => new Tape() })));
+    await nodes.get("n1")?.client.command(Uint8Array.of(1));
     await nodes.get("n3")?.close();
     const warned = once(process, "warning") as Promise<[Error]>;
-    const poor = await start("n3", { machines: [] });
+    const poor = await start("n3");
     const why = await poor.stopped;
     assert.is(why?.code, "MACHINE_MISSING");
-    assert.match(why?.message ?? "", /version 1 of machine "bank"/);
+    assert.match(why?.message ?? "", /option `machine`/);
     assert.match((await warned)[0].message, "Node n3 has stopped: ");
-  }));
-
-test("a machine is activated only when every reachable node has it", () =>
-  withCluster(3, async ({ start, nodes }) => {
-    await Promise.all(["n1", "n2", "n3"].map((id) => start(id, id === "n3" ? { machines: [] } : {})));
-    const client = nodes.get("n1")?.client;
-    await client?.put("a", "1");
-    const early = client?.machine(bank).open({ name: "ann", balance: 1 }, { timeoutMs: 300 });
-    assert.is(await codeOf(early ?? Promise.reject()), "MACHINE_INACTIVE");
-    await nodes.get("n3")?.close();
-    await start("n3");
-    await client?.machine(bank).open({ name: "ann", balance: 1 });
-    assert.is(await nodes.get("n3")?.client.machine(bank).balance({ name: "ann" }), 1);
-  }));
-
-test("a watch of a machine that is not active yet does not delay commands", () =>
-  withCluster(2, async ({ start }) => {
-    const [{ client }] = await Promise.all([start("n1"), start("n2", { machines: [] })]);
-    const changes = client.machine(bank).changes();
-    await client.put("a", "1", { timeoutMs: 3_000 });
-    await changes.return?.();
   }));
 
 test("a closed node does not report itself as leader", () =>

@@ -2,10 +2,12 @@
 
 import type { ApplyContext } from "../../src/machine/index.ts";
 import { UNLIMITED } from "../../src/machine/quota.ts";
+import { CLUSTER_VERSIONS } from "../../src/transport/link/index.ts";
 
 /** The context of a command that sets no timer and has no lease. */
 export const CONTEXT: ApplyContext = {
   caller: null,
+  version: CLUSTER_VERSIONS.highest,
   index: 0,
   position: 0,
   loggedAt: 0,

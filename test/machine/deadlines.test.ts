@@ -15,6 +15,7 @@ import {
   sessionSecretOf,
   stampTimes,
 } from "../../src/transport/protocol/entry.ts";
+import { stubMachine } from "../support/machines.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("replicated state: deadlines");
@@ -104,7 +105,7 @@ class Fixture {
   }
 
   #newState(): ReplicatedState {
-    const machine = {
+    const machine = stubMachine({
       apply: (_command: Uint8Array, context: ApplyContext) => {
         this.#onCommand(context);
         return EMPTY;
@@ -113,12 +114,7 @@ class Fixture {
         this.#fired.push(id + data.join(""));
         this.onFire(id, context);
       },
-      query: () => EMPTY,
-      snapshot: () => [],
-      restore: async (pieces: AsyncIterable<Uint8Array>) => {
-        for await (const _ of pieces);
-      },
-    };
+    });
     return new ReplicatedState(machine, ({ error }) => this.failures.push(error));
   }
 

@@ -3,10 +3,10 @@
 import * as assert from "uvu/assert";
 import { type NodeEvent, Rejection } from "../../src/index.ts";
 import { FailureReports, type MachineFailure } from "../../src/machine/failure-reports.ts";
-import { defineChanges } from "../../src/machine/index.ts";
+import { defineChanges, defineMachine } from "../../src/machine/index.ts";
 import { clusterWithMachines } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
-import { definePlainMachine } from "../support/plain-machine.ts";
+import { Numbers } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 
@@ -16,16 +16,15 @@ const MEGABYTE = "x".repeat(1_000_000);
 
 type File = { readonly file: string; readonly bug: string };
 
-const files = definePlainMachine({
+const files = defineMachine({
   name: "files",
-  version: 1,
   key: "file",
-  state: () => ({ isBroken: true, closed: 0 }),
+  state: () => new Numbers(),
   changes: defineChanges<string>(),
   commands: {
     closeFile(state, { bug }: File, context) {
-      state.closed++;
-      if (!state.isBroken) return null;
+      state.add("closed");
+      if (state.get("repairs") !== null) return null;
       if (bug === "throws") throw new TypeError("a bug");
       if (bug === "rejects") throw new Rejection("FULL");
       if (bug === "returns too much") return Array(10).fill(MEGABYTE);
@@ -33,11 +32,9 @@ const files = definePlainMachine({
     },
     timer: (_, file: File, context) => context.setTimer("id", 1, "closeFile", file),
     attachment: (_, file: File, context) => context.attach("id", "closeFile", file),
-    repair(state) {
-      state.isBroken = false;
-    },
+    repair: (state) => state.add("repairs"),
   },
-  queries: { closed: (state) => state.closed },
+  queries: { closed: (state) => state.get("closed") ?? 0 },
 });
 
 async function start(failures: MachineFailure[]) {

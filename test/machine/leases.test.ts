@@ -4,13 +4,14 @@
 
 import * as assert from "uvu/assert";
 import { RETRY_MS } from "../../src/machine/deadlines.ts";
-import { type ApplyContext, type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
+import { type ApplyContext, ReplicatedState } from "../../src/machine/index.ts";
 import { MAX_FIRED_PER_ENTRY } from "../../src/machine/leases.ts";
 import { MAX_LEASES } from "../../src/platform/limits.ts";
 import { type Principal, UNRESTRICTED } from "../../src/platform/security/rights.ts";
 import { type EntryData, encodeEntryData, stampTimes } from "../../src/transport/protocol/entry.ts";
 import { decodeLeaseResult, encodeLeaseCommand, type LeaseCommand } from "../../src/transport/protocol/leases.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";
+import { stubMachine } from "../support/machines.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 
@@ -19,9 +20,9 @@ const test = suite("replicated state: leases");
 const TTL_MS = 1_000;
 
 /** A replicated state whose machine attaches the ids in a command, and detaches those that start with a minus. */
-class Fixture implements RawMachine {
+class Fixture {
   readonly fired: string[] = [];
-  readonly replicated = new ReplicatedState(this, () => {});
+  readonly replicated = new ReplicatedState(stubMachine({ apply: this.apply, fire: this.fire.bind(this) }), () => {});
   clockMs = 1;
   principal: Principal = UNRESTRICTED;
   #next = 1;
@@ -41,9 +42,6 @@ class Fixture implements RawMachine {
     this.fired.push(new TextDecoder().decode(data));
     if (id.startsWith("bad")) throw new Error("a bug");
   }
-  query = (): Uint8Array => new Uint8Array();
-  snapshot = (): Uint8Array[] => [];
-  restore = async (): Promise<void> => {};
 
   entry(data: EntryData): Applied | null {
     const bytes = encodeEntryData(data);

@@ -9,6 +9,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { type EntryData, encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import type { Applied } from "../../src/transport/protocol/outcome.ts";
+import { stubMachine } from "../support/machines.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { entryData, number } from "./entry-data.ts";
@@ -19,28 +20,22 @@ const call = (text: string): Uint8Array => encode(text);
 const decode = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 
 /** Records its commands. The result says how many there are. "boom" throws, and "large" has a result of 1 MiB. */
-class RecordingMachine implements RawMachine {
-  readonly applied: string[] = [];
-
-  apply(command: Uint8Array): Uint8Array {
+function recordingMachine(): RawMachine & { readonly applied: readonly string[] } {
+  const applied: string[] = [];
+  const apply = (command: Uint8Array): Uint8Array => {
     const text = decode(command);
     if (text === "boom") throw new Error("boom");
-    this.applied.push(text);
+    applied.push(text);
     if (text === "large") return new Uint8Array(1024 * 1024);
-    return encode(`${text} is ${this.applied.length}`);
-  }
-  query(): Uint8Array {
-    return encode(this.applied.join());
-  }
-  snapshot(): Iterable<Uint8Array> {
-    return [this.query()];
-  }
-  async restore(): Promise<void> {}
+    return encode(`${text} is ${applied.length}`);
+  };
+  const query = (): Uint8Array => encode(applied.join());
+  return { ...stubMachine({ apply, query, snapshot: () => [query()] }), applied };
 }
 
 /** A replicated state with a recording machine, and methods that apply the next entry. */
 class Fixture {
-  readonly machine = new RecordingMachine();
+  readonly machine = recordingMachine();
   readonly failures: string[] = [];
   readonly replicated = new ReplicatedState(
     this.machine,

@@ -37,7 +37,6 @@ class Things extends Tables {
 
 const things = defineMachine({
   name: "things",
-  version: 1,
   state: () => new Things(),
   commands: { set: (state, [id, value]: [string, unknown]) => state.things.put("", { id, value }) },
 });
@@ -67,7 +66,6 @@ const add = (job: object, queue = "mail"): Uint8Array =>
   call(queues, "push", { queue, jobs: [job], ...BOUNDS, isFromBullmq: true });
 const thing = (i: number, value: unknown): Uint8Array => call(things, "set", [`id ${i}`, value]);
 const savedActor = (i: number) => ({
-  version: 1,
   state: new Uint8Array(30),
   timers: [],
   revision: 1,
@@ -141,7 +139,6 @@ async function fill(
   const apply = (data: Parameters<typeof encodeEntryData>[0]): unknown =>
     replicated.apply(replicated.appliedIndex + 1, encodeEntryData(data));
   apply({ type: "open-session" });
-  for (const { name } of [queues, things]) apply({ type: "activate", name, version: 1 });
   for (let at = 1; getBytes() < bytes; at += BATCH) {
     assert.ok(at <= BATCH || getBytes() > at, "the commands add to the state");
     const commands = Array.from({ length: BATCH }, (_, i) => commandOf(at + i));

@@ -11,9 +11,10 @@ import { encodeCommand } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { type RawMachine, ReplicatedState } from "../../src/machine/index.ts";
 import { hasCode } from "../../src/platform/errors.ts";
-import { PROTOCOL_VERSIONS } from "../../src/transport/link/index.ts";
+import { CLUSTER_VERSIONS } from "../../src/transport/link/index.ts";
 import { encodeEntryData } from "../../src/transport/protocol/entry.ts";
 import type { Applied, Outcome } from "../../src/transport/protocol/outcome.ts";
+import { stubMachine } from "../support/machines.ts";
 import { fromDisk } from "../support/pieces.ts";
 import { suite } from "../support/suite.ts";
 import { entryData } from "./entry-data.ts";
@@ -136,17 +137,15 @@ test("sessions that are used, opened or expire while a snapshot is read do not c
 
 test("pieces have a bounded size, and none of the machine's pieces is created in advance", () => {
   const created: string[] = [];
-  const machine: RawMachine = {
+  const machine = stubMachine({
     apply: () => new Uint8Array(1_000),
-    query: (query) => query,
     *snapshot() {
       for (const piece of ["a", "b"]) {
         created.push(piece);
         yield new Uint8Array(10);
       }
     },
-    restore: async () => {},
-  };
+  });
   const replicated = newState(machine);
   for (let i = 0; i < 2_000; i++) openSession(replicated);
   increment(replicated, 1, 1, 500);
@@ -265,31 +264,25 @@ test("a snapshot that is older than the state is rejected", async () => {
   );
 });
 
-test("a release without the active protocol version rejects the activation, and snapshots after it", async () => {
-  const present = PROTOCOL_VERSIONS.highest;
-  const activation = encodeEntryData({ type: "activate", name: "", version: present + 1 });
-  const message = `The cluster uses protocol version ${present + 1}, and this release of Conclave has version ${present}.`;
-  const replicated = newState();
-  Object.assign(PROTOCOL_VERSIONS, { highest: present + 1 }); // The next release.
-  try {
-    applyNext(replicated, activation);
-    applyNext(replicated, encodeEntryData({ type: "activate", name: "", version: present })); // Of a leader that was behind.
-    const { index, pieces } = replicated.snapshot();
-    const read = [...pieces];
-    const restored = newState();
-    await restored.restore(index, fromDisk(read));
-    assert.is(restored.protocolVersion, present + 1);
-    assert.is(stateOf(restored), stateOf(replicated));
+test("a release without the active cluster version rejects the activation, and snapshots after it", async () => {
+  const present = CLUSTER_VERSIONS.highest;
+  const activation = encodeEntryData({ type: "activate-version", version: present + 1 });
+  const ofNextRelease = () => newState(stubMachine({ highestVersion: present + 1 }));
+  const [replicated, restored] = [ofNextRelease(), ofNextRelease()];
+  applyNext(replicated, activation);
+  applyNext(replicated, encodeEntryData({ type: "activate-version", version: present })); // Of a leader that was behind.
+  const { index, pieces } = replicated.snapshot();
+  const read = [...pieces];
+  await restored.restore(index, fromDisk(read));
+  assert.is(restored.version.active, present + 1);
+  assert.is(stateOf(restored), stateOf(replicated));
 
-    Object.assign(PROTOCOL_VERSIONS, { highest: present });
-    assert.match(await failureOf(newState().restore(index, fromDisk(read))), message);
-    assert.throws(
-      () => applyNext(newState(), activation),
-      (error: unknown) => hasCode(error, "DATA_TOO_NEW"),
-    );
-  } finally {
-    Object.assign(PROTOCOL_VERSIONS, { highest: present });
-  }
+  const message = `cluster version ${present + 1}, and this release of Conclave supports only version ${present}.`;
+  assert.match(await failureOf(newState().restore(index, fromDisk(read))), message);
+  assert.throws(
+    () => applyNext(newState(), activation),
+    (error: unknown) => hasCode(error, "DATA_TOO_NEW"),
+  );
 });
 
 test.run();

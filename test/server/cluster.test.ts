@@ -7,6 +7,7 @@ import { hasCode } from "../../src/index.ts";
 import type { ClientEnvironment, Disk, DiskFile, Network, Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeEntryData, encodeList } from "../../src/transport/protocol/entry.ts";
+import { stubMachine } from "../support/machines.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -574,7 +575,7 @@ test("a command that the state machine throws at fails, and the others are appli
   withNodes(
     1,
     async (cluster) => {
-      const machine = {
+      const machine = stubMachine({
         apply: (bytes: Uint8Array) => {
           if (bytes[0] === 13) throw new Error("this command fails");
           return bytes;
@@ -582,9 +583,7 @@ test("a command that the state machine throws at fails, and the others are appli
         query: () => {
           throw new Error("this query fails");
         },
-        snapshot: () => [],
-        restore: async () => {},
-      };
+      });
       await cluster.start("n1", { machine });
       await cluster.leader();
       const node = cluster.ref(cluster.system(), "n1");

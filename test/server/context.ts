@@ -26,6 +26,7 @@ import type { SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { PayloadStore } from "../../src/storage/payload-store.ts";
 import type { ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
 import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
+import { stubMachine } from "../support/machines.ts";
 import { ManualClock } from "../support/network.ts";
 import { helloOf } from "../support/peers.ts";
 
@@ -48,12 +49,7 @@ export interface ContextOptions {
 }
 
 /** Answers every command and query with itself. */
-const ECHO: RawMachine = {
-  apply: (command) => command,
-  query: (query) => query,
-  snapshot: () => [],
-  restore: async () => {},
-};
+const ECHO = stubMachine({ apply: (command) => command, query: (query) => query });
 
 const urlOf = (id: string): string => `ws://${id}:7000`;
 
@@ -139,6 +135,7 @@ export function createContext(options: ContextOptions = {}): TestContext {
     fail: (error) => void context.failures.push(error),
     onEvent: (event) => void context.events.push(event),
     recorder: new Recorder(clock),
+    getVersionOfProcesses: () => Number.POSITIVE_INFINITY,
     rejectSecrets: () => {},
     inputs: [],
     events: [],

@@ -4,11 +4,11 @@ import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import type { Client } from "../../src/index.ts";
 import { MAX_FIRED_PER_KIND } from "../../src/machine/deadlines.ts";
-import { Machines } from "../../src/machine/index.ts";
+import { defineMachine, Machines } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { eventually } from "../support/network.ts";
-import { definePlainMachine } from "../support/plain-machine.ts";
+import { Numbers } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { type InProcessCluster, withNodes } from "./in-process.ts";
@@ -18,18 +18,17 @@ const test = virtualSuite("node: deadlines");
 const HOUR_MS = 3_600_000;
 const { clock } = realEnvironment;
 
-const alarms = definePlainMachine({
+const alarms = defineMachine({
   name: "alarms",
-  version: 1,
-  state: () => ({ timer: 0, monotonic: 0 }),
+  state: () => new Numbers(),
   commands: {
     set(_state, { delayMs, count }: { delayMs: number; count: number }, context) {
       for (let i = 0; i < count; i++) context.setTimer(`${i}`, delayMs, "ring", "timer");
       context.setTimer("monotonic", delayMs, "ring", "monotonic", { monotonic: true });
     },
-    ring: (state, kind: "timer" | "monotonic") => void state[kind]++,
+    ring: (state, kind: "timer" | "monotonic") => state.add(kind),
   },
-  queries: { rung: (state) => state },
+  queries: { rung: (state) => ({ timer: state.get("timer") ?? 0, monotonic: state.get("monotonic") ?? 0 }) },
 });
 
 class Fixture {

@@ -5,13 +5,13 @@ import * as assert from "uvu/assert";
 import { encodeQuery } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import type { Client, NodeEvent } from "../../src/index.ts";
-import { type AnyMachine, Machines } from "../../src/machine/index.ts";
+import { Machines } from "../../src/machine/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createParts } from "../../src/server/parts.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../src/transport/protocol/node.ts";
 import { codeOf, eventually } from "../support/network.ts";
-import { definePlainMachine } from "../support/plain-machine.ts";
+import { defineCounter } from "../support/numbers.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { createContext } from "./context.ts";
 import { until, withReplicas } from "./discovery/replicas.ts";
@@ -23,19 +23,7 @@ type EventType = NodeEvent["type"];
 /** A number for each node that its state machine adds to every command, as a non-deterministic one would. */
 const errors = new Map<string, number>();
 
-const counterOf = (id: string) =>
-  definePlainMachine({
-    name: "counter",
-    version: 1,
-    state: () => ({ value: 0 }),
-    commands: {
-      add(state, by: number) {
-        state.value += by + (errors.get(id) ?? 0);
-        return state.value;
-      },
-    },
-    queries: { value: (state) => state.value },
-  });
+const counterOf = (id: string) => defineCounter(() => errors.get(id) ?? 0);
 const counter = counterOf("client");
 
 const machinesOf = (id: string): Machines => new Machines(new KeyValueMachine(), [counterOf(id)]);
@@ -249,7 +237,7 @@ test("the digests of a process that is not a member have no effect", () =>
     // It has the name of a member, but another incarnation.
     const impostor = cluster.system(otherThan(cluster, leader), { url: "ws://127.0.0.1:2", incarnation: "another" });
     const index = cluster.node(leader).status().appliedIndex + 1;
-    const digest = { type: "state-digest", index, form: "1.0", digest: "0" } as const;
+    const digest = { type: "state-digest", index, digest: "0" } as const;
     for (const system of [outsider, impostor]) {
       for (const id of cluster.ids) cluster.ref(system, id).tell(digest);
     }
@@ -284,35 +272,27 @@ test.virtual.slow(
         const initial = cluster.members.slice(0, 3);
         if (joiner === undefined) throw new Error("the cluster has four nodes");
         const joining = { members: [], url: joiner.url, joinUrls: initial.map(({ url }) => url) };
-        const first = counterOf("client");
-        const second = definePlainMachine({
-          name: "counter",
-          version: 2,
-          state: () => ({ value: 0 }),
-          commands: { add: (state, by: number) => (state.value += by) },
-          queries: { value: (state) => state.value },
-          upgrade: { from: first, state: ({ value }: { value: number }) => ({ value: -value }) },
-        });
-        const version = (definition: AnyMachine): NodeChanges => ({
+        const version = (highestVersion: number): NodeChanges => ({
           members: initial,
-          machine: new Machines(new KeyValueMachine(), [definition]),
+          machine: new Machines(new KeyValueMachine(), [counter], highestVersion),
         });
-        for (const { id } of initial) await cluster.start(id, version(first));
+        for (const { id } of initial) await cluster.start(id, version(1));
         const client = await cluster.client();
-        const api = client.machine(first);
+        const api = client.machine(counter);
         let isOver = false;
         const work = Array.from({ length: 8 }, async (_, i) => {
           while (!isOver) await Promise.all([api.add(1), client.put(`key-${i}`, "x".repeat(200))]).catch(() => {});
         });
         try {
           await waitForAgreement(cluster);
-          await cluster.start(joiner.id, { ...version(first), ...joining });
+          await cluster.start(joiner.id, { ...version(1), ...joining });
           await waitForAgreement(cluster);
           for (const id of cluster.ids) {
             await cluster.stop(id);
-            await cluster.start(id, { ...version(second), ...(id === joiner.id ? joining : {}) });
+            await cluster.start(id, { ...version(2), ...(id === joiner.id ? joining : {}) });
             await waitForAgreement(cluster);
           }
+          await eventually("version 2", () => cluster.node(joiner.id).status().clusterVersion === 2);
           await client.cluster.transferLeadership(null, { timeoutMs: 10_000 }).catch(() => {});
           await waitForAgreement(cluster);
         } finally {
@@ -324,7 +304,7 @@ test.virtual.slow(
         assert.ok(count("snapshot-taken") > 3, `${count("snapshot-taken")} snapshots`);
         assert.equal([count("diverged"), count("states-differ"), count("comparison-failed")], [0, 0, 0]);
       },
-      { idle: true, limits: { maxLogBytes: 64 * 1024, maxSegmentBytes: 16 * 1024 } },
+      { idle: true, limits: { maxLogBytes: 64 * 1024, maxSegmentBytes: 16 * 1024, activationDelayMs: 1 } },
     ),
 );
 

@@ -59,6 +59,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     hasJoinOption: false,
     discovery: null,
     shared: null,
+    getVersionOfProcesses: () => Number.POSITIVE_INFINITY,
     getDiskSpace: async () => null,
     ifLocked: (run: () => void) => run(),
     rejectSecrets: () => {},

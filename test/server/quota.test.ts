@@ -35,7 +35,6 @@ class Notes extends Tables {
 
 const notes = defineMachine({
   name: "notes",
-  version: 1,
   state: () => new Notes(),
   commands: {
     add: ({ notes }, id: string) => notes.put(NO_NAME, { id, text: LARGE }),

@@ -159,20 +159,11 @@ test("a state that a majority has is confirmed, and a node with another state st
 });
 
 test("digests that arrive before this node has applied the check are compared afterwards", () => {
-  const { context, check, applyCheck, stops } = setUp();
-  const form = context.replicated.snapshotFormat;
-  for (const id of ["n2", "n3"]) check.handleDigest(id, { type: "state-digest", index: 1, form, digest: "another" });
+  const { check, applyCheck, stops } = setUp();
+  for (const id of ["n2", "n3"]) check.handleDigest(id, { type: "state-digest", index: 1, digest: "another" });
   assert.equal(stops, []);
   applyCheck();
   assert.equal(stops, [1]);
-});
-
-test("digests of snapshots in different formats are not compared", () => {
-  const { check, getDigest, events, stops } = setUp();
-  const own = getDigest();
-  for (const id of ["n2", "n3"]) check.handleDigest(id, { ...withOtherState(own), form: "2.0" });
-  for (let i = 0; i < 3; i++) check.maintain();
-  assert.equal([stops, events], [[], []]);
 });
 
 test("a check at which no majority can agree is reported at once, and the state is disputed until a majority agrees", () => {

@@ -159,8 +159,7 @@ export const INVARIANTS = {
   "elapsed-time-monotonic": "The elapsed time that commands see never decreases.",
   "elapsed-time-rate":
     "The elapsed time that commands see advances like the clocks of the leaders, also between their terms.",
-  "activation-supported": "A leader activates a version of a state machine only if every connected member supports it.",
-  "activation-forward": "An activation never takes a state machine back to an older version.",
+  "activation-supported": "A leader activates a cluster version only if every connected member supports it.",
   "upgrade-without-outage":
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 

@@ -4,7 +4,7 @@ import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { type ClusterNode, type JoinOptions, join, type ReplicaOptions } from "../../src/index.ts";
 import { joinWithHooks } from "../../src/join/join.ts";
-import { type AnyMachine, Machines } from "../../src/machine/index.ts";
+import { type AnyMachine, Machines, type RawMachine } from "../../src/machine/index.ts";
 import {
   type TestCluster,
   type TestClusterOptions,
@@ -13,8 +13,8 @@ import {
 
 export type WithMachines<Options> = Options & { readonly machines?: readonly AnyMachine[] | undefined };
 
-export const hooksOf = (machines: readonly AnyMachine[]) => ({
-  machine: new Machines(new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines]),
+export const hooksOf = (machines: readonly AnyMachine[], highestVersion?: number) => ({
+  machine: new Machines(new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], highestVersion),
 });
 
 export const joinWithMachines = ({
@@ -23,22 +23,30 @@ export const joinWithMachines = ({
 }: WithMachines<JoinOptions | ReplicaOptions>): Promise<ClusterNode> =>
   machines === undefined ? join(options) : joinWithHooks({ ...options, thread: false }, hooksOf(machines));
 
-export interface ClusterWithMachines extends TestCluster {
-  /** Restarts a node with other machines, as in an upgrade of Conclave. */
-  deploy(id: string, machines: readonly AnyMachine[]): Promise<ClusterNode>;
-}
-
-export async function clusterWithMachines({
+export const clusterWithMachines = ({
   machines = [],
   ...options
-}: WithMachines<TestClusterOptions>): Promise<ClusterWithMachines> {
-  const deployed = new Map<string, readonly AnyMachine[]>();
-  const cluster = await testClusterWithHooks(options, (id) => hooksOf(deployed.get(id) ?? machines));
-  return {
-    ...cluster,
-    deploy: (id, next) => {
-      deployed.set(id, next);
-      return cluster.restart(id);
-    },
-  };
-}
+}: WithMachines<TestClusterOptions>): Promise<TestCluster> => testClusterWithHooks(options, () => hooksOf(machines));
+
+/** Returns a machine that has no state and does nothing, except for the given members. */
+export const stubMachine = (overrides: Partial<RawMachine> = {}): RawMachine => ({
+  bytes: 0,
+  payloadBytes: 0,
+  cacheBytes: 0,
+  trim() {},
+  apply: () => new Uint8Array(),
+  checkCommand() {},
+  query: () => new Uint8Array(),
+  poll: () => new Uint8Array(),
+  topicOf: () => null,
+  onChange() {},
+  snapshot: () => [],
+  async restore(pieces) {
+    for await (const _ of pieces);
+  },
+  skipNumbers() {},
+  fire() {},
+  describeDeferred: () => undefined,
+  metrics: () => [],
+  ...overrides,
+});

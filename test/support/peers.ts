@@ -20,7 +20,7 @@ import {
   type LinkLimits,
   type LinkOwner,
   type LinkRejection,
-  PROTOCOL_VERSIONS,
+  CLUSTER_VERSIONS,
 } from "../../src/transport/link/index.ts";
 import { connect, type End, Events, serve, type TestServer } from "./network.ts";
 
@@ -34,7 +34,7 @@ export const LIMITS: LinkLimits = {
 };
 
 export const helloOf = (name: string, changes: Partial<Hello> = {}): Hello => ({
-  versions: PROTOCOL_VERSIONS,
+  versions: CLUSTER_VERSIONS,
   features: [],
   cluster: "test",
   process: standardRandom.id(),

@@ -1,13 +1,14 @@
 /** Finds the lasting state of a cluster that `conclave copy` does not move, because etcd can't carry it. */
 
 import { actors } from "../../features/actors/machine/machine.ts";
-import { Client } from "../../features/client.ts";
+import type { Client } from "../../features/client.ts";
+import { custom } from "../../features/custom/machine.ts";
 import { RATE_LIMITS } from "../../features/key-value/spaces.ts";
 import { queues } from "../../features/queue/machine/machine.ts";
 import { isSharedKey } from "../../features/rate-limit/placement.ts";
 import { nameOf } from "../../features/shared/checks.ts";
 import { readPages, readPrefix } from "../../features/shared/watch-state.ts";
-import { shorten } from "../../platform/errors.ts";
+import { hasCode, shorten } from "../../platform/errors.ts";
 import { KEY_START } from "./records.ts";
 
 /** Returns a number with its noun, such as "2 jobs". */
@@ -61,8 +62,14 @@ const findSentCalls = async (client: Client): Promise<string[]> =>
     ({ type, count }) => `actors of the type ${quote(type)}: ${counted(count, "one-way call")} without effect so far`,
   );
 
-const findStateMachine = async (client: Client): Promise<string[]> =>
-  (await Client.hasStateMachine(client)) ? ["the state of the option `machine`"] : [];
+const findStateMachine = (client: Client): Promise<string[]> =>
+  client
+    .machine(custom)
+    .exists()
+    .then(
+      () => ["the state of the option `machine`"],
+      (error: unknown) => (hasCode(error, "MACHINE_INACTIVE") ? [] : Promise.reject(error)),
+    );
 
 async function findReservedKeys(client: Client): Promise<string[]> {
   const { entries } = await readPages(async (after) => {

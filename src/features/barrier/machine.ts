@@ -87,7 +87,6 @@ const LEFT = 0;
 /** The state machine of `client.barrier`. */
 export const barriers = defineMachine({
   name: "barriers",
-  version: 1,
   state: () => new State(),
   key: "name",
   timerCommands: ["leave"],

@@ -53,7 +53,6 @@ class CustomState extends Tables {
 /** The definition that clients call. Only `customMachineOf` can create its state. */
 export const custom = defineMachine({
   name: CUSTOM_MACHINE,
-  version: 1,
   state: (): CustomState => {
     throw new TypeError("there is no StateMachine");
   },
@@ -66,6 +65,8 @@ export const custom = defineMachine({
     },
   },
   queries: {
+    /** Fails with `MACHINE_INACTIVE` on a node without the option. */
+    exists: () => true,
     query({ machine }, query: Uint8Array) {
       if (!(query instanceof Uint8Array)) throw invalid("The query must be a Uint8Array.");
       return toResult("query", machine.query(asPlainBytes(query)));
@@ -76,7 +77,13 @@ export const custom = defineMachine({
 /** Returns the definition that nodes run. */
 export const customMachineOf = (create: () => StateMachine): AnyMachine => ({
   ...custom,
-  state: () => new CustomState(create()),
+  state: () => {
+    try {
+      return new CustomState(create());
+    } catch (cause) {
+      throw failure("machine", cause, "The option has to return a new StateMachine at each call.");
+    }
+  },
 });
 
 function toResult(method: string, value: unknown): Uint8Array {

@@ -2,10 +2,16 @@
 
 import type { FeedBounds, FeedOwner, FeedQuery } from "../../machine/change-feed.ts";
 import type { CommandDescription } from "../../machine/failure-reports.ts";
-import type { ApplyContext, ChangeListener, QueryTime, Topic } from "../../machine/machine.ts";
-import type { NamedMachine } from "../../machine/machines-snapshot.ts";
+import type {
+  ApplyContext,
+  ChangeListener,
+  NamedMachine,
+  QueryTime,
+  SnapshotLoader,
+  Topic,
+} from "../../machine/machine.ts";
 import { historyBytesOnDisk, OverQuota, type Quota, type Room, type WorkKind } from "../../machine/quota.ts";
-import type { SnapshotLoader } from "../../machine/typed/typed-machine.ts";
+import type { Metric } from "../../platform/codec/prometheus.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
@@ -92,7 +98,7 @@ export interface Space extends SpaceKind {
 
 /** The state machine of the key-value store, or of the key space of a feature. */
 export class KeyValueMachine implements NamedMachine {
-  readonly version = 1;
+  readonly payloadBytes = 0;
   readonly #feedBounds: FeedBounds;
   readonly #space: Space;
   #state: KeyValueState;
@@ -177,6 +183,10 @@ export class KeyValueMachine implements NamedMachine {
 
   describeDeferred(key: string): CommandDescription {
     return { machine: this.#space.name, command: "expire", name: key };
+  }
+
+  metrics(): readonly Metric[] {
+    return [];
   }
 
   checkCommand(command: Uint8Array, limits: Limits): void {

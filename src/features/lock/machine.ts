@@ -119,7 +119,6 @@ const VALUE = matching<unknown>(isStorable, `plain data of at most ${MAX_VALUE_B
 /** The state machine of `client.lock`, `client.semaphore` and `client.elect`. */
 export const locks = defineMachine({
   name: "locks",
-  version: 1,
   state: () => new State(),
   key: "name",
   timerCommands: ["leave"],

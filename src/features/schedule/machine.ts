@@ -81,7 +81,6 @@ class State extends Tables {
 /** The state machine of scheduled jobs. */
 export const schedules = defineMachine({
   name: "schedules",
-  version: 1,
   state: () => new State(),
   key: "name",
   args: {

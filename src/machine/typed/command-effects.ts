@@ -26,6 +26,7 @@ export function decodeDeferredCall(data: Uint8Array): { readonly command: string
 }
 
 export class CommandEffects implements CommandContext {
+  readonly version: number;
   readonly caller: string | null;
   readonly revokedSecrets: ReadonlySet<string> | undefined;
   readonly traceparent: string | undefined;
@@ -57,6 +58,7 @@ export class CommandEffects implements CommandContext {
     this.#definition = definition;
     this.#quota = context.quota;
     this.#hasLease = context.attachments.hasLease();
+    this.version = context.version;
     this.caller = context.caller;
     this.revokedSecrets = context.revokedSecrets;
     this.traceparent = context.traceparent;

@@ -8,6 +8,11 @@ import type { MachineWarning } from "../warnings.ts";
 
 /** The third argument of every command: time, changes, timers and leases. It is the same on every node. */
 export interface CommandContext<Change = unknown> {
+  /**
+   * The active cluster version. Nodes replay old commands, so a released command must keep its result and its effect.
+   * To change a rule, raise `CLUSTER_VERSIONS.highest`, and keep the old rule for the lower versions.
+   */
+  readonly version: number;
   /** The subject of the sender's secret. Null if the secret has none, and for the commands of timers and leases. */
   readonly caller: string | null;
   /**

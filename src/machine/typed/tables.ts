@@ -280,18 +280,6 @@ export class Tables {
     }
   }
 
-  /**
-   * For an `Upgrade`: adds all rows of the previous version's state, each to the table at the same position. This
-   * version can have further tables at the end.
-   */
-  copyFrom(old: Tables): void {
-    for (const [number, source] of old.#tables.entries()) {
-      const table = this.#tables[number];
-      if (table === undefined) throw new RangeError(`there is no table ${number}`);
-      for (const name of source.names()) for (const row of source.valuesOf(name)) table.put(name, row);
-    }
-  }
-
   /** Returns the growth of some tables in the running command so far. Default: the tables that are not exempt. */
   growthOf(tables?: readonly object[]): Growth {
     const sum = { bytes: 0, payloadBytes: 0 };

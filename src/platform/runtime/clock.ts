@@ -11,7 +11,7 @@ import type { Clock, Random, Timer } from "./environment.ts";
 const builtin = globalThis.process?.getBuiltinModule;
 const { setTimeout, clearTimeout, setImmediate } = builtin?.("node:timers") ?? globalThis;
 const { performance } = builtin?.("node:perf_hooks") ?? globalThis;
-/** These are saved copies, because the global clocks return the time of the log entry while a command runs. */
+/** These are saved copies, because fake timers might replace the global clocks later. */
 const nowMs = performance.now.bind(performance);
 const { now: timeOfDay } = Date;
 

@@ -21,7 +21,6 @@ import {
 import type { Peer } from "../../transport/mailbox/index.ts";
 import type { NodeStatus } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
-import type { MachineActivation } from "../machine-activation.ts";
 import type { Admission } from "../requests/admission.ts";
 
 const STABLE_MS = 10_000;
@@ -50,7 +49,6 @@ interface HealthRecord {
 export class MemberHealth {
   readonly #context: NodeContext;
   readonly #admission: Pick<Admission, "isDiskFull">;
-  readonly #machines: Pick<MachineActivation, "canRunActive">;
   readonly #startMs: number;
   /** The healthy members, by id. */
   #healthy = new Map<string, HealthRecord>();
@@ -58,14 +56,9 @@ export class MemberHealth {
   /** The term and the health of all members when this node last sent `#proven`. */
   #announced = "";
 
-  constructor(
-    context: NodeContext,
-    admission: Pick<Admission, "isDiskFull">,
-    machines: Pick<MachineActivation, "canRunActive">,
-  ) {
+  constructor(context: NodeContext, admission: Pick<Admission, "isDiskFull">) {
     this.#context = context;
     this.#admission = admission;
-    this.#machines = machines;
     this.#startMs = context.raft.nowMs;
   }
 
@@ -145,7 +138,7 @@ export class MemberHealth {
     const { raft, peers, state } = this.#context;
     if (this.#admission.isDiskFull(id)) return false;
     if (id === raft.config.id) return state.service === "serving";
-    return peers.isLinked(id) && this.#machines.canRunActive(id) && peers.stateOf(id) === "serving";
+    return peers.isLinked(id) && peers.stateOf(id) === "serving";
   }
 
   /**

@@ -3,7 +3,7 @@
  * have failed. Only one change is made at a time.
  */
 
-import { checkProtocolVersion } from "../../machine/index.ts";
+import { checkClusterVersion } from "../../machine/index.ts";
 import { busy, ConclaveError, type ErrorCode, invalidArgument } from "../../platform/errors.ts";
 import {
   type ChangeOutcome,
@@ -62,7 +62,7 @@ export class MembershipChanges {
     const { id, url, incarnation, wasMember, isInOwnLog } = request;
     const { raft, replicated, identity } = this.#context;
     this.#admission.checkLeadership();
-    checkProtocolVersion(replicated.protocolVersion, peer.hello.versions.highest);
+    checkClusterVersion(replicated.version.active, peer.hello.versions.highest);
     const member = findMember(getConfiguration(raft), id);
     if (member === undefined) {
       if (wasMember) throw new ConclaveError("FORBIDDEN", `${id} was removed from the cluster.`);

@@ -77,7 +77,6 @@ function findKeyDenial({ type, name }: Target, key: string, token: Token): strin
 
 /** Allows the queries that a client needs before it can call an actor, or subscribe to it. They reveal no state. */
 function findActorDenial({ type, name }: Target, key: string, token: Token): string | null {
-  if (type === "interface") return null;
   if (type === "query" && name === "generation") return findMissingName(token, "callActor", key);
   const isPlacement = type === "changes" || (type === "query" && name === "placement");
   if (!isPlacement || !ACTOR_TYPE.test(key)) return NOT_FOR_TOKENS;

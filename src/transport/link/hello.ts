@@ -10,11 +10,10 @@ import { ownField } from "../../platform/security/own-fields.ts";
 import { CloseCode, type LinkRejection } from "./close.ts";
 
 /**
- * The protocol versions that this program speaks. A version also defines the entries of the log, and the snapshots.
- * Entries and snapshots are written in the highest version that the cluster has activated, see
- * `server/machine-activation.ts`.
+ * The cluster versions that this release supports. One number covers the messages, the stored formats and the rules of
+ * all commands, see `machine/cluster-version.ts`. `lowest` only limits to which processes this release connects.
  */
-export const PROTOCOL_VERSIONS: VersionRange = { lowest: 1, highest: 1 };
+export const CLUSTER_VERSIONS: VersionRange = { lowest: 1, highest: 1 };
 const MAX_TEXT_CHARS = 255;
 /** The tag and the length of a field. */
 const FIELD_HEADER_BYTES = 3;
@@ -176,14 +175,14 @@ function textIn(fields: ReadonlyMap<number, Uint8Array>, tag: number, minChars =
   return text;
 }
 
-/** The protocol version and the features that both sides of a link have. */
+/** The cluster version and the features that both sides of a link have. */
 export interface Agreement {
-  /** The highest protocol version that both sides speak. */
+  /** The highest cluster version that both sides speak. */
   readonly version: number;
   readonly features: readonly string[];
 }
 
-/** Checks that two processes can have a link at all: a protocol version in common, and the same cluster. */
+/** Checks that two processes can have a link at all: a cluster version in common, and the same cluster. */
 export function agree(own: Hello, remote: Hello): Agreement | LinkRejection {
   const version = Math.min(own.versions.highest, remote.versions.highest);
   if (version < Math.max(own.versions.lowest, remote.versions.lowest)) {
@@ -199,4 +198,4 @@ export function agree(own: Hello, remote: Hello): Agreement | LinkRejection {
 }
 
 const versionText = ({ versions: { lowest, highest } }: Hello): string =>
-  lowest === highest ? `protocol version ${lowest}` : `protocol versions ${lowest} to ${highest}`;
+  lowest === highest ? `cluster version ${lowest}` : `cluster versions ${lowest} to ${highest}`;

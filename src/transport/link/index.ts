@@ -6,11 +6,11 @@ export { DEFAULT_BACKOFF, Dialer, type RedialDelays, type Routes } from "./diale
 export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, isKeepAlive, TrafficClass } from "./frame.ts";
 export {
   ANY_CLUSTER,
+  CLUSTER_VERSIONS,
   decodeHello,
   encodeHello,
   type Hello,
   type Place,
-  PROTOCOL_VERSIONS,
   type Watermark,
 } from "./hello.ts";
 export { DEFAULT_LINK_LIMITS, type LinkLimits } from "./limits.ts";

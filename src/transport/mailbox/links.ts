@@ -189,6 +189,16 @@ export class Links {
     return processes;
   }
 
+  /** Returns the highest cluster version that all connected programs support. Pages and end users do not count. */
+  getVersionOfProcesses(): number {
+    let version = Number.POSITIVE_INFINITY;
+    for (const { peer } of this.#openLinks.values()) {
+      const isProgram = peer.hello.processName !== undefined && peer.usage === null;
+      if (isProgram) version = Math.min(version, peer.hello.versions.highest);
+    }
+    return version;
+  }
+
   /**
    * Sends a frame to the process at a URL. Returns the link that carries the frame, or the endpoint in which the frame
    * waits for a link. Returns null if the frame can't be sent.

@@ -6,6 +6,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
 import { findMissingRight, NOT_FOR_TOKENS, nameOf } from "../../platform/security/rights.ts";
 import {
+  CLUSTER_VERSIONS,
   CloseCode,
   type Closing,
   DEFAULT_BACKOFF,
@@ -17,7 +18,6 @@ import {
   type Link,
   type LinkLimits,
   type LinkRejection,
-  PROTOCOL_VERSIONS,
   type RedialDelays,
   type Routes,
 } from "../link/index.ts";
@@ -67,6 +67,7 @@ export interface SystemOptions {
   readonly clusterId?: string | null;
   readonly watermark?: Hello["watermark"];
   readonly quotaBytes?: number | undefined;
+  readonly versions?: Hello["versions"];
   readonly features?: Hello["features"];
   readonly place?: Hello["place"];
   /** The address at which others reach this process, if it listens. */
@@ -140,7 +141,7 @@ export class ActorSystem {
     this.#routes = { asks: this.#asks, maxMessageBytes: limits.maxMessageBytes };
     const processName = shorten(environment.processName ?? "", MAX_PROCESS_NAME_LENGTH);
     const hello: Hello = {
-      versions: PROTOCOL_VERSIONS,
+      versions: options.versions ?? CLUSTER_VERSIONS,
       features: options.features ?? [],
       cluster,
       process: environment.random.id(),
@@ -223,6 +224,11 @@ export class ActorSystem {
   /** See `Links.getProcesses`. */
   getProcesses(): ReadonlyMap<string, number> {
     return this.#links.getProcesses();
+  }
+
+  /** See `Links.getVersionOfProcesses`. */
+  getVersionOfProcesses(): number {
+    return this.#links.getVersionOfProcesses();
   }
 
   /** See `Hello.process`. */

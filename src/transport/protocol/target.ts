@@ -12,8 +12,8 @@
 
 import { ByteReader, type ByteWriter } from "../../platform/codec/bytes.ts";
 
-/** `changes` requests changes that a machine has emitted. `interface` requests its version and its commands. */
-const KINDS = { command: 0, query: 1, changes: 2, interface: 3 } as const;
+/** `changes` requests changes that a machine has emitted. */
+const KINDS = { command: 0, query: 1, changes: 2 } as const;
 const TYPES = Object.keys(KINDS) as (keyof typeof KINDS)[];
 
 export interface Target {

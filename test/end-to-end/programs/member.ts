@@ -1,16 +1,17 @@
 /** A program with an embedded node. */
 
 import { setTimeout as sleep } from "node:timers/promises";
+import { defineMachine } from "../../../src/machine/index.ts";
 import { joinWithMachines } from "../../support/machines.ts";
+import { Numbers } from "../../support/numbers.ts";
 import { blockUntilExists, codeOf, fail, readSettings, report, serveCalls } from "./common.ts";
-import { ledger1, ledger2 } from "./ledger.ts";
 
 export interface MemberSettings {
   readonly id: string;
   readonly config: object;
   readonly dataDir: string;
-  /** The version of the state machine in `ledger.ts`; 0 for none. */
-  readonly version: 0 | 1 | 2;
+  /** Whether the node runs the machine that the calls of this program need. */
+  readonly hasLedger: boolean;
 }
 
 /** The result of `stall`. */
@@ -27,8 +28,16 @@ export interface Stall {
 
 const LONG = { timeoutMs: 60_000 };
 
-const { id, config, dataDir, version } = readSettings<MemberSettings>();
-const machines = [undefined, [ledger1], [ledger2]][version];
+/** Counts how often the command of each id was applied. */
+const ledgerMachine = defineMachine({
+  name: "ledger",
+  state: () => new Numbers(),
+  commands: { add: (state, id: string) => state.add(id) },
+  queries: { entries: (state) => state.ids.map((id) => ({ id, times: state.get(id) })) },
+});
+
+const { id, config, dataDir, hasLedger } = readSettings<MemberSettings>();
+const machines = hasLedger ? [ledgerMachine] : undefined;
 const node = await joinWithMachines({
   id,
   config,
@@ -37,21 +46,20 @@ const node = await joinWithMachines({
   onEvent: (event) => report(event.type, event),
 }).catch(fail);
 void node.stopped.then((error) => error !== null && fail(error));
-process.once("SIGTERM", () => void node.close().then(() => process.exit(0), fail));
 
-const ledger = version === 2 ? node.client.machine(ledger2) : node.client.machine(ledger1);
+const ledger = node.client.machine(ledgerMachine);
 const idsOf = (entries: readonly { readonly id: string }[]): string[] => entries.map((entry) => entry.id);
 let written = 0;
 let isWriting = true;
 let writer = Promise.resolve();
 
 async function writeOne(): Promise<void> {
-  const entry = { id: `${id} of version ${version}: ${++written}`, euros: written };
+  const entryId = `${id}: ${++written}`;
   try {
-    await ledger.add(entry, LONG);
-    report("acknowledged", { id: entry.id });
+    await ledger.add(entryId, LONG);
+    report("acknowledged", { id: entryId });
   } catch (error) {
-    report("write-failed", { id: entry.id, code: codeOf(error) });
+    report("write-failed", { id: entryId, code: codeOf(error) });
   }
 }
 

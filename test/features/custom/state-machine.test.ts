@@ -4,9 +4,10 @@ import * as assert from "uvu/assert";
 import { defineActor, type NodeEvent, Rejection, type StateMachine, saveBackup } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { peersOf, withHosts } from "../../server/hosts.ts";
-import { codeOf } from "../../support/network.ts";
+import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
+import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("StateMachine");
 
@@ -122,16 +123,58 @@ test("a Rejection of apply reaches the caller, and earlier changes of the comman
   assert.equal(await cluster.client.query(NOTHING), ONE);
 });
 
-test("a stale query waits until the machine is active, and then needs no leader", async () => {
+test("a stale query works before the machine is active, and needs no leader", async () => {
   await using cluster = await testCluster({ nodes: 2 });
-  const stale = { consistency: "stale", node: "n1" } as const;
   await cluster.restart("n1", { machine: () => new Tape() });
-  const early = cluster.client.query(NOTHING, stale);
-  await cluster.restart("n2", { machine: () => new Tape() });
-  assert.equal(await early, NOTHING);
   cluster.kill("n2");
-  assert.equal(await (await cluster.connect()).query(NOTHING, stale), NOTHING);
+  assert.equal(await (await cluster.connect()).query(NOTHING, { consistency: "stale", node: "n1" }), NOTHING);
 });
+
+test(
+  "commands fail until every node has the option, and until then a deployment can be rolled back",
+  withHosts(async (hosts) => {
+    const ids = ["a", "b", "c"];
+    const agreeing = new Set<string>();
+    const start = (id: string, machine?: () => StateMachine) => {
+      const onEvent = (event: NodeEvent): void => void (event.type === "states-agree" && agreeing.add(id));
+      return hosts.start(id, { peers: peersOf(...ids), machine, onEvent });
+    };
+    const untilReady = (id: string) => eventually(`${id} to be ready`, async () => (await hosts.readyz(id)) === "ok");
+    await Promise.all(ids.map((id) => start(id)));
+    await Promise.all(ids.map(untilReady));
+    const client = await hosts.client(...ids);
+    const checkAgreement = async (running: readonly string[]): Promise<void> => {
+      agreeing.clear();
+      await client.cluster.compareStates();
+      await eventually("the states to agree", () => running.every((id) => agreeing.has(id)));
+      for (const id of running) assert.is(hosts.node(id).status().failure, null);
+    };
+    const checkInactive = async (running: readonly string[]): Promise<void> => {
+      await sleep(20_000); // The leader has several chances to activate the machine.
+      assert.is(await codeOf(client.command(ONE)), "MACHINE_INACTIVE");
+      await checkAgreement(running);
+    };
+    const withTape = () => new Tape();
+
+    for (const machine of [withTape, undefined, withTape]) {
+      for (const id of ["a", "b"]) {
+        await hosts.stop(id);
+        await start(id, machine);
+        await untilReady(id);
+        await client.cluster.transferLeadership(id);
+        await checkInactive(ids);
+        for await (const _ of client.cluster.backup()); // The next start of this node reads a snapshot.
+      }
+    }
+    await hosts.stop("c");
+    await checkInactive(["a", "b"]);
+
+    await start("c", withTape);
+    await eventually("a command to succeed", async () => (await errorOf(client.command(ONE))) === "no error");
+    for (const node of ids) assert.equal(await client.query(NOTHING, { node }), ONE);
+    await checkAgreement(ids);
+  }),
+);
 
 test("the option must return a new object with all four methods", async () => {
   const tape = new Tape();

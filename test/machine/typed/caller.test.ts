@@ -1,10 +1,10 @@
 /** Machines that programs with derived secrets call. */
 
 import * as assert from "uvu/assert";
-import { defineChanges } from "../../../src/machine/index.ts";
+import { defineMachine } from "../../../src/machine/index.ts";
+import { Tables } from "../../../src/machine/typed/tables.ts";
 import { eventually } from "../../support/network.ts";
-import { definePlainMachine } from "../../support/plain-machine.ts";
-import { outcomeOf, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("machines: callers");
@@ -13,38 +13,26 @@ interface InRoom {
   readonly room: string;
 }
 
-const chat = definePlainMachine({
+class Rooms extends Tables {
+  readonly visits = this.addTable<{ readonly id: string; readonly caller: string | null }>();
+}
+
+const chat = defineMachine({
   name: "chat",
-  version: 1,
-  state: () => new Map<string, (string | null)[]>(),
+  state: () => new Rooms(),
   key: "room",
-  changes: defineChanges<string>(),
   commands: {
-    enter(rooms, { room }: InRoom, { caller }) {
-      rooms.set(room, [...(rooms.get(room) ?? []), caller]);
+    enter({ visits }, { room }: InRoom, { caller }) {
+      visits.put(room, { id: `${visits.countOf(room)}`, caller });
     },
     enterLater: (_, { room }: InRoom, context) => context.setTimer(room, 1, "enter", { room }),
-    ban: (_, { room }: InRoom, context) => context.emit("banned", room),
   },
   queries: {
-    visitors: (rooms, { room }: InRoom) => rooms.get(room) ?? [],
+    visitors: ({ visits }, { room }: InRoom) => Array.from(visits.valuesOf(room), ({ caller }) => caller),
   },
 });
 
 const OWN = { room: "1" };
-
-test("a client waits for changes on a node whose program does not have the machine yet", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
-    const old = await start("n1");
-    const own = (await connect({ secret: secretFor({ right: "write", subject: "ann" }) })).machine(chat);
-    const watch = { topic: "1", fromRevision: 1 };
-    const next = outcomeOf(own.changes(watch).next());
-    assert.is(await outcomeOf(own.visitors(OWN, { timeoutMs: 500 })), "MACHINE_INACTIVE");
-    await old.close();
-    const { client } = await start("n1", { machines: [chat] });
-    await client.machine(chat).ban(OWN);
-    assert.is(await next, "done");
-  }));
 
 test("commands get the subject of their caller, on every node, and timers get none", () =>
   withSecureCluster(2, async ({ start, connect }) => {

@@ -1,6 +1,4 @@
-/**
- * Machines that are defined with `defineMachine`: commands and queries, timers, changes, snapshots, backups and upgrades.
- */
+/** Machines that are defined with `defineMachine`: commands and queries, timers, changes and snapshots. */
 
 // @deno-in-full
 
@@ -10,10 +8,10 @@ import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { ApplyContext, Timers } from "../../../src/machine/index.ts";
 import { Machines } from "../../../src/machine/machines.ts";
 import { UNLIMITED } from "../../../src/machine/quota.ts";
-import { type AnyMachine, defineChanges, Rejection } from "../../../src/machine/typed/definition.ts";
+import { type AnyMachine, defineChanges, defineMachine, Rejection } from "../../../src/machine/typed/definition.ts";
+import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
 import { validateArgs } from "../../../src/machine/typed/validate-args.ts";
 import { decodeValue } from "../../../src/platform/codec/value-codec.ts";
-import { ConclaveError } from "../../../src/platform/errors.ts";
 import {
   type CallResult,
   decodeCallResult,
@@ -21,30 +19,36 @@ import {
   encodeCall,
   type TypedChangesPage,
 } from "../../../src/transport/protocol/machine-calls.ts";
-import { definePlainMachine } from "../../support/plain-machine.ts";
+import { Numbers } from "../../support/numbers.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("typed machine");
 
 type Moved = { readonly from: string; readonly to: string; readonly amount: number };
 
-const bank = definePlainMachine({
+class Bank extends Numbers {
+  readonly history = this.addTable<{ readonly id: string }>();
+
+  get opened(): string[] {
+    return Array.from(this.history.valuesOf(NO_NAME), ({ id }) => id);
+  }
+}
+
+const bank = defineMachine({
   name: "bank",
-  version: 1,
-  state: () => ({ accounts: new Map<string, number>(), opened: [] as string[] }),
+  state: () => new Bank(),
   changes: defineChanges<Moved>({ maxCount: 3 }),
   args: { open: v.object({ name: v.pipe(v.string(), v.minLength(1)) }) },
   commands: {
     open(state, { name }: { name: string }) {
-      if (state.accounts.has(name)) throw new Rejection("EXISTS", { name });
-      state.accounts.set(name, 0);
-      state.opened.push(name);
-      return state.accounts.size;
+      if (state.get(name) !== null) throw new Rejection("EXISTS", { name });
+      state.add(name, 0);
+      state.history.put(NO_NAME, { id: name });
+      return state.ids.length;
     },
     transfer(state, { from, to, amount }: Moved, context) {
-      state.accounts.set(to, (state.accounts.get(to) ?? 0) + amount);
-      const left = (state.accounts.get(from) ?? 0) - amount;
-      state.accounts.set(from, left);
+      state.add(to, amount);
+      const left = state.add(from, -amount);
       context.emit({ from, to, amount }, amount % 2 === 0 ? "even" : "odd");
       context.setTimer("audit", 1_000, "audit");
       if (left < -100) throw new Rejection("INSUFFICIENT_FUNDS", { left, opened: state.opened });
@@ -52,29 +56,25 @@ const bank = definePlainMachine({
       return { left, token: amount === 17 ? Symbol("s") : context.fencingToken() };
     },
     audit(state, _args: undefined, context) {
-      state.opened.push(`audited at ${context.loggedAt}`);
+      state.history.put(NO_NAME, { id: `audited at ${context.loggedAt}` });
     },
   },
   queries: {
-    balance: (state, { name }: { name: string }) => state.accounts.get(name) ?? null,
+    balance: (state, { name }: { name: string }) => state.get(name),
     opened: (state) => state.opened,
     revision: (_state, _args: undefined, context) => context.revision,
   },
 });
 
-/** The machines of one node. Each command and activation is a new entry of the log. */
+/** The machines of one node. Each command is a new entry of the log. */
 class Fixture {
   readonly set = new Map<string, { readonly delayMs: number; readonly data: Uint8Array }>();
   index = 0;
+  version = 1;
   readonly machines: Machines;
 
   constructor(...definitions: readonly AnyMachine[]) {
     this.machines = new Machines(new KeyValueMachine(), definitions);
-  }
-
-  activate(name: string, version = 1): void {
-    this.index++;
-    this.machines.activate({ name, version });
   }
 
   context(position = 0): ApplyContext {
@@ -84,6 +84,7 @@ class Fixture {
     };
     return {
       caller: null,
+      version: this.version,
       index: ++this.index,
       position,
       loggedAt: 1_000 * this.index,
@@ -118,7 +119,6 @@ class Fixture {
 /** Returns a bank with the account "ann". */
 const bankWithAnn = (): Fixture => {
   const fixture = new Fixture(bank);
-  fixture.activate("bank");
   assert.equal(fixture.do("bank", "open", { name: "ann" }), { type: "done", value: 1 });
   return fixture;
 };
@@ -153,21 +153,14 @@ test("a command that throws changes nothing, whether it is a rejection or a bug"
   assert.equal([...fixture.set], timers);
 });
 
+const UNAVAILABLE = { type: "error", code: "MACHINE_INACTIVE", message: "", details: undefined };
+
 test("calls of unknown names, unknown machines or with invalid bytes are rejected", () => {
   const fixture = bankWithAnn();
-  for (const [name, code] of [
-    ["missing", "NO_SUCH_COMMAND"],
-    ["toString", "NO_SUCH_COMMAND"],
-    ["balance", "NO_SUCH_COMMAND"],
-  ]) {
-    const result = fixture.do("bank", name ?? "");
-    assert.is(result.type === "rejected" && result.code, code);
-  }
-  const result = fixture.ask("bank", "open");
-  assert.is(result.type === "rejected" && result.code, "NO_SUCH_QUERY");
-  assert.is(fixture.do("unknown", "open").type, "inactive");
-  assert.is(fixture.ask("unknown", "open").type, "inactive");
-  assert.is(fixture.changes("unknown", 1).type, "inactive");
+  for (const name of ["missing", "toString", "balance"]) assert.equal(fixture.do("bank", name), UNAVAILABLE);
+  assert.equal(fixture.ask("bank", "open"), UNAVAILABLE);
+  assert.equal(fixture.do("unknown", "open"), UNAVAILABLE);
+  assert.equal(fixture.ask("unknown", "open"), UNAVAILABLE);
   const call = encodeCall({ name: "bank" }, { type: "command", name: "open", args: undefined });
   for (const bytes of [call.subarray(0, -1), Uint8Array.of(...call, 1)]) {
     const answer = decodeCallResult(fixture.machines.apply(bytes, fixture.context()));
@@ -175,14 +168,11 @@ test("calls of unknown names, unknown machines or with invalid bytes are rejecte
   }
 });
 
-test("a machine can't be called before it is activated", () => {
-  const fixture = new Fixture(bank);
-  assert.is(fixture.do("bank", "open", { name: "ann" }).type, "inactive");
-  assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: null }]);
-  fixture.activate("bank");
-  assert.equal(fixture.machines.supported(), [{ name: "bank", versions: [1], active: 1 }]);
-  assert.is(fixture.do("bank", "open", { name: "ann" }).type, "done");
-  assert.throws(() => fixture.activate("other"), /this release of Conclave does not have/);
+test("below the cluster version that has added a command, the command is rejected like an unknown one", () => {
+  const fixture = new Fixture({ ...bank, since: { open: 2 } });
+  assert.equal(fixture.do("bank", "open", { name: "ann" }), UNAVAILABLE);
+  fixture.version = 2;
+  assert.equal(fixture.do("bank", "open", { name: "ann" }), { type: "done", value: 1 });
 });
 
 test("a timer applies its command, and its id is separate from those of other machines", () => {
@@ -195,10 +185,9 @@ test("a timer applies its command, and its id is separate from those of other ma
 });
 
 test("a client can't call a command that only timers may call", () => {
-  const notes = definePlainMachine({
+  const notes = defineMachine({
     name: "notes",
-    version: 1,
-    state: () => new Set<string>(),
+    state: () => new Numbers(),
     timerCommands: ["forget"],
     commands: {
       add(state, id: string, context) {
@@ -207,10 +196,9 @@ test("a client can't call a command that only timers may call", () => {
       },
       forget: (state, id: string) => state.delete(id),
     },
-    queries: { count: (state) => state.size },
+    queries: { count: (state) => state.ids.length },
   });
   const fixture = new Fixture(notes);
-  fixture.activate("notes");
   fixture.do("notes", "add", "a");
   const called = fixture.do("notes", "forget", "a");
   assert.is(called.type === "rejected" && called.code, "BAD_CALL");
@@ -268,10 +256,9 @@ test("subscribers of a quiet topic continue from a later revision before older c
 });
 
 test("subscribers of a quiet topic continue from a later revision also if large changes follow many small ones", () => {
-  const busy = definePlainMachine({
+  const busy = defineMachine({
     name: "busy",
-    version: 1,
-    state: () => ({}),
+    state: () => new Tables(),
     changes: defineChanges<string>(),
     commands: {
       emit(_state, { count, length }: { count: number; length: number }, context) {
@@ -280,7 +267,6 @@ test("subscribers of a quiet topic continue from a later revision also if large 
     },
   });
   const fixture = new Fixture(busy);
-  fixture.activate("busy");
   fixture.do("busy", "emit", { count: 9_000, length: 100 });
   let next = 9_001;
   let isDue = false;
@@ -302,15 +288,13 @@ test("subscribers of a quiet topic continue from a later revision also if large 
 
 test("a snapshot with more changes than the machine keeps now can be restored", async () => {
   const log = (maxCount: number) =>
-    definePlainMachine({
+    defineMachine({
       name: "log",
-      version: 1,
-      state: () => ({}),
+      state: () => new Tables(),
       changes: defineChanges<number>({ maxCount }),
       commands: { emit: (_state, n: number, context) => context.emit(n) },
     });
   const before = new Fixture(log(100));
-  before.activate("log");
   for (let n = 1; n <= 50; n++) before.do("log", "emit", n);
   const after = new Fixture(log(10));
   await after.machines.restore(from(piecesOf(before.machines)));
@@ -318,25 +302,22 @@ test("a snapshot with more changes than the machine keeps now can be restored", 
 });
 
 test("a topic that a snapshot could not store fails its command, and leaves the size of the state alone", () => {
-  const echo = definePlainMachine({
+  const echo = defineMachine({
     name: "echo",
-    version: 1,
-    state: () => ({}),
+    state: () => new Tables(),
     changes: defineChanges<number>(),
     commands: { emit: (_state, topic: string, context) => context.emit(1, topic) },
   });
   const fixture = new Fixture(echo);
-  fixture.activate("echo");
   const { bytes } = fixture.machines;
   for (const topic of [7, null, {}]) assert.throws(() => fixture.do("echo", "emit", topic), /topic must be/);
   assert.is(fixture.machines.bytes, bytes);
 });
 
 test("a subscriber finds the change of its topic after any number of others", () => {
-  const busy = definePlainMachine({
+  const busy = defineMachine({
     name: "busy",
-    version: 1,
-    state: () => ({}),
+    state: () => new Tables(),
     changes: defineChanges<number>({ maxCount: 65_536 }),
     commands: {
       emit(_state, { topic, count }: { topic: string; count: number }, context) {
@@ -345,11 +326,10 @@ test("a subscriber finds the change of its topic after any number of others", ()
     },
   });
   const fixture = new Fixture(busy);
-  fixture.activate("busy");
   fixture.do("busy", "emit", { topic: "others", count: 50_000 });
   fixture.do("busy", "emit", { topic: "own", count: 1 });
   for (let fromRevision = 30_001; ; ) {
-    const query = { type: "changes", version: 1, topic: "own", fromRevision, limit: 10 } as const;
+    const query = { type: "changes", topic: "own", fromRevision, limit: 10 } as const;
     const page = decodeTypedChanges(fixture.machines.poll(encodeCall({ name: "busy" }, query)) ?? new Uint8Array());
     if (page.type !== "changes") throw new Error(page.type);
     fromRevision = page.nextRevision;
@@ -399,119 +379,10 @@ test("restoring a snapshot without one of its pieces fails and changes nothing",
   }
 });
 
-test("a snapshot with a machine that the program does not have is rejected with MACHINE_MISSING", async () => {
+test("a snapshot with a machine that the node does not have is rejected", async () => {
   const pieces = piecesOf(bankWithAnn().machines);
   const error = await new Fixture().machines.restore(from(pieces)).catch((reason: unknown) => reason);
-  assert.is((error as { code?: string }).code, "MACHINE_MISSING");
-});
-
-const bank2 = definePlainMachine({
-  name: "bank",
-  version: 2,
-  state: () => ({ accounts: new Map<string, { balance: number }>(), fees: 0 }),
-  changes: defineChanges<Moved>({ maxCount: 2 }),
-  commands: {
-    open(state, { name }: { name: string }) {
-      state.accounts.set(name, { balance: 0 });
-    },
-    transfer(state, { from: source, to, amount }: Moved, context) {
-      const [a, b] = [state.accounts.get(source), state.accounts.get(to)];
-      if (a === undefined || b === undefined) throw new Rejection("UNKNOWN");
-      a.balance -= amount + 1;
-      b.balance += amount;
-      state.fees++;
-      context.emit({ from: source, to, amount });
-    },
-    close: (state, { name }: { name: string }) => state.accounts.delete(name),
-  },
-  queries: { balance: (state, { name }: { name: string }) => state.accounts.get(name)?.balance ?? null },
-  upgrade: {
-    from: bank,
-    state: (old: { accounts: Map<string, number> }) => ({
-      accounts: new Map([...old.accounts].map(([name, balance]) => [name, { balance }])),
-      fees: 0,
-    }),
-  },
-});
-
-test("a newer program runs the old version until the new one is activated", async () => {
-  const [old, mixed] = [new Fixture(bank), new Fixture(bank2)];
-  for (const fixture of [old, mixed]) {
-    fixture.activate("bank");
-    fixture.do("bank", "open", { name: "ann" });
-    for (let amount = 1; amount <= 4; amount++) fixture.do("bank", "transfer", { from: "ann", to: "bob", amount });
-  }
-  assert.equal(piecesOf(mixed.machines), piecesOf(old.machines));
-  assert.is(mixed.do("bank", "close", { name: "ann" }).type, "rejected", "the command is new in version 2");
-  const pieces = piecesOf(mixed.machines);
-  mixed.activate("bank", 2);
-  assert.equal(mixed.ask("bank", "balance", { name: "bob" }), { type: "done", value: 10 });
-  assert.equal(mixed.changes("bank", 1), { type: "compacted", firstRevision: 3 });
-  assert.is(mixed.do("bank", "transfer", { from: "ann", to: "bob", amount: 10 }).type, "done");
-  assert.equal(mixed.ask("bank", "balance", { name: "ann" }), { type: "done", value: -21 });
-  // A node that restores an older snapshot and applies the same log reaches the same state.
-  const late = new Fixture(bank2);
-  await late.machines.restore(from(pieces));
-  late.index = mixed.index - 2;
-  late.activate("bank", 2);
-  late.do("bank", "transfer", { from: "ann", to: "bob", amount: 10 });
-  assert.equal(piecesOf(late.machines), piecesOf(mixed.machines));
-  assert.throws(() => old.activate("bank", 2), /this release of Conclave does not have/);
-});
-
-for (const [mistake, definition, why] of [
-  ["that can't create its state", { ...bank, state: () => boom() }, /"bank" can't create its state: boom/],
-  ["whose upgrade fails", { ...bank2, upgrade: { from: bank, fill: () => boom() } }, /from version 1 to 2: boom/],
-] satisfies [string, AnyMachine, RegExp][]) {
-  test(`activating a machine ${mistake} fails and changes nothing, and the check before it detects that`, async () => {
-    const fixture = new Fixture(definition);
-    if (definition.version === 2) await fixture.machines.restore(from(piecesOf(bankWithAnn().machines)));
-    const before = piecesOf(fixture.machines);
-    const { name, version } = definition;
-    for (const use of ["checkActivation", "activate"] as const) {
-      const failure = failureOf(() => fixture.machines[use]({ name, version }));
-      assert.match(failure.message, why);
-      assert.is(failure.code, "MACHINE_FAILED");
-      assert.equal(piecesOf(fixture.machines), before);
-    }
-  });
-}
-
-function boom(): never {
-  throw new Error("boom");
-}
-
-function failureOf(run: () => void): ConclaveError {
-  try {
-    run();
-  } catch (error) {
-    if (error instanceof ConclaveError) return error;
-    throw error;
-  }
-  throw new Error("nothing was thrown");
-}
-
-test("an upgrade can't change the old state, which the check before it would do on one node only", () => {
-  const fill = (_: unknown, old: { value: unknown }): void => void Object.assign(old, { value: null });
-  const changing = { ...bank2, upgrade: { from: bank, fill } };
-  const fixture = new Fixture(changing);
-  fixture.activate("bank", 1);
-  fixture.do("bank", "open", { name: "ann" });
-  const before = piecesOf(fixture.machines);
-  assert.throws(() => fixture.machines.checkActivation({ name: "bank", version: 2 }), /only a command/);
-  assert.equal(piecesOf(fixture.machines), before);
-  assert.equal(fixture.ask("bank", "opened"), { type: "done", value: ["ann"] });
-});
-
-test("checking an activation or upgrade changes nothing", () => {
-  const fixture = new Fixture(bank2);
-  fixture.machines.checkActivation({ name: "bank", version: 1 });
-  assert.equal(piecesOf(fixture.machines), piecesOf(new Fixture(bank2).machines));
-  fixture.activate("bank", 1);
-  fixture.do("bank", "open", { name: "ann" });
-  const before = piecesOf(fixture.machines);
-  fixture.machines.checkActivation({ name: "bank", version: 2 });
-  assert.equal(piecesOf(fixture.machines), before);
+  assert.is(String(error), 'RangeError: there is no machine "bank"');
 });
 
 test("arguments are validated with their schema, which has to be synchronous", () => {

@@ -4,12 +4,12 @@
 
 import * as assert from "uvu/assert";
 import { defineActor, Rejection } from "../../../src/index.ts";
-import { defineChanges } from "../../../src/machine/index.ts";
+import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
 import { encodeValue, TooManyBytes } from "../../../src/platform/codec/value-codec.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { TestMachine } from "../../features/test-machine.ts";
 import { codeOf } from "../../support/network.ts";
-import { definePlainMachine } from "../../support/plain-machine.ts";
+import { Numbers } from "../../support/numbers.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("typed machine: untrusted calls");
@@ -33,14 +33,13 @@ test("encoding stops at the first part beyond the limit", () => {
 });
 
 test("a result, changes, timers or a rejection beyond the limit count as a bug of the command, and change nothing", () => {
-  const large = definePlainMachine({
+  const large = defineMachine({
     name: "large",
-    version: 1,
-    state: () => ({ count: 0 }),
+    state: () => new Numbers(),
     changes: defineChanges<string>(),
     commands: {
       send(state, { by, count }: { by: string; count: number }, context) {
-        state.count++;
+        state.add("count");
         if (by === "rejection") throw new Rejection("AS_ASKED", copies(count));
         for (const [i, text] of copies(count).entries()) {
           if (by === "emit") context.emit(text);

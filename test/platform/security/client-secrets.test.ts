@@ -4,7 +4,8 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
 import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { defineChanges } from "../../../src/machine/index.ts";
+import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
+import { Tables } from "../../../src/machine/typed/tables.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
@@ -23,7 +24,6 @@ import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { codeOf } from "../../support/network.ts";
-import { definePlainMachine } from "../../support/plain-machine.ts";
 import { SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { Tape } from "../../support/tape.ts";
@@ -46,9 +46,8 @@ const MESSAGES_OF_NODES: readonly NodeMessage[] = [
   { type: "peers", peers: [] },
   { type: "disk-full", isFull: true },
   { type: "clocks", readings: [] },
-  { type: "machines", machines: [] },
   { type: "service-state", state: "serving" },
-  { type: "state-digest", index: 1, form: "1", digest: "x" },
+  { type: "state-digest", index: 1, digest: "x" },
 ];
 
 test("a process with a client secret can't act as a node, whatever it says in its hello", () =>
@@ -130,7 +129,7 @@ test("a process with a read secret can't change anything with commands that it s
     const node = cluster.ref(cluster.system(secretFor({ right: "read" })), "n1");
     const batch = encodeBatch({ type: "commands", session: 1, floor: 1, first: 1, commands: [PUT] });
     const release = target({ machine: "locks", name: "release", keys: [""] });
-    const calls = [PUT, batch, release, target({ type: "interface" }), target({ type: "changes" }), new Uint8Array(3)];
+    const calls = [PUT, batch, release, target({ type: "changes" }), new Uint8Array(3)];
     for (const [i, call] of calls.entries()) {
       const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
       await outcomeOf(node.ask({ ...options, queries: encodeList([call]) }, ASK));
@@ -181,10 +180,9 @@ test("the key-value store rejects a command whose rights were checked for anothe
 
 test("a token can't request the changes of a machine by a call without keys", () =>
   withSecureCluster(1, async (cluster) => {
-    const notes = definePlainMachine({
+    const notes = defineMachine({
       name: "notes",
-      version: 1,
-      state: () => ({}),
+      state: () => new Tables(),
       changes: defineChanges<string>(),
       commands: { emit: (_state, text: string, context) => context.emit(text, "b/secret") },
     });

@@ -97,7 +97,6 @@ const MACHINE_CALLS = [...BUILT_IN_MACHINES, custom].flatMap((machine): Call[] =
     ...commands.map((name) => callOf(machine.name, "command", name)),
     ...Object.keys(machine.queries ?? {}).map((name) => callOf(machine.name, "query", name)),
     ...(machine.changes === undefined ? [] : [callOf(machine.name, "changes", "")]),
-    callOf(machine.name, "interface", ""),
   ];
 });
 
@@ -161,7 +160,6 @@ const TOKEN_RULES: Readonly<Record<string, Rule>> = {
   "keys: get": ["its name", "keys"],
   "keys: list": ["its prefix", "keys"],
   "keys: changes": ["its prefix", "keys"],
-  "actors: interface": "always",
   "actors: generation": ["its name", "actors.write"],
   "actors: placement": ["any actor of its type", "actors.read", "actors.write"],
   "actors: changes": ["any actor of its type", "actors.read", "actors.write"],

@@ -4,8 +4,8 @@ import * as assert from "uvu/assert";
 import { join, type ReplicaOptions, saveBackup } from "../../../src/index.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { codeOf } from "../../support/network.ts";
-import { definePlainMachine } from "../../support/plain-machine.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { addressOf, getVoters, type Replicas, until, withReplicas } from "./replicas.ts";
 
@@ -191,14 +191,7 @@ test(
 test(
   "replicas that lack an active machine get no vote, and their join rejects",
   withReplicas(async (replicas) => {
-    const notes = definePlainMachine({
-      name: "notes",
-      version: 1,
-      state: () => ({}),
-      commands: { note: () => {} },
-      queries: {},
-    });
-    const first = await replicas.found(1, { machines: [notes] });
+    const first = await replicas.found(1, { machine: () => new Tape() });
     await first.client.put("k", "v");
     const codes = await Promise.all([2, 3].map((number) => codeOf(replicas.start(number)).catch(String)));
     await sleep(1_000);

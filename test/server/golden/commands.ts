@@ -8,9 +8,9 @@ import { realEnvironment } from "../../../src/platform/runtime/real-environment.
 import { bootstrapNode } from "../../../src/server/membership/bootstrap.ts";
 import { CLIENT_COMMANDS, describeEvent, runCommand } from "../../../src/tools/cli/console/index.ts";
 import { Fields, milliseconds, none, one, oneOrMore, required, two, wholeNumber } from "../../raft/golden/words.ts";
+import { defineCounter } from "../../support/numbers.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { DATA_DIR, DISCOVER, type Host } from "./host.ts";
-import { defineTill } from "./program.ts";
 import type { World } from "./world.ts";
 
 type Command = (world: World, words: readonly string[]) => void | Promise<void>;
@@ -18,7 +18,7 @@ type Command = (world: World, words: readonly string[]) => void | Promise<void>;
 const POLL_MS = 100;
 const MAX_UNTIL_MS = 90_000;
 
-const till = defineTill(() => 0);
+const counter = defineCounter();
 
 const getHosts = (world: World, names: readonly string[]): Host[] => oneOrMore(names).map((name) => world.host(name));
 
@@ -45,7 +45,8 @@ async function isMet(world: World, [condition, ...names]: readonly string[]): Pr
   return (await Promise.all(getHosts(world, names).map((host) => host.isReady()))).every(Boolean);
 }
 
-const readStale = (client: Client): Promise<unknown> => client.machine(till).total(undefined, { consistency: "stale" });
+const readStale = (client: Client): Promise<unknown> =>
+  client.machine(counter).value(undefined, { consistency: "stale" });
 
 /** The commands after which the nodes get time to react. */
 export const ACTIONS: Readonly<Record<string, Command>> = {
@@ -90,8 +91,8 @@ export const ACTIONS: Readonly<Record<string, Command>> = {
   },
   lead: (world, words) => world.withClient(({ cluster }) => cluster.transferLeadership(world.host(one(words)).id)),
   async add(world, words) {
-    const euros = wholeNumber(one(words));
-    world.transcript.write(await world.call((client) => client.machine(till).add(euros)));
+    const amount = wholeNumber(one(words));
+    world.transcript.write(await world.call((client) => client.machine(counter).add(amount)));
   },
   async operator(world, words) {
     const typed = words.map((word) => world.hosts.find(({ name }) => name === word)?.id ?? word);
@@ -131,7 +132,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     }
   },
   async read(world, names) {
-    if (names.length === 0) world.transcript.write(await world.call((client) => client.machine(till).total()));
+    if (names.length === 0) world.transcript.write(await world.call((client) => client.machine(counter).value()));
     for (const name of names) world.transcript.write(`${name}: ${await world.call(readStale, [world.host(name)])}`);
   },
   async status(world, words) {

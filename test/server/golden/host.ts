@@ -11,7 +11,7 @@ import type { Raft } from "../../../src/raft/index.ts";
 import type { ProcessEvent } from "../../../src/tools/cli/console/index.ts";
 import type { Fields } from "../../raft/golden/words.ts";
 import { hooksOf } from "../../support/machines.ts";
-import { getMachines } from "./program.ts";
+import { defineCounter } from "../../support/numbers.ts";
 
 const PORT = 7101;
 export const DISCOVER = `app:${PORT}`;
@@ -102,7 +102,7 @@ export class Host {
       if (error !== null) this.events.push({ type: "failed", code: error.code, error: error.message });
       this.kill();
     };
-    const hooks = { ...hooksOf(getMachines(this.#version, () => this.#bonus)), onStart };
+    const hooks = { ...hooksOf([defineCounter(() => this.#bonus)], this.#version), onStart };
     process.joined = joinWithHooks(options, hooks).then((node) => {
       process.node = node;
       void node.stopped.then(exit);

@@ -10,14 +10,16 @@ import {
   type NodeEvent,
   saveBackup,
 } from "../../../src/index.ts";
+import { defineMachine } from "../../../src/machine/index.ts";
+import { Tables } from "../../../src/machine/typed/tables.ts";
 import { standardClock } from "../../../src/platform/runtime/clock.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import type { WithMachines } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";
-import { definePlainMachine } from "../../support/plain-machine.ts";
 import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { Tape } from "../../support/tape.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { type Hosts, peersOf, urlOf, withHosts } from "../hosts.ts";
 
@@ -27,10 +29,9 @@ const ALL = ["a", "b", "c"];
 const FILE = "/backups/shop.backup";
 const DAY_MS = 86_400_000;
 
-const tickets = definePlainMachine({
+const tickets = defineMachine({
   name: "tickets",
-  version: 1,
-  state: () => ({}),
+  state: () => new Tables(),
   commands: { next: (_state, _args: undefined, context) => context.fencingToken() },
 });
 
@@ -349,9 +350,9 @@ test(
   "a node stops without data if the backup is missing or damaged, or has a machine that the program lacks",
   withHosts(async (hosts) => {
     const peers = peersOf("a", "b");
-    await hosts.found(["a", "b"], { peers, machines: [tickets] });
+    await hosts.found(["a", "b"], { peers, machine: () => new Tape() });
     const { client } = hosts.node("a");
-    await client.machine(tickets).next();
+    await client.command(Uint8Array.of(1));
     const backup = await backUp(client);
     await hosts.stop("a");
     await hosts.replaceDisk("b");
@@ -365,8 +366,8 @@ test(
       const error = await (await hosts.replaceDisk("a", disk, { peers, restore: FILE })).stopped;
       assert.equal([error?.code, error?.message.startsWith(`a can't restore ${FILE}: `)], [code, true]);
     }
-    const node = await hosts.replaceDisk("a", disk, { peers, restore: FILE, machines: [tickets] });
-    assert.ok((await node.client.machine(tickets).next()) > 1);
+    const node = await hosts.replaceDisk("a", disk, { peers, restore: FILE, machine: () => new Tape() });
+    assert.equal(await node.client.command(Uint8Array.of(1)), Uint8Array.of(2));
   }),
 );
 

@@ -368,13 +368,6 @@ test("a query that the machine throws at fails only its own poll", () => {
   assert.equal(node.answers, ["a: MACHINE_FAILED", "b: polled"]);
 });
 
-test("a poll of a machine without polls is rejected", () => {
-  const node = setUp({}, { poll: undefined });
-  node.add("a", 0);
-  node.run();
-  assert.equal(node.answers, ["a: BAD_MESSAGE"]);
-});
-
 test("a result that does not fit into one message is an error", () => {
   const node = setUp({ maxMessageBytes: 1_024 + 100 });
   node.add("a", 0, { bytes: 101 });

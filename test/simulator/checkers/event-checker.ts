@@ -1,6 +1,5 @@
 /** Checks what nodes report and decide against the state of the whole cluster, which no single node knows. */
 
-import type { MachineVersion, RawMachine } from "../../../src/machine/index.ts";
 import { type Entry, EntryKind } from "../../../src/raft/index.ts";
 import type { NodeEvent, Timing } from "../../../src/server/index.ts";
 import { decodeEntryData } from "../../../src/transport/protocol/entry.ts";
@@ -38,17 +37,16 @@ export class EventChecker {
 
   /** Checks an entry that a leader has appended: every connected node has to support a version that it activates. */
   checkActivation(leader: string, entry: Entry): void {
-    const activation = getActivation(entry);
-    if (activation === null) return;
+    const data = entry.kind === EntryKind.command ? decodeEntryData(entry.data) : null;
+    if (data?.type !== "activate-version") return;
     const { hosts, report } = this.#options;
     const isLinked = (from: string, to: string): boolean => hosts.get(from)?.node?.status().links[to] === true;
     for (const [id, { machine }] of hosts) {
-      if (machine === null || supports(machine, activation)) continue;
+      if ((machine?.highestVersion ?? data.version) >= data.version) continue;
       // Both sides must report the connection. If only the leader does, the connection leads to a crashed process,
       // which might have run another version of the program.
       if (!isLinked(leader, id) || !isLinked(id, leader)) continue;
-      const version = `version ${activation.version} of ${activation.name}`;
-      report("activation-supported", `${leader} activates ${version}, which ${id} does not support`);
+      report("activation-supported", `${leader} activates version ${data.version}, which ${id} does not support`);
     }
   }
 
@@ -100,16 +98,3 @@ export class EventChecker {
     report("messages-before-election", `${id} starts an election with unread ${messages}`);
   }
 }
-
-/**
- * Returns the version of a state machine that an entry creates or upgrades to, or null. Also returns null for the
- * activation of a protocol version, because all simulated nodes support the same protocol.
- */
-function getActivation({ kind, data }: Entry): MachineVersion | null {
-  if (kind !== EntryKind.command) return null;
-  const decoded = decodeEntryData(data);
-  return decoded.type === "activate" && decoded.name !== "" ? decoded : null;
-}
-
-const supports = (machine: RawMachine, { name, version }: MachineVersion): boolean =>
-  machine.supported?.().some((one) => one.name === name && one.versions.includes(version)) === true;

@@ -39,7 +39,7 @@ export interface StateObserver {
   needsState(index: number): boolean;
   /** Receives the digest of the current state. */
   checkState(digest: number): void;
-  /** Called after each command, timer and activation, and after `trim` has dropped old changes or cached keys. */
+  /** Called after each command and timer, and after `trim` has dropped old changes or cached keys. */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
   /** Called after a command has added payloads. @param growth that of all payloads, minus the freed memory */
   payloadsAdded(index: number, bytes: number, growth: number): void;
@@ -64,11 +64,11 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
   const withPayloadCount = (context: ApplyContext): ApplyContext => {
-    const [payloadBytes, bytes] = [machine.payloadBytes ?? 0, machine.bytes ?? 0];
+    const [payloadBytes, bytes] = [machine.payloadBytes, machine.bytes];
     const countPayloads = (addedBytes: number): void => {
       context.countPayloads?.(addedBytes);
-      const freedBytes = Math.max(0, bytes - (machine.bytes ?? 0));
-      observer.payloadsAdded(context.index, addedBytes, (machine.payloadBytes ?? 0) - payloadBytes - freedBytes);
+      const freedBytes = Math.max(0, bytes - machine.bytes);
+      observer.payloadsAdded(context.index, addedBytes, machine.payloadBytes - payloadBytes - freedBytes);
     };
     return { ...context, countPayloads };
   };
@@ -89,9 +89,9 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
       const { index, quota } = context;
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;
-      machine.trim?.(room, () => context);
-      const { bytes = 0 } = machine;
-      if (bytes !== (before ?? 0)) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
+      machine.trim(room, () => context);
+      const { bytes } = machine;
+      if (bytes !== before) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
       if (bytes > quota.bytes) observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
     },
     apply: (command, context) => {
@@ -107,15 +107,8 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
     },
     fire: (id, data, context, kind) => {
       beforeCommand(context.index);
-      machine.fire?.(id, data, withPayloadCount(context), kind);
+      machine.fire(id, data, withPayloadCount(context), kind);
       observer.applied(context.index, new ByteWriter().text(id).raw(data).finish(), NO_RESULT);
-    },
-    activate: (activation, context) => {
-      beforeCommand(context.index);
-      const hasEffect = machine.activate?.(activation, context) === true;
-      const command = new ByteWriter().text(JSON.stringify(activation)).finish();
-      observer.applied(context.index, command, Uint8Array.of(Number(hasEffect)));
-      return hasEffect;
     },
     snapshot: (payloads) => {
       observer.checkState(digestOf(machine));

@@ -89,7 +89,7 @@ export class PayloadChecker {
     if (index !== observed.index) this.#checkUnwritten(host, bytes - addedBytes);
     observed.index = index;
     const quotaBytes = host.node?.status().diskQuotaBytes ?? Number.POSITIVE_INFINITY;
-    const diskBytes = (machine.bytes ?? 0) + (machine.payloadBytes ?? 0);
+    const diskBytes = machine.bytes + machine.payloadBytes;
     if (quotaBytes !== DEFAULT_DISK_QUOTA_BYTES) this.#maxQuotaBytes = Math.max(this.#maxQuotaBytes, quotaBytes);
     const maxBytes = Math.max(this.#maxQuotaBytes || DEFAULT_DISK_QUOTA_BYTES, quotaBytes);
     if (growth > HISTORY_SHARE * maxBytes + MAX_TIMER_BYTES && diskBytes > (quotaBytes === 0 ? 0 : maxBytes)) {

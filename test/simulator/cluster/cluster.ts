@@ -71,7 +71,7 @@ const isDiskError = ({ node, isShuttingDown }: Host, error: unknown): boolean =>
 
 /** Returns true if an old program has stopped because the cluster uses a version of a state machine that it lacks. */
 const isOutdated = ({ runsOldVersion }: Host, error: unknown): boolean =>
-  runsOldVersion && hasCode(error, "MACHINE_MISSING");
+  runsOldVersion && hasCode(error, "DATA_TOO_NEW");
 
 export class SimulatedCluster {
   readonly endState: ExpectedEndState;

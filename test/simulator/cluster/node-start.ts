@@ -254,7 +254,6 @@ export class NodeStarter {
     if (event.type === "handler-failed" && !host.node?.status().failure) {
       report("no-unexpected-error", `an actor of ${id} failed: ${event.error}`);
     }
-    if (event.type === "activation-failed") report("no-unexpected-error", `${id} can't activate: ${event.reason}`);
     if (event.type === "machine-failed") {
       report(
         "no-unexpected-error",

@@ -68,7 +68,7 @@ export class RollingUpgrade {
     return this.#useOldVersion(host, forMs) && this.#cluster.shutDown(id);
   }
 
-  /** Called when a node has stopped with `MACHINE_MISSING`. The node uses the new version from its next start on. */
+  /** Called when a node has stopped with `DATA_TOO_NEW`. The node uses the new version from its next start on. */
   handleOutdated(id: string): void {
     this.#upgradesMs.delete(id);
   }

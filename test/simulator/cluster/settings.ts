@@ -95,6 +95,7 @@ const getSmallLimits = (maxLogBytes: number): Limits => ({
   maxProposalWaitMs: 100,
   smallPayloadFileBytes: 1_024,
   verifyPayloadsAfterMs: 1_500,
+  activationDelayMs: 200,
 });
 
 /** Whether a run is meant to last for hours. */

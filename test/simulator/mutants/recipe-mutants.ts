@@ -87,19 +87,6 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "changes-lost-in-upgrade",
-    rule: "The changes of a state machine continue after an upgrade.",
-    profile: "faulty",
-    features: ["machines"],
-    edits: [
-      {
-        file: "machine/typed/typed-machine.ts",
-        find: "for (const change of old.changes.all()) changes.add(change);",
-        replace: "",
-      },
-    ],
-  },
-  {
     name: "rejected-command-not-rolled-back",
     rule: "A rejected command leaves the state unchanged.",
     profile: "faulty",
@@ -146,53 +133,57 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "activated-too-early",
-    rule: "A leader activates a version of a state machine only if all connected members support it.",
+    rule: "A leader activates a cluster version only if all members support it.",
     profile: "partitioned",
     features: ["machines"],
     caughtBy: ["activation-supported"],
     edits: [
       {
-        file: "server/machine-activation.ts",
-        find: "others.every((id) => canRun(id, one))",
-        replace: "others.some((id) => canRun(id, one))",
+        file: "server/activation.ts",
+        find: "...ofMembers,",
+        replace: "Math.max(...ofMembers),",
       },
     ],
   },
   {
-    name: "absent-member-takes-machine-back",
-    rule: "A member with an old program takes no state machine back.",
+    name: "rules-of-the-installed-release",
+    rule: "A command follows the rules of the active cluster version, whichever release applies it.",
     profile: "faulty",
     features: ["machines"],
-    caughtBy: ["activation-forward"],
+    caughtBy: ["state-machine-safety"],
     edits: [
       {
-        file: "machine/machines.ts",
-        find: "version <= (present?.version ?? 0)",
-        replace: "version === (present?.version ?? 0)",
-      },
-      {
-        file: "server/machine-activation.ts",
-        find: "version <= (active ?? 0)",
-        replace: "version === (active ?? 0)",
-      },
-      {
-        file: "server/machine-activation.ts",
-        find: "canRun(id, one))) ?? 0",
-        replace: "canRun(id, one))) ?? Math.min(active ?? 0, 1)",
+        file: "machine/replicated-state.ts",
+        find: "beginEntry(index, this.#version.active,",
+        replace: "beginEntry(index, this.highestVersion,",
       },
     ],
   },
   {
-    name: "new-clients-wait-for-upgrade",
-    rule: "Clients of a new version can use what the old version supports while that is active.",
+    name: "new-command-before-activation",
+    rule: "A new release rejects a new command until its cluster version is active.",
     profile: "faulty",
     features: ["machines"],
-    caughtBy: ["upgrade-without-outage"],
+    caughtBy: ["state-machine-safety"],
     edits: [
       {
-        file: "client/machine-gate.ts",
-        find: "names.has(method) || active.version",
-        replace: "active.version",
+        file: "machine/typed/typed-machine.ts",
+        find: "context.version < (since?.[call.name] ?? 0)",
+        replace: "false",
+      },
+    ],
+  },
+  {
+    name: "snapshot-forgets-version",
+    rule: "A snapshot restores the active cluster version.",
+    profile: "faulty",
+    features: ["machines"],
+    caughtBy: ["state-machine-safety"],
+    edits: [
+      {
+        file: "machine/replicated-state.ts",
+        find: "this.#version = version;",
+        replace: "",
       },
     ],
   },

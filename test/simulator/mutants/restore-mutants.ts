@@ -13,21 +13,8 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/replicated-state.ts",
-        find: "this.#machine.skipNumbers?.(index);",
-        replace: "this.#machine.skipNumbers?.(this.#appliedIndex + 1_000_000);",
-      },
-    ],
-  },
-  {
-    ...RESTORES,
-    name: "later-machine-counts-from-zero",
-    rule: "A machine that is not in the backup uses no token of an earlier generation again.",
-    caughtBy: ["generations-apart"],
-    edits: [
-      {
-        file: "machine/machines.ts",
-        find: "machine.skipNumbers(this.#lastUsed);",
-        replace: "",
+        find: "this.#machine.skipNumbers(index);",
+        replace: "this.#machine.skipNumbers(this.#appliedIndex + 1_000_000);",
       },
     ],
   },

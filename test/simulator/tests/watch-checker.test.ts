@@ -49,6 +49,7 @@ const compacted = (firstRevision: number): ConclaveError =>
 const createContext = (index: number): ApplyContext => ({
   caller: null,
   index,
+  version: 1,
   position: 0,
   loggedAt: 0,
   elapsedMs: 0,

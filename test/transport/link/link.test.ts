@@ -108,7 +108,7 @@ test("a link sends nothing before its handshake has finished", async () => {
   });
 });
 
-test("both sides use the highest protocol version and the features that they have in common", async () => {
+test("both sides use the highest cluster version and the features that they have in common", async () => {
   const left = linkEnd("left", { hello: { versions: { lowest: 1, highest: 4 }, features: ["zip", "new"] } });
   const right = linkEnd("right", { hello: { versions: { lowest: 2, highest: 3 }, features: ["old", "zip"] } });
   await withLink(left, right, async () => {
@@ -120,10 +120,10 @@ test("both sides use the highest protocol version and the features that they hav
 
 const rejections = [
   {
-    name: "a process without a common protocol version",
+    name: "a process without a common cluster version",
     left: { hello: { versions: { lowest: 2, highest: 3 } } },
     code: CloseCode.wrongProtocol,
-    reason: /^right speaks protocol version 1, left protocol versions 2 to 3: update the older one$/,
+    reason: /^right speaks cluster version 1, left cluster versions 2 to 3: update the older one$/,
   },
   {
     name: "a process of another cluster",

@@ -56,7 +56,11 @@ const data: fc.Arbitrary<EntryData> = fc.oneof(
     type: fc.constant("tick" as const),
     readings: fc.array(record({ term: fc.maxSafeNat(), clockMs: fc.maxSafeNat(), ageMs: fc.maxSafeNat() })),
   }),
-  record({ type: fc.constant("activate" as const), name: fc.string(), version: fc.nat(2 ** 32 - 1) }),
+  record({
+    type: fc.constantFrom("support-version" as const, "activate-version" as const),
+    version: fc.nat(2 ** 32 - 1),
+  }),
+  fc.constant({ type: "activate-machine" as const }),
   record({ type: fc.constant("open-session" as const), secret: fc.string() }),
   fc.constant({ type: "compare" as const }),
   record({

@@ -95,13 +95,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "disk-offer": fc.record({ type: literal("disk-offer"), maxBytes: count, bytes: count }),
   "read-payloads": fc.record({ type: literal("read-payloads"), ids: fc.array(count), index: count }),
   "disk-full": fc.record({ type: literal("disk-full"), isFull: fc.boolean() }),
-  machines: fc.record({
-    type: literal("machines"),
-    machines: fc.array(fc.record({ name, versions: fc.array(count, { maxLength: 3 }) }), {
-      maxLength: 3,
-    }),
-  }),
-  "state-digest": fc.record({ type: literal("state-digest"), index: count, form: fc.constant("1.0"), digest: name }),
+  "state-digest": fc.record({ type: literal("state-digest"), index: count, digest: name }),
   describe: fc.record({ type: literal("describe"), member: fc.option(url, { nil: null }) }),
   "start-cluster": fc.record({ type: literal("start-cluster"), isForced: fc.boolean() }),
   proven: fc.record({ type: literal("proven"), term: count, ids: fc.subarray(["n1", "n2", "n3"]) }),
@@ -169,6 +163,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
     status: fc.record({
       id: name,
       version: name,
+      clusterVersion: count,
       role: fc.constantFrom("joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"),
       roleSince: count,
       failure: fc.option(fc.record({ code: name, message: name }), { nil: null }),

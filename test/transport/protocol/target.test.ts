@@ -13,12 +13,12 @@ import {
   type TransactionCommand,
 } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { Machines } from "../../../src/machine/index.ts";
+import { defineMachine, Machines } from "../../../src/machine/index.ts";
+import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { decodeCallResult, encodeCall, type MachineCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { readTarget, type Target, targetOf, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
-import { definePlainMachine } from "../../support/plain-machine.ts";
 import { runs, suite } from "../../support/suite.ts";
 
 const test = suite("protocol: target");
@@ -29,7 +29,7 @@ const PLAIN = { noNullPrototype: true } as const;
 const text = fc.string({ maxLength: 40 }).map((given) => given.toWellFormed());
 const target: fc.Arbitrary<Target> = fc.record(
   {
-    type: fc.constantFrom("command", "query", "changes", "interface"),
+    type: fc.constantFrom("command", "query", "changes"),
     machine: text,
     name: text,
     keys: fc.array(text, { maxLength: 4 }),
@@ -155,25 +155,29 @@ test("a manipulated query returns only keys of its target from the key-value sto
     { numRuns: runs(2_000) },
   ));
 
+class Rooms extends Tables {
+  readonly notes = this.addTable<{ readonly id: string; readonly note: string }>();
+}
+
 /** A machine whose calls have a key: the room. */
-const rooms = definePlainMachine({
+const rooms = defineMachine({
   name: "rooms",
-  version: 1,
   key: "room",
-  state: () => ({ notes: new Map<string, string>() }),
+  state: () => new Rooms(),
   commands: {
-    write: (state, { room, note }: { room: string; note: string }) => void state.notes.set(room, note),
-    clear: (state) => state.notes.clear(),
+    write: (state, { room, note }: { room: string; note: string }) => state.notes.put(NO_NAME, { id: room, note }),
+    clear({ notes }) {
+      for (const { id } of notes.valuesOf(NO_NAME)) notes.delete(NO_NAME, id);
+    },
   },
   queries: {
-    read: (state, { room }: { room: string }) => state.notes.get(room) ?? null,
-    all: (state) => state.notes,
+    read: (state, { room }: { room: string }) => state.notes.get(NO_NAME, room)?.note ?? null,
+    all: (state) => new Map(Array.from(state.notes.valuesOf(NO_NAME), ({ id, note }) => [id, note])),
   },
 });
 
 function filledRooms(): Machines {
   const machines = new Machines(new KeyValueMachine(), [rooms]);
-  machines.activate({ name: "rooms", version: 1 });
   for (const room of KEYS) {
     machines.apply(encodeCall(rooms, { type: "command", name: "write", args: { room, note: "full" } }), CONTEXT);
   }

@@ -202,8 +202,7 @@ export class ActorCalls implements CallOwner {
     const [type] = splitName(name);
     const { placement, getExecutor } = this.#options;
     const error = placement.errorOf(type);
-    // `MACHINE_INACTIVE` is not passed on, because it only means that no process has run actors so far.
-    if (error instanceof ConclaveError && error.code !== "MACHINE_INACTIVE" && error.code !== "TIMEOUT") return error;
+    if (error instanceof ConclaveError && error.code !== "TIMEOUT") return error;
     const time = `${Math.round(timeoutMs)} ms`;
     let message = `${describeMissingExecutor(type)} The call has waited for ${time}, and was not sent.`;
     if (placement.find(name)?.owner != null) message = `"${name}" could not be reached, within ${time}.`;

@@ -111,7 +111,6 @@ const MAX_PAGE_SIZE = 1_000;
 /** The state machine of `client.actor`. */
 export const actors = defineMachine({
   name: ACTORS,
-  version: 1,
   state: () => new State(),
   key: "name",
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "deleteRows", "leave", "forgetExecutor"],

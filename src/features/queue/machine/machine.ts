@@ -37,7 +37,6 @@ import { wake } from "./wake.ts";
 /** The state machine of `client.queue`, and of the backend for BullMQ. */
 export const queues = defineMachine({
   ...QUEUE_MACHINE,
-  version: 1,
   state: () => new State(),
   timerCommands: [
     "wake",

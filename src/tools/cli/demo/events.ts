@@ -10,7 +10,7 @@ const ROUTINE: readonly ProcessEvent["type"][] = [
   "first-start",
   "configuration-changed",
   "quota-changed",
-  "protocol-activated",
+  "version-activated",
 ];
 
 /** These events are hidden while the whole cluster stops, because each node then loses all other nodes. */

@@ -290,7 +290,7 @@ function createCall(prng: Prng, type: "command" | "query"): Uint8Array {
   const key = pickName(prng);
   if (type === "query" && prng.chance(0.25)) {
     const changes = { type: "changes", topic: key || null, ...pickRange(prng) } as const;
-    return encodeCall(machine, prng.chance(0.1) ? { type: "interface" } : changes);
+    return encodeCall(machine, changes);
   }
   const field = machine.key ?? "";
   const createArgs = () =>
@@ -311,7 +311,7 @@ function mutateCall(prng: Prng, call: Uint8Array): Uint8Array {
   const reader = new ByteReader(call);
   const target = readTarget(reader);
   const change = prng.pick([
-    { type: prng.pick(["command", "query", "changes", "interface"] as const) },
+    { type: prng.pick(["command", "query", "changes"] as const) },
     { machine: prng.pick(["", "keys", "__proto__", ...BUILT_IN_MACHINES.map(({ name }) => name)]) },
     { name: prng.pick(["", "changes", "constructor", "list", "put"]) },
     { keys: prng.pick([[], [ADVERSARY, ...target.keys], [...target.keys, ADVERSARY]]) },
@@ -361,7 +361,7 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
       return {
         ...{ type, id: type === "end-poll" ? pickCount(1) : INTRUDER, packed: Uint8Array.of(FIRST_RAFT_KIND) },
         ...{ secret: vary(prng, INTRUDER, ["", LONGEST_ID]), session: pickCount(session) },
-        ...{ after: 0, index: 0, offset: 0, to: null, isFull: true, machines: [], name: INTRUDER, version: null },
+        ...{ after: 0, index: 0, offset: 0, to: null, isFull: true, name: INTRUDER, version: null },
         changes: [{ type: "remove", id: "n1" }],
       } as NodeMessage;
   }

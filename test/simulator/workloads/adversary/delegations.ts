@@ -7,12 +7,12 @@ import type { Security } from "../../../../src/platform/security/security.ts";
 import { encodeDelegation } from "../../../../src/transport/link/delegation.ts";
 import { LinkKind, linkFrame } from "../../../../src/transport/link/frame.ts";
 import {
+  CLUSTER_VERSIONS,
   CloseCode,
   DEFAULT_LINK_LIMITS,
   type Hello,
   Link,
   type LinkOwner,
-  PROTOCOL_VERSIONS,
 } from "../../../../src/transport/link/index.ts";
 import type { Entrance } from "../../cluster/entrances.ts";
 import { createNodeSecurity } from "../../cluster/secrets.ts";
@@ -196,7 +196,7 @@ function shakeHands({ process }: Worker, waitMs: number, attempt: Attempt): Prom
     return { ...socket, send };
   };
   const names = { cluster: CLUSTER, name: "adversary", process: random.id(), incarnation: random.id() };
-  const hello = { ...names, versions: PROTOCOL_VERSIONS, features: [], clusterId: null, watermark: null, url: null };
+  const hello = { ...names, versions: CLUSTER_VERSIONS, features: [], clusterId: null, watermark: null, url: null };
   return new Promise((resolve) => {
     const closeAfter = (ms: number) => clock.setTimer(ms, () => link.close(CloseCode.normal, ""));
     let timer = closeAfter(waitMs);

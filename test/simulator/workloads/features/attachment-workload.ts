@@ -17,7 +17,6 @@ class Club extends Tables {
 
 const club = defineMachine({
   name: "club",
-  version: 1,
   state: () => new Club(),
   timerCommands: ["leave"],
   commands: {

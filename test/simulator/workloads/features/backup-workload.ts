@@ -38,7 +38,6 @@ class Cell extends Tables {
 }
 
 const cell = {
-  version: 1,
   state: () => new Cell(),
   commands: { set: ({ values }: Cell, value: number) => values.put(NO_NAME, { id: "", value }) },
   queries: { get: ({ values }: Cell) => values.get(NO_NAME, "")?.value ?? 0 },

@@ -33,8 +33,6 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   /** The most recent pledge of each client. */
   const pledges = new WeakMap<Worker["client"], string>();
   let newestToken = 0;
-  /** True once the cluster has activated a version of the state machine. */
-  let isActive = false;
 
   const checkChange = ({ revision, change }: Emission<BankChange>): void => {
     const { account } = change;
@@ -58,7 +56,6 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
   };
 
   context.log.on("bank", (event, machine) => {
-    isActive = true;
     for (const change of machine.getChanges<BankChange>(changes.revision + 1)) checkChange(change);
     checkBooks(machine.query("books") as Books);
     if (event.type !== "command" || event.result.type !== "done") return;
@@ -131,13 +128,12 @@ export const createBankWorkload: CreateFeatureWorkload = (context) => {
       const timeoutMs = prng.chance(0.2) ? prng.between(1, 100) : prng.between(500, 3_000);
       const isNewClient = !knownClients.has(client);
       knownClients.add(client);
-      const wasActive = isActive;
       try {
         if (isNewClient && prng.chance(SUBSCRIBER_SHARE)) await subscribe(worker, timeoutMs);
         else await work(worker, timeoutMs);
       } catch (error) {
         if (!isUnavailable(error) && !(error instanceof Rejection)) throw error;
-        if (wasActive && hasCode(error, "MACHINE_INACTIVE")) report("upgrade-without-outage", error.message);
+        if (hasCode(error, "MACHINE_INACTIVE")) report("upgrade-without-outage", error.message);
       }
       checkSubscribers();
     },

@@ -11,7 +11,10 @@ import {
   Rejection,
 } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
+import { CLUSTER_VERSIONS } from "../../../../src/transport/link/index.ts";
 
+/** The cluster version of the next release, which changes the bank. */
+export const NEXT_VERSION = CLUSTER_VERSIONS.highest + 1;
 export const ACCOUNTS: readonly string[] = ["ann", "bob", "eve"];
 export const INITIAL_BALANCE = 100;
 
@@ -51,11 +54,6 @@ class BankState extends Tables {
   account(id: string): Account {
     return this.accounts.get(NO_NAME, id) ?? { id, balance: INITIAL_BALANCE, emitted: 0 };
   }
-}
-
-/** The state of version 2 has one more table. */
-class NewBankState extends BankState {
-  readonly upgrades = this.addTable();
 }
 
 type Context = CommandContext<BankChange>;
@@ -181,33 +179,26 @@ const changes = defineChanges<BankChange>({ maxCount: MAX_CHANGES });
 
 export const oldBank = defineMachine({
   name: "bank",
-  version: 1,
   state: () => new BankState(),
   commands,
   queries,
   changes,
 });
 
-/** Version 2 of the bank. It has one more command. */
+/** The bank of the next release. It has one more command, and a transfer uses one more fencing token. */
 export const bank = defineMachine({
-  name: "bank",
-  version: 2,
-  state: () => new NewBankState(),
-  changes,
+  ...oldBank,
+  since: { move: NEXT_VERSION },
   commands: {
     ...commands,
+    transfer(state: BankState, args: Parameters<typeof commands.transfer>[1], context: Context): Receipt {
+      if (context.version >= NEXT_VERSION) context.fencingToken();
+      return commands.transfer(state, args, context);
+    },
     move: (
       state: BankState,
       { from, to, amounts }: { readonly from: string; readonly to: string; readonly amounts: readonly number[] },
       context: Context,
     ) => commands.transfer(state, { from, to, amount: amounts.reduce((sum, one) => sum + one, 0) }, context),
-  },
-  queries,
-  upgrade: {
-    from: oldBank,
-    fill(state, old: BankState) {
-      state.copyFrom(old);
-      state.upgrades.put(NO_NAME, { id: "from version 1" });
-    },
   },
 });

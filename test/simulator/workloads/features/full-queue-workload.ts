@@ -35,7 +35,6 @@ class Ballast extends Tables {
 /** Takes a share of the quota, but no space in messages and snapshots. */
 const ballast = defineMachine({
   name: "ballast",
-  version: 1,
   state: () => new Ballast(),
   kinds: { resize: "accepted" },
   commands: {

@@ -106,15 +106,6 @@ export class LogObserver {
   /** Wraps the state machines of a node, so that they report to this observer. */
   observe(machines: RawMachine): RawMachine {
     return overrideMachine(machines, {
-      activate: (activation, context) => {
-        const { name, version } = activation;
-        const before = machines.supported?.().find((one) => one.name === name)?.active ?? 0;
-        const hasEffect = machines.activate?.(activation, context) === true;
-        if (this.#isNew(context) && hasEffect && version <= before) {
-          this.#context.report("activation-forward", `${name} goes from version ${before} to version ${version}`);
-        }
-        return hasEffect;
-      },
       apply: (command, context) => {
         if (!this.#isNew(context)) return machines.apply(command, context);
         const result = this.#apply(machines, command, context);
@@ -124,19 +115,19 @@ export class LogObserver {
       },
       // Observes timers here too, because evicting a key clears its timer.
       trim: (room, getContext) =>
-        machines.trim?.(room, (machine) => {
+        machines.trim(room, (machine) => {
           const context = getContext(machine);
           return this.#isNew(context) ? this.#observeEffects(machines, context) : context;
         }),
       fire: (id, data, context, kind) => {
         if (!this.#isNew(context)) {
-          machines.fire?.(id, data, context, kind);
+          machines.fire(id, data, context, kind);
           return;
         }
         if (kind !== "attachment") this.timers.fire(id);
         else if (!this.#attached.delete(id))
           this.#context.report("timer-safety", `${id} fires, although it is not attached`);
-        machines.fire?.(id, data, this.#observeEffects(machines, context), kind);
+        machines.fire(id, data, this.#observeEffects(machines, context), kind);
         this.#reportKeys(machines);
         const end = id.indexOf(":");
         const machine = id.slice(0, end);
@@ -226,7 +217,7 @@ export class LogObserver {
     if (!this.#listeners.has(machine)) return;
     const decoded = decodeCallResult(result);
     // Skips a command that did not run, because its arguments might be invalid.
-    if (decoded.type === "inactive" || (decoded.type === "rejected" && decoded.code === "BAD_CALL")) return;
+    if (decoded.type !== "done" && ["BAD_CALL", "MACHINE_INACTIVE"].includes(decoded.code)) return;
     const call = decodeCall(command, findDefinition(machine));
     if (call.type !== "command") return;
     const { name, args } = call;

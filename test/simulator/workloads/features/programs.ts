@@ -5,15 +5,15 @@ import { BATCH_SIZES, type BatchSizes } from "../../../../src/features/queue/mac
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
 import { type Context, State } from "../../../../src/features/queue/machine/state.ts";
 import type { RawMachine } from "../../../../src/machine/index.ts";
-import { type BuiltInMachine, Machines } from "../../../../src/machine/machines.ts";
+import { type MachineFactory, Machines } from "../../../../src/machine/machines.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
-import { bank, oldBank } from "./bank.ts";
+import { bank, NEXT_VERSION, oldBank } from "./bank.ts";
 import { brokenRules } from "./queue-commands/state-rules.ts";
 
 /** A small history of changes, so that slow subscribers miss some, and snapshots stay small. */
 export const MAX_CHANGES = 20;
 
-const limitChanges = (machine: AnyMachine | BuiltInMachine): AnyMachine | BuiltInMachine =>
+const limitChanges = (machine: AnyMachine | MachineFactory): AnyMachine | MachineFactory =>
   "create" in machine || machine.changes === undefined
     ? machine
     : { ...machine, changes: { ...machine.changes, maxCount: MAX_CHANGES } };
@@ -40,11 +40,8 @@ function resizeQueues({ historyBytes, ...sizes }: QueueSizes): AnyMachine {
   return { ...resized, commands: Object.fromEntries(commands) };
 }
 
-const createFeatures = (sizes: QueueSizes): (AnyMachine | BuiltInMachine)[] =>
+const createFeatures = (sizes: QueueSizes): (AnyMachine | MachineFactory)[] =>
   BUILT_IN_MACHINES.map((machine) => limitChanges(machine.name === queues.name ? resizeQueues(sizes) : machine));
-
-/** An old program has only the features that need no activation. */
-const OLD_MACHINES = [...BUILT_IN_MACHINES.filter((machine) => "create" in machine), oldBank];
 
 const hasBank = (machines: readonly AnyMachine[]): boolean => machines.some(({ name }) => name === bank.name);
 
@@ -57,18 +54,15 @@ export const createProgram = (
   keyValueStore: RawMachine,
   others: readonly AnyMachine[] = [],
   sizes = REAL_SIZES,
-): RawMachine => new Machines(keyValueStore, [...createFeatures(sizes), ...(hasBank(others) ? [] : [bank]), ...others]);
+): RawMachine =>
+  new Machines(keyValueStore, [...createFeatures(sizes), ...(hasBank(others) ? [] : [bank]), ...others], NEXT_VERSION);
 
-/**
- * Returns the state machines of an older release. If the workload uses the bank, only the bank has an older version.
- * Otherwise the release lacks most machines.
- */
+/** Returns the state machines of the release before that of `createProgram`. */
 export function createOldProgram(
   keyValueStore: RawMachine,
   others: readonly AnyMachine[],
   sizes: QueueSizes,
 ): RawMachine {
   const complete = [...createFeatures(sizes), ...others].filter(({ name }) => name !== bank.name);
-  const machines = hasBank(others) ? [...complete, oldBank] : OLD_MACHINES;
-  return new Machines(keyValueStore, machines);
+  return new Machines(keyValueStore, [...complete, oldBank], NEXT_VERSION - 1);
 }

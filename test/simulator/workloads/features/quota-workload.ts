@@ -33,7 +33,6 @@ class Shelves extends Tables {
 /** Its items are large in memory, and small in snapshots. */
 const shelves = defineMachine({
   name: "shelves",
-  version: 1,
   state: () => new Shelves(),
   commands: {
     add: ({ items }, id: string) => items.put(NO_NAME, { id, sets: [new Set([1]), new Set(), new Set()] }),

@@ -35,7 +35,6 @@ const TIMEOUT_MS = 5_000;
 
 const tickets = defineMachine({
   name: "tickets",
-  version: 1,
   state: () => new Tables(),
   commands: { next: (_state, _args: undefined, context) => context.fencingToken() },
 });

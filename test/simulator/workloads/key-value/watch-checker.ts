@@ -61,7 +61,7 @@ export class WatchChecker {
     });
     return overrideMachine(observed, {
       fire: (key, data, context, kind) => {
-        machine.fire?.(key, data, context, kind);
+        machine.fire(key, data, context, kind);
         // Counts the expiry only for the first node. For later nodes, the key is already gone here, or a later
         // command has written it again.
         const { index, position } = this.#expiries.get(key)?.since ?? context;

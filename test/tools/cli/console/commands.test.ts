@@ -28,6 +28,7 @@ const REPORTS: readonly NodeReport[] = [
     id: "n1",
     url: LEADER.url,
     version: "1.0.0",
+    clusterVersion: 1,
     role: "leader",
     roleSince: 0,
     failure: null,

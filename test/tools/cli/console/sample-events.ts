@@ -78,8 +78,7 @@ const SAMPLES: Samples = {
     count: 1,
   },
   "mailbox-full": { type: "mailbox-full", actor: "node", rejected: 1 },
-  "protocol-activated": { type: "protocol-activated", version: 2 },
-  "activation-failed": { type: "activation-failed", name: "queues", version: 2, reason: "it broke" },
+  "version-activated": { type: "version-activated", version: 2 },
   "machine-failed": {
     type: "machine-failed",
     index: 4,
