@@ -27,6 +27,8 @@ const MIN_REPLAY_MS = 100;
  */
 const SHORT_REPLAY_PAUSE_MS = 60_000;
 const LONG_REPLAY_MS = 500;
+/** A state up to this size, with its unwritten payloads, is always worth a snapshot when a lone node stops. */
+const SMALL_STATE_BYTES = 8 * 1024 * 1024;
 /** A node is idle once it has applied no entry for this time. */
 const IDLE_MS = 50;
 /** The pause after a snapshot, as a multiple of its cost. */
@@ -141,7 +143,7 @@ export class SnapshotRule {
     const { store } = this.#context;
     if (this.#retryMs !== null) return this.#endedMs + this.#retryMs;
     if (store.payloads.needsRewrite || this.hasManyUnwritten || this.#isLogFull) return 0;
-    if (this.#isCatchingUp || !this.isReplaySlow) return Number.POSITIVE_INFINITY;
+    if (this.#isCatchingUp || !this.#isReplaySlow) return Number.POSITIVE_INFINITY;
     if (this.#replayMs < LONG_REPLAY_MS) return this.#endedMs + SHORT_REPLAY_PAUSE_MS;
     return Math.min(this.#endedMs + PAUSE_PER_COST * this.#costMs, this.#workedMs + IDLE_MS);
   }
@@ -181,8 +183,13 @@ export class SnapshotRule {
     return this.snapshotBytes + this.#unwrittenBytes;
   }
 
+  /** True if the only node of a cluster writes a snapshot before it stops. */
+  get isDueAtStop(): boolean {
+    return this.#context.replicated.stateBytes + this.#unwrittenBytes <= SMALL_STATE_BYTES || this.#isReplaySlow;
+  }
+
   /** True if a restart would spend more time on the entries after the newest snapshot than a new snapshot takes. */
-  get isReplaySlow(): boolean {
+  get #isReplaySlow(): boolean {
     return this.#replayMs >= MIN_REPLAY_MS && this.#replayMs >= this.#costMs;
   }
 
