@@ -2,10 +2,9 @@
 
 import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
-import { sleep } from "../../../src/platform/runtime/async/abort.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { virtualSuite } from "../../support/suite.ts";
+import { sleep } from "../../support/virtual-time.ts";
 import { type Hosts, peersOf, withHosts } from "../hosts.ts";
 
 const test = virtualSuite("node: last snapshot");
@@ -25,19 +24,19 @@ test(
   "a lone node with a small state leaves no log to replay, also while commands arrive and timers fire",
   withHosts(async (hosts) => {
     const disk = new MemoryDisk();
-    disk.delay = (operation) => (operation === "sync" ? sleep(realEnvironment.clock, 10) : null);
+    disk.delay = (operation) => (operation === "sync" ? sleep(10) : null);
     await hosts.replaceDisk("a", disk, { peers });
     const client = await hosts.client("a");
     await client.queue("mails").push("x".repeat(1_000));
     assert.is(await restart(hosts), 0);
 
-    await Promise.all(Array.from({ length: 200 }, (_, i) => client.put(`${i}`, "", { ttlMs: 1 + i })));
+    await Promise.all(Array.from({ length: 200 }, (_, i) => client.put(`${i}`, "", { ttlMs: 1 + 15 * i })));
     const adding = (async () => {
       for (let i = 1; i <= 50; i++) assert.is(await client.counter("calls").add(), i);
     })();
     await client.put("started", "");
-    assert.is(await restart(hosts), 0);
-    await adding;
+    const [replayed] = await Promise.all([restart(hosts), adding]);
+    assert.is(replayed, 0);
     assert.is((await client.queue("mails").take()).data, "x".repeat(1_000));
   }),
 );
