@@ -1,0 +1,94 @@
+/**
+ * A node replays its log with whatever code is installed. So the present code must read the files of every cluster
+ * version, and must get the same results and states from them as the code that has written them.
+ */
+
+// @every-runtime
+
+import { existsSync, readFileSync } from "node:fs";
+import { dirname } from "node:path";
+import * as assert from "uvu/assert";
+import { messageOf } from "../../src/platform/errors.ts";
+import { CLUSTER_VERSIONS } from "../../src/transport/link/hello.ts";
+import { suite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
+import { APPLICATION, checkData, startNode } from "./application.ts";
+import { ALL_COMMANDS } from "./commands.ts";
+import { BACKUP, commandsFileOf, DATA_DIR, listLogs, listVersions, loadFiles, releaseFileOf } from "./files.ts";
+import { findDifference } from "./replay.ts";
+
+const test = suite("stored history");
+
+const { lowest, highest } = CLUSTER_VERSIONS;
+const GUIDE = 'See "Record the stored history" in CONTRIBUTING.md.';
+/** Virtual time always begins at the same moment, but a node has to start later than its files were written. */
+const DOWNTIME_MS = 10_000;
+
+const isReleased = (version: number): boolean => existsSync(releaseFileOf(version));
+
+function adviceFor(version: number): string {
+  if (version === highest && !isReleased(version)) {
+    return `Cluster version ${version} was never released. If you intend this change, run \`npm run history\`.`;
+  }
+  const next = isReleased(highest) ? highest + 1 : highest;
+  return (
+    `Users have files of cluster version ${version}, and this change would alter their data. Keep the old behaviour ` +
+    `unless \`context.version >= ${next}\`, set \`highest\` in src/transport/link/hello.ts to ${next}, and record ` +
+    "that version with `npm run history`."
+  );
+}
+
+/** Runs a check of the files of a version, and adds to its error what the contributor has to do. */
+const withAdvice = (version: number, check: () => Promise<void>): Promise<void> =>
+  check().catch((error: Error) => {
+    error.message = `${messageOf(error)} ${adviceFor(version)} ${GUIDE}`;
+    throw error;
+  });
+
+test("each supported cluster version has a history", () => {
+  for (let version = lowest; version <= highest; version++) {
+    const message = `Cluster version ${version} has no history. Run \`npm run history\`. ${GUIDE}`;
+    assert.ok(listVersions().includes(version), message);
+  }
+});
+
+for (const version of listVersions()) {
+  if (version === highest) {
+    test(`version ${version}: the logs use every command, and every kind of entry`, () =>
+      withAdvice(version, async () => {
+        const used = readFileSync(commandsFileOf(version), "utf8").split("\n");
+        const unused = ALL_COMMANDS.filter((name) => !used.includes(name)).join(", ");
+        assert.not(unused, `No stored log uses ${unused} with effect. Extend a script in test/history/scripts.`);
+      }));
+  }
+
+  for (const name of listLogs(version)) {
+    test(`version ${version}: each entry of the log "${name}" has its recorded result and state`, () =>
+      withAdvice(version, async () => {
+        const difference = await findDifference(await loadFiles(version, name));
+        if (difference !== null) assert.unreachable(difference);
+      }));
+  }
+
+  for (const [action, options, names] of [
+    ["starts on the data directory of a killed node", { dataDir: dirname(DATA_DIR) }, ["early", "late"]],
+    ["restores the backup", { dataDir: "/restored", restore: BACKUP }, ["early"]],
+  ] as const) {
+    test.virtual(`version ${version}: a node ${action}, and its client reads all data`, ({ disk }) =>
+      withAdvice(version, async () => {
+        await loadFiles(version, APPLICATION, disk);
+        collectWarningsStartingWith("");
+        await sleep(DOWNTIME_MS);
+        const node = await startNode(options);
+        try {
+          for (const name of names) await checkData(node.client, name);
+        } finally {
+          await node.close();
+        }
+      }),
+    );
+  }
+}
+
+test.run();

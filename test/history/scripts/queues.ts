@@ -1,0 +1,330 @@
+/** Scripts for the machine of queues. */
+
+import { queues } from "../../../src/features/queue/machine/machine.ts";
+import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
+import { consumerOf, DEFAULT_ATTEMPTS, type OfTakenJob } from "../../../src/features/queue/records.ts";
+import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
+import type { Prng } from "../../simulator/engine/prng.ts";
+import {
+  type ArgsOf,
+  RandomCommands,
+  type Send,
+} from "../../simulator/workloads/features/queue-commands/random-commands.ts";
+import { type ScriptedLog, type Scripts, some, times } from "./scripted-log.ts";
+
+export const BOUNDS = { maxItems: 10_000, maxBytes: 10_000_000 };
+/** The arguments of a worker without options. */
+export const TAKE = {
+  first: 0,
+  count: 1,
+  visibilityTimeoutMs: 1_000,
+  maxAttempts: Number.MAX_SAFE_INTEGER,
+  defaultAttempts: DEFAULT_ATTEMPTS,
+};
+const JOB = { data: "0", delayMs: 0, retention: DEFAULT_RETENTION };
+const CHILD = { ...JOB, ...BOUNDS, parent: -1, isOptional: false };
+const DAY_MS = 24 * 3_600_000;
+
+type Entry = Partial<ArgsOf<"push">["jobs"][number]>;
+
+/** Returns shorthands for the commands of one queue. */
+function openQueue(log: ScriptedLog, queue: string) {
+  const call = log.callerOf(queues);
+  const push = (...jobs: Entry[]) => call("push", { queue, ...BOUNDS, jobs: jobs.map((job) => ({ ...JOB, ...job })) });
+  const take = (count = 1, consumer = `${log.state.appliedIndex}`): OfTakenJob[] => {
+    const jobs = call("take", { ...TAKE, queue, consumer, count })?.jobs ?? [];
+    return jobs.map(({ id, serial, token }, i) => ({ queue, id, serial, token, consumer: consumerOf(consumer, i) }));
+  };
+  return { queue, call, push, take };
+}
+
+export const QUEUE_SCRIPTS: Scripts = {
+  /** The simulator's commands, which mix `client.queue` with BullMQ. Each round prefers other commands. */
+  async "random-jobs"(log, prng) {
+    const call = log.callerOf(queues);
+    // `RandomCommands` reads the results of these commands.
+    const ifRejected: Readonly<Record<string, unknown>> = { push: [], take: { jobs: [] } };
+    const send: Send = async (name, args) => (call(name, args as never) ?? ifRejected[name] ?? null) as never;
+    for (let round = 0; round < 10; round++) {
+      const commands = new RandomCommands(prng);
+      for (let i = 0; i < 110; i++) {
+        await commands.sendOne(prng, send, log.timeMs);
+        if (prng.chance(0.1)) log.tick(prng.pick([100, 300]));
+        if (round === 7 && i === 70) await log.snapshot();
+      }
+      call("pause", { queue: "mixed" });
+      call("obliterate", { queue: "mixed", force: true });
+    }
+  },
+
+  /** Workers that finish most of their jobs: with limits, with little memory, and with little disk space. */
+  async workers(log, prng) {
+    const call = log.callerOf(queues);
+    const rateLimit = { max: 3, durationMs: 500 };
+    call("setLimits", {
+      queue: "a",
+      limits: { concurrency: 4, rateLimit: { ...rateLimit, max: 6 }, group: { rateLimit } },
+    });
+    call("setGroupLimits", { queue: "a", group: "x", limits: { concurrency: 1 } });
+    await work(log, prng, "a", 90);
+    await work(log, prng, "b", 50);
+    log.setQuota(log.state.stateBytes / 2);
+    await work(log, prng, "b", 40);
+    log.setQuota(1_000_000);
+    for (const share of [1.1, 0]) {
+      log.append({ type: "set-disk-quota", bytes: Math.floor(log.state.diskBytes * share), maxBytes: 500_000 });
+      await work(log, prng, "a", 20);
+    }
+  },
+
+  async "job-rules"(log) {
+    exhaustAttempts(log);
+    editJobs(log);
+    moveFromOutbox(log);
+    retryFlow(log);
+    reorderJobs(log);
+    openQueue(log, "bounded").take(); // The session stores this result with its payload.
+    await log.snapshot();
+    repeatJobs(log);
+    for (const ms of [3_600_000, DAY_MS, 7 * DAY_MS, 30 * DAY_MS]) log.tick(ms);
+  },
+
+  /** Work that needs more than one command. */
+  async "many-jobs"(log) {
+    const { queue, call, push, take } = openQueue(log, "q");
+    log.setQuota(100_000_000);
+    push({ similar: times(500, (i) => [`j${i}`, "0", 0]) }, ...times(20, () => ({})));
+    for (let i = 0; i < 6; i++) call("ackBulk", { queue, acks: take(100, "t").map(({ queue: _, ...ack }) => ack) });
+    log.setQuota(100_000);
+    call("announce", { queue, text: "The history is too large now." });
+    log.tick(1);
+
+    log.setQuota(100_000_000);
+    const parent = { queue, id: "parent", onFailure: "wait" } as const;
+    const children = times(2_010, () => ({ data: "0", delayMs: 100, parent }));
+    call("push", {
+      queue,
+      ...BOUNDS,
+      isFromBullmq: true,
+      jobs: [{ ...JOB, id: "parent", awaitsChildren: true }, ...children],
+    });
+    const search = call("sweep", { queue, action: "retry", states: ["delayed"], name: "missing" });
+    call("continueOperation", { queue, id: search?.id ?? "" });
+    // Other commands arrive while the delays end, and while the queue is drained.
+    const interfere = (): void => {
+      push({});
+      take();
+      for (let i = 0; i < 3; i++) log.tick(1);
+    };
+    log.tick(200);
+    interfere();
+    call("remove", { queue, id: "parent", scope: "job" });
+    log.tick(1);
+    call("sweep", { queue, action: "drain", states: ["waiting"] });
+    interfere();
+    log.tick(61_000);
+  },
+};
+
+async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number): Promise<void> {
+  const { queue, call, push, take } = openQueue(log, name);
+  const bytes = () => new Uint8Array(prng.pick([1, 64, 65, 255, 256, 1_024, 1_025]));
+  const keep = () => prng.pick([{ count: 0 }, { count: 2 }, { ageMs: 1_000 }, { count: 3, ageMs: 2_000 }]);
+  const options = () => ({
+    ...some(prng, { group: prng.pick(["x", "y", "z"]) }, 0.6),
+    ...some(prng, {
+      data: bytes(),
+      priority: prng.below(3),
+      attempts: 2,
+      removeOnComplete: keep(),
+      removeOnFail: keep(),
+    }),
+    ...some(
+      prng,
+      { delayMs: 300, name: "name", maxRunMs: 900, backoff: { type: "exponential", delayMs: 100, jitter: 0.5 } },
+      0.15,
+    ),
+  });
+  const descendants = () =>
+    times(1 + prng.below(3), (i) => {
+      const place = { queue, id: `${log.state.appliedIndex}.${i}`, parent: prng.below(i + 1) - 1 };
+      return { ...CHILD, ...options(), ...place, isOptional: prng.chance(0.3) };
+    });
+  const active: OfTakenJob[] = [];
+  for (let round = 0; round < rounds; round++) {
+    const deduplication = { id: "d", ...some(prng, { ttlMs: 400, extend: true, replace: true }, 0.5) };
+    const kinds = [
+      {},
+      { descendants: descendants() },
+      { deduplication },
+      { group: "o", ordered: true },
+      { id: "same" },
+    ];
+    push({ ...options(), ...prng.pick<Entry>(kinds) });
+    active.push(...take(1 + prng.below(4)));
+    for (const job of active.splice(prng.below(2))) {
+      const of = { queue, id: job.id };
+      const ack = () => call("ack", { ...job, ...some(prng, { result: bytes() }, 0.6) });
+      const failure = some(prng, { stack: "at f\n".repeat(prng.pick([1, 99])), cause: "timeout", lacksRoom: true });
+      const nack = (isUnrecoverable = false) =>
+        call("nack", { ...job, ...failure, isUnrecoverable, delayMs: prng.pick([0, 200]), reason: "why ".repeat(30) });
+      const actions: (() => unknown)[] = [
+        nack,
+        () => nack(true),
+        () => [nack(true), call("retry", { ...of, state: "failed" })],
+        () => [call("cancel", of), call("extend", job), prng.pick([ack, nack])()],
+        () => [call("progress", { ...job, progress: bytes() }), ack(), ack()],
+        () => call("waitForChildren", { ...job, descendants: descendants() }),
+        () => call("moveToDelayed", { ...job, delayMs: prng.pick([0, 200]) }),
+        () => call("leave", { queue, consumer: job.consumer, ...some(prng, { delayMs: 200 }) }),
+        () => call("extend", { ...job, durationMs: 200 }),
+      ];
+      (prng.chance(0.5) ? ack : prng.pick(actions))();
+    }
+    if (prng.chance(0.7)) log.tick(prng.pick([100, 200, 500]));
+    if (round === 60) await log.snapshot();
+  }
+}
+
+/** Jobs fail, or stall, until they have no attempt left. */
+function exhaustAttempts(log: ScriptedLog): void {
+  const { call, push, take } = openQueue(log, "attempts");
+  for (const isStalled of [false, true]) {
+    push({}, { attempts: 1 }, { attempts: DEFAULT_ATTEMPTS + 1 });
+    for (let jobs = take(3); jobs.length > 0; jobs = take(3)) {
+      for (const job of jobs) {
+        if (isStalled) call("extend", job);
+        else call("nack", { ...job, delayMs: 100 * jobs.length, reason: "failed" });
+      }
+      log.tick(1_100);
+    }
+  }
+}
+
+/** Uses the commands that random commands seldom use with effect. */
+function editJobs(log: ScriptedLog): void {
+  const { queue, call, push, take } = openQueue(log, "edits");
+  const [job, parent] = [
+    { queue, id: "job" },
+    { queue, id: "parent" },
+  ];
+  push({ ...parent, awaitsChildren: true }, { ...job, parent: { ...parent, onFailure: "wait" } });
+  call("detach", { ...job, parent });
+  for (const line of ["a", "b", "c", "d"]) call("log", { ...job, line, keep: 3 });
+  call("trimLog", { ...job, keep: 1 });
+  call("updateData", { ...job, data: "1" });
+  call("updateProgress", { ...job, progress: Uint8Array.of(1) });
+  call("changePriority", { ...job, priority: 2 });
+  call("changeDelay", { ...job, delayMs: 100 });
+  call("sweep", { queue, action: "promote", states: ["delayed"] });
+  push({ deduplication: { id: "d" }, group: "g" });
+  call("releaseDeduplication", { queue, id: "d" });
+  for (const group of [undefined, "g"]) {
+    call("pause", { queue, group });
+    call("pause", { queue, group, durationMs: 100 });
+    take(3);
+    call("resume", { queue, group });
+  }
+  call("changeLimits", { queue, limits: { concurrency: 3 } });
+  call("throttle", { queue, durationMs: 100 });
+  take();
+  log.tick(200);
+  // The client repeats a take whose answer was lost, and an earlier attempt reports too late.
+  take(1, "repeated");
+  for (const taken of take(1, "repeated")) {
+    call("updateData", { queue, id: taken.id, data: "2", token: taken.token - 1 });
+    call("ack", { ...taken, token: taken.token - 1 });
+    call("ack", taken);
+  }
+  call("addSchedulerJob", { ...job, previous: null, template: "t", timeMs: log.timeMs, job: { ...JOB, id: "next" } });
+  call("removeJobScheduler", job);
+  for (const bound of [{ maxItems: 2 }, { maxBytes: 900 }]) {
+    const jobs = [{ ...JOB, data: new Uint8Array(300) }];
+    for (let i = 0; i < 3; i++) call("push", { queue: "bounded", ...BOUNDS, ...bound, jobs });
+  }
+}
+
+/** Two children fail their parent. Then one child is retried, or the parent. */
+function retryFlow(log: ScriptedLog): void {
+  for (const id of ["a", "b", "parent"]) {
+    const { queue, call, push, take } = openQueue(log, `retry ${id}`);
+    push({ id: "parent", descendants: ["a", "b"].map((child) => ({ ...CHILD, queue, id: child })) });
+    call("log", { queue, id, line: "line" });
+    for (const job of take(2)) call("nack", { ...job, delayMs: 0, isUnrecoverable: true });
+    call("retry", { queue, id, state: "failed" });
+    for (const job of take(2)) call("ack", job);
+  }
+}
+
+/** Changes which job may start next. */
+function reorderJobs(log: ScriptedLog): void {
+  const { queue, call, push, take } = openQueue(log, "order");
+  const debounced = { deduplication: { id: "d", ttlMs: 500, replace: true } };
+  push(debounced, { delayMs: Number.MAX_SAFE_INTEGER });
+  for (const job of take()) {
+    push(debounced);
+    call("nack", { ...job, delayMs: 0 });
+  }
+  take(1, "silent");
+  log.tick(1_100);
+  call("leave", { queue, consumer: consumerOf("silent", 0) });
+
+  push(...times(3, (i) => ({ id: `ordered ${i}`, group: "o", ordered: true })), ...times(4, () => ({ group: "g" })));
+  call("cancel", { queue, id: "ordered 0" });
+  for (const concurrency of [1, 3, 2]) {
+    call("setLimits", { queue, limits: { group: { concurrency } } });
+    take(3);
+    log.tick(1);
+  }
+}
+
+function moveFromOutbox(log: ScriptedLog): void {
+  const { queue, call } = openQueue(log, "outbox");
+  const move = (round: number, ...receipts: string[]) =>
+    call("pushFromOutbox", {
+      queue,
+      round,
+      rows: receipts.map((receipt, i) => ({ ...JOB, ...BOUNDS, id: receipt + i, receipt })),
+    });
+  move(0, "a", "b");
+  move(0, "b", "c");
+  call("refuseCommand", { queue, reason: "Jobs wait in the outbox." });
+  call("deleteReceipts", { receipts: ["unknown"] });
+  const round = call("deleteReceipts", { receipts: ["a"] })?.round ?? 0;
+  move(0, "d");
+  move(round, "d");
+}
+
+/** Schedules whose workers are on time, and late. Clients compute the times, so the log contains them. */
+function repeatJobs(log: ScriptedLog): void {
+  const { queue, call } = openQueue(log, "schedules");
+  const kinds = [
+    ...MISSED_RUNS.map((missed) => ({ missed, cron: "* * * * *", timeZone: "Europe/Berlin" })),
+    { everyMs: 60_000, limit: 2, mayOverlap: true },
+    { everyMs: 60_000, startAt: log.timeMs, endAt: log.timeMs + 120_000 },
+  ];
+  const declare = (timeMs: number): void => {
+    for (const [i, kind] of kinds.entries())
+      call("schedule", { queue, id: `${i}`, data: "0", missed: "all", timeMs, ...kind });
+  };
+  const firstMs = log.timeMs + 60_000;
+  declare(firstMs + 60_000);
+  declare(firstMs);
+  for (const [round, ms] of [60_001, 120_000, 120_001, 200_000, 60_001].entries()) {
+    log.tick(ms);
+    if (round === 2) declare(log.timeMs + 60_000);
+    const jobs = call("take", { ...TAKE, queue, consumer: `${round}`, count: 9 })?.jobs ?? [];
+    for (const [i, { id, token, schedule }] of jobs.entries()) {
+      if (schedule)
+        call("continueSchedule", {
+          queue,
+          id: schedule.id,
+          lastMs: schedule.lastMs,
+          nextMs: schedule.afterMs + 60_000,
+        });
+      if (round !== 3) call("ack", { queue, id, token, consumer: consumerOf(`${round}`, i) });
+    }
+  }
+  call("unschedule", { queue, id: "0" });
+  declare(firstMs);
+}
