@@ -1,5 +1,6 @@
 /** Nodes of two releases of Conclave, of which the second has a higher cluster version. */
 
+import { saveBackup, testRestore } from "../../src/backup.ts";
 import * as assert from "uvu/assert";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
@@ -97,5 +98,12 @@ for (const source of ["log", "snapshot"]) {
     assert.is(cluster.node(id).status().clusterVersion, NEW);
   });
 }
+
+test("an old release keeps the backup of a newer cluster, although it can't test it", async ({ disk }) => {
+  await using cluster = await start(NEW, 1);
+  await disk.makeFolder("/backups");
+  const { index } = await saveBackup(cluster.client, "/backups/new");
+  assert.is(await testRestore(disk, "/backups/new", { index, files: [] }), "untested");
+});
 
 test.run();
