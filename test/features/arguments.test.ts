@@ -330,4 +330,13 @@ test("pages of locks have all names in order, and a lock shows only its first ho
   assert.is(machine.query("inspect", { name: "many" }).holders.length, 10);
 });
 
+test("no rejection has a text of valibot, because sessions store that text, and an update could change it", () => {
+  const check = (schema: unknown, path: string): void => {
+    if (typeof schema !== "object" || schema === null) return;
+    assert.not("message" in schema && schema.message === undefined, `${path} needs a message`);
+    for (const [key, part] of Object.entries(schema)) if (!key.startsWith("~")) check(part, `${path}.${key}`);
+  };
+  for (const machine of BUILT_IN_MACHINES) if ("args" in machine) check(machine.args, machine.name);
+});
+
 test.run();

@@ -210,7 +210,7 @@ export const createQueueArgs = () => ({
     maxAttempts: v.nullable(POSITIVE),
     defaultAttempts: v.optional(POSITIVE),
     labels: v.optional(list(PREFIX, MAX_TAKE_COUNT)),
-    needsRecords: v.optional(v.boolean()),
+    needsRecords: v.optional(BOOLEAN),
     processedBy: v.optional(PREFIX),
     throttle: v.nullish(RATE_LIMIT),
     at: AT,
