@@ -44,12 +44,18 @@ export class Activation {
     const { clock, limits, replicated, getVersionOfProcesses } = this.#context;
     const { active, supported, supportedSinceMs } = replicated.version;
     if (Math.max(replicated.highestVersion, supported) <= active) return;
-    // A member that is not connected might return with the old release.
-    const ofMembers = hellos.map((hello) => hello?.versions.highest ?? active);
-    const version = Math.max(active, Math.min(replicated.highestVersion, ...ofMembers, getVersionOfProcesses()));
-    const hasWaited = version === supported && Math.abs(clock.timeMs() - supportedSinceMs) >= limits.activationDelayMs;
-    if (version > active && (hasWaited || this.#isNewCluster)) this.#propose({ type: "activate-version", version });
-    else if (version !== supported) this.#propose({ type: "support-version", version });
+    const versions = [
+      replicated.highestVersion,
+      getVersionOfProcesses(),
+      ...hellos.map((one) => one?.versions.highest),
+    ];
+    // An absent process does not restart the delay, but prevents the activation. It might return with the old release.
+    const version = Math.max(active, Math.min(...versions.map((one) => one ?? supported)));
+    const waitedMs = clock.timeMs() - supportedSinceMs;
+    const hasWaited = this.#isNewCluster || (version === supported && waitedMs >= limits.activationDelayMs);
+    if (version > active && hasWaited && !versions.includes(undefined)) {
+      this.#propose({ type: "activate-version", version });
+    } else if (version !== supported || waitedMs < 0) this.#propose({ type: "support-version", version });
   }
 
   #proposeCustomMachine(hellos: Hellos): void {
