@@ -148,6 +148,11 @@ export class ReplicatedState {
     return bytes - cacheBytes + clientBytes + this.#deadlines.sizes.bytes;
   }
 
+  /** The memory of the caches. */
+  get cacheBytes(): number {
+    return this.#machine.cacheBytes;
+  }
+
   /** The limit of `stateBytes`. Infinity until a leader has set it. */
   get quotaBytes(): number {
     return this.#quota.bytes;

@@ -185,7 +185,10 @@ export class SnapshotRule {
 
   /** True if the only node of a cluster writes a snapshot before it stops. */
   get isDueAtStop(): boolean {
-    return this.#context.replicated.stateBytes + this.#unwrittenBytes <= SMALL_STATE_BYTES || this.#isReplaySlow;
+    const { stateBytes, cacheBytes } = this.#context.replicated;
+    // Only an earlier snapshot shows the size of a program's own `StateMachine`.
+    const bytes = Math.max(stateBytes + cacheBytes, this.snapshotBytes) + this.#unwrittenBytes;
+    return bytes <= SMALL_STATE_BYTES || this.#isReplaySlow;
   }
 
   /** True if a restart would spend more time on the entries after the newest snapshot than a new snapshot takes. */
