@@ -17,7 +17,7 @@ export const CloseCode = {
   /** The process has no free connection for this secret at the moment. */
   tryAgainLater: 1013,
 
-  /** The two sides have no protocol version in common. */
+  /** The two sides have no cluster version in common. */
   wrongProtocol: 4001,
   wrongCluster: 4002,
   /** The name in the `Hello` belongs to another process, or to a node with other data. */

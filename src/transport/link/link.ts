@@ -215,7 +215,7 @@ export class Link {
     return this.#claimed;
   }
 
-  /** The protocol version and the features that both sides have; null until the other side has said hello. */
+  /** The cluster version and the features that both sides have; null until the other side has said hello. */
   get agreement(): Agreement | null {
     return this.#agreement;
   }
