@@ -1,0 +1,80 @@
+# "Make a release" in CONTRIBUTING.md says what this workflow needs.
+name: Publish
+
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+
+permissions:
+  contents: read
+
+jobs:
+  # The build runs the code of many dependencies, so it has a job without the right to publish.
+  pack:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag, the package and the changelog agree
+        run: |
+          fail() { echo "::error::$1"; exit 1; }
+          version=${GITHUB_REF_NAME#v}
+          url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git
+          [ "$(jq -r .version package.json)" = "$version" ] || fail "The version in package.json is not $version."
+          [ "$(grep -m 1 '^## ' CHANGELOG.md)" = "## $version" ] || fail "The first section of CHANGELOG.md is not $version."
+          [ "$(jq -r .repository.url package.json)" = "$url" ] || fail "repository.url in package.json is not $url."
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - run: npm ci
+      - run: npm pack
+      - uses: actions/upload-artifact@v5
+        with:
+          name: package
+          path: "*.tgz"
+          if-no-files-found: error
+
+  test:
+    needs: pack
+    uses: ./.github/workflows/full.yml
+
+  npm:
+    needs: test
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    environment: release
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: package
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      # Only the first release needs the token, because npm can trust a workflow only for a package that exists.
+      - if: env.NPM_TOKEN != ''
+        run: npm config set "$(npm config get registry | sed 's/^https://'):_authToken" "$NPM_TOKEN"
+        env:
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+      - run: npm publish ./*.tgz --provenance --access public
+
+  jsr:
+    needs: npm
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    environment: release
+    permissions:
+      contents: read
+      id-token: write
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
+      - run: npm ci --ignore-scripts
+      - run: node_modules/.bin/deno publish --set-version "${GITHUB_REF_NAME#v}"
