@@ -112,6 +112,11 @@ test("every configuration in a guide is valid", () => {
   }
 });
 
+test("the guides promise the versions of PostgreSQL that the full tier runs", () => {
+  const promised = GUIDES.flatMap((guide) => matchesIn(textOf(guide), /PostgreSQL (\d+ (?:to \d+|or later))/g));
+  assert.equal([...new Set(promised)], [matchesIn(textOf(".ci/run"), /postgres-(\d+)/g).join(" to ")]);
+});
+
 test("the guide to the command line lists every command", () => {
   const cells = matchesIn(textOf("src/guides/reference/command-line.md"), /^\| (`.+?`) \|/gm);
   assert.equal(matchesIn(cells.join(), /`(\w+)`/g).sort(), COMMAND_NAMES.toSorted());
