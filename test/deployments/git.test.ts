@@ -7,6 +7,7 @@ import { cpSync, existsSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { pathToFileURL } from "node:url";
 import * as assert from "uvu/assert";
+import { VERSION } from "../../src/server/version.ts";
 import { copySources, createProject, npmInstall, PROJECT } from "../package/packed.ts";
 import { suite } from "../support/suite.ts";
 import { binOf } from "./guide.ts";
@@ -61,7 +62,7 @@ async function type(command: string, cwd: string): Promise<string> {
 async function follow(begin: string, cwd: string): Promise<string> {
   const [, command] = new RegExp(`(?:^|\\| \`)(${begin} [^\`\\n]+)`, "m").exec(GUIDE) ?? [];
   assert.ok(command, `the guide has no command that begins with "${begin}"`);
-  return type(command.replace("URL", pathToFileURL(await getRepository()).href), cwd);
+  return type(command.replace("URL", pathToFileURL(await getRepository()).href).replace("VERSION", VERSION), cwd);
 }
 
 const installWithNpm = once(async () => {

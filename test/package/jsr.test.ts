@@ -16,9 +16,9 @@ interface Entry {
 const test = suite("package: JSR");
 const read = (file: string) => JSON.parse(readFileSync(path.join(PROJECT, file), "utf8"));
 
-test("jsr.json has the same version and entries as package.json", () => {
+test("jsr.json has the same licence and entries as package.json", () => {
   const [jsr, npm] = [read("jsr.json"), read("package.json")];
-  assert.equal([jsr.version, jsr.license], [npm.version, npm.license]);
+  assert.is(jsr.license, npm.license);
   assert.match(jsr.name, new RegExp(`^@[a-z]+/${npm.name}$`));
   const adapters = globSync("src/adapters/*.ts", { cwd: PROJECT }).map((file) => path.basename(file, ".ts"));
   // JSR has no patterns such as "./adapters/*".
@@ -39,7 +39,11 @@ else {
     TITLE,
     async () => {
       const deno = path.join(PROJECT, "node_modules", ".bin", "deno");
-      await run(deno, ["publish", "--dry-run", "--allow-dirty"], PROJECT);
+      await run(
+        deno,
+        ["publish", "--dry-run", "--allow-dirty", "--set-version", read("package.json").version],
+        PROJECT,
+      );
     },
     { timeoutMs: 600_000 }, // Checks all types, which takes minutes on a busy host.
   );

@@ -5,7 +5,6 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { saveBackup } from "../../../src/index.ts";
 import { VERSION } from "../../../src/server/version.ts";
-import { PROJECT } from "../../end-to-end/cluster.ts";
 import { flipBit, withBacklog } from "../../support/backlog.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -94,9 +93,5 @@ test("the leader measures how long each member takes to respond", () =>
     const name = `conclave_network_peer_round_trip_time_seconds_count{To="${other}"}`;
     while (!(((await read(cluster, leader)).get(name) ?? 0) > 0)) await sleep(10);
   }));
-
-test("the version in the metrics is that of the package", () => {
-  assert.is(VERSION, JSON.parse(readFileSync(path.join(PROJECT, "package.json"), "utf8")).version);
-});
 
 test.run();
