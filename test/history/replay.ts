@@ -62,6 +62,7 @@ export async function findDifference(disk: MemoryDisk): Promise<string | null> {
   const { log, loadState } = await openDataDir(disk);
   const lines = decodeText(disk.bytesOf(DIGESTS)).split("\n");
   if (lines.length !== log.entries.length) return `The log has ${log.entries.length} entries, not ${lines.length}.`;
+  const snapshots = snapshotIndexes(await disk.list(DATA_DIR)).filter((index) => index > log.start);
 
   const replay = async (from: number, to: number, stateInterval: number): Promise<string | null> => {
     const state = await loadState(from);
@@ -73,13 +74,12 @@ export async function findDifference(disk: MemoryDisk): Promise<string | null> {
       const origin = from === 0 ? "the start" : `the snapshot of entry ${from}`;
       const subject = `In a replay from ${origin}, entry ${entry.index} (${commands})`;
       if (applyEntry(state, entry) !== result) return `${subject} has another result, size or deadline.`;
-      const isChecked = i % stateInterval === 0 || entry.index === to;
+      const isChecked = i % stateInterval === 0 || entry.index === to || snapshots.includes(entry.index);
       if (isChecked && digestOf(state.snapshot().pieces) !== after) return `${subject} leaves another state.`;
     }
     return null;
   };
 
-  const snapshots = snapshotIndexes(await disk.list(DATA_DIR)).filter((index) => index > log.start);
   const ranges = snapshots.map((from) => [from, Math.min(from + ENTRIES_AFTER_SNAPSHOT, log.lastIndex)] as const);
   for (const [from, to] of [[log.start, log.lastIndex] as const, ...ranges]) {
     // The second replay compares every state, to find the first entry that differs.

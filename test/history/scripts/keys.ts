@@ -42,13 +42,14 @@ export const KEY_SCRIPTS: Scripts = {
 
     // A full cache evicts keys, and other spaces reject them.
     log.setQuota(60_000);
-    for (const space of [CACHES, ...SPACES]) {
+    for (const space of new Set([CACHES, ...SPACES])) {
       const fill = (i: number): Command => ({
         op: "put",
         key: `${KEYS[i % 3]}${i}`,
         value: "x".repeat(1_500 - 24 * i),
       });
       log.send(...times(60, (i) => encodeCommand(fill(i), space)));
+      if (space === CACHES) await log.snapshot(); // No result shows an eviction, so a replay has to compare this state.
     }
   },
 
