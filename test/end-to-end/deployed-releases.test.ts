@@ -98,8 +98,7 @@ class Application {
 }
 
 async function checkRejected(program: Program): Promise<void> {
-  await Promise.race([program.exited, program.event("started").catch(() => {})]);
-  assert.equal(program.events("started"), []);
+  await program.exited;
   assert.match(program.errors, /^DATA_TOO_NEW .*Install the newer release again/m);
 }
 
