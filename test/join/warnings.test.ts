@@ -21,4 +21,11 @@ test("failing snapshots cause one warning with their reason, and a disk quota of
   assert.match(warnings[2] ?? "", /^The cluster nears its disk quota/);
 });
 
+test("a full disk causes a warning", () => {
+  const warnings: string[] = [];
+  warningOutput.emit = (text) => void warnings.push(text);
+  warnOfFailures({ type: "disk-full" });
+  assert.match(warnings.join(), /^The disk of the node is full/);
+});
+
 test.run();

@@ -356,6 +356,12 @@ test("status shows every node, also an unreachable one with the reason", async (
   assert.match(second, /^n2 +unreachable/);
 });
 
+test("status says that full disks stop writes", async () => {
+  const run = start("status", [{ ...REPORTS[0], isDiskFull: true }]);
+  await run.result;
+  assert.match(run.printed[1] ?? "", /^Failure tolerance: 0\. Writes fail while the disks/);
+});
+
 test("status names the cause of a disk quota of 0", async () => {
   const run = start("status", [{ ...REPORTS[0], diskQuotaBytes: 0 }]);
   await run.result;
