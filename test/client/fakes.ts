@@ -283,6 +283,7 @@ function runScripts<Q>(scripts: Script<Q>[], question: Q, answer: NodeAnswerTo):
 const STATUS = {
   version: "1.0.0",
   clusterVersion: 1,
+  activationAt: null,
   role: "follower",
   roleSince: 0,
   failure: null,

@@ -1,7 +1,7 @@
 /** Nodes of two releases of Conclave, of which the second has a higher cluster version. */
 
-import { saveBackup, testRestore } from "../../src/backup.ts";
 import * as assert from "uvu/assert";
+import { saveBackup, testRestore } from "../../src/backup.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { defineMachine, Machines } from "../../src/machine/index.ts";
@@ -62,7 +62,9 @@ test("a version and its new command are activated ten minutes after the last nod
   await cluster.deploy(NEW, ["n3"]);
   assert.is(await cluster.getVersionAfter(9), OLD);
   assert.is(await codeOf(cluster.rules.added()), "MACHINE_INACTIVE");
+  assert.ok(cluster.node("n1").status().activationAt);
   assert.is(await cluster.getVersionAfter(1), NEW);
+  assert.is(cluster.node("n1").status().activationAt, null);
   assert.is(await cluster.rules.added(), NEW);
 });
 

@@ -164,6 +164,7 @@ const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswe
       id: name,
       version: name,
       clusterVersion: count,
+      activationAt: count,
       role: fc.constantFrom("joining", "learner", "follower", "pre-candidate", "candidate", "leader", "stopped"),
       roleSince: count,
       failure: fc.option(fc.record({ code: name, message: name }), { nil: null }),

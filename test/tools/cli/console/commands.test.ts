@@ -29,6 +29,7 @@ const REPORTS: readonly NodeReport[] = [
     url: LEADER.url,
     version: "1.0.0",
     clusterVersion: 1,
+    activationAt: null,
     role: "leader",
     roleSince: 0,
     failure: null,
@@ -360,6 +361,12 @@ test("status says that full disks stop writes", async () => {
   const run = start("status", [{ ...REPORTS[0], isDiskFull: true }]);
   await run.result;
   assert.match(run.printed[1] ?? "", /^Failure tolerance: 0\. Writes fail while the disks/);
+});
+
+test("status says until when an upgrade can be rolled back", async () => {
+  const run = start("status", [{ ...REPORTS[0], activationAt: 600_000 }]);
+  await run.result;
+  assert.match(run.printed[2] ?? "", /^A new cluster version is due at 1970-01-01T00:10:00/);
 });
 
 test("status names the cause of a disk quota of 0", async () => {
