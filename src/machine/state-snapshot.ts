@@ -190,6 +190,14 @@ export async function readHead(
   }
 }
 
+/** Reads only the first piece of a snapshot. @throws as `checkClusterVersion` */
+export async function checkSnapshotVersion(pieces: AsyncIterable<SnapshotPiece>, highest: number): Promise<void> {
+  for await (const piece of withoutHandles(pieces, [])) {
+    if (piece[0] === Tag.version) readVersion(new ByteReader(piece.subarray(1)), highest);
+    return;
+  }
+}
+
 function readVersion(reader: ByteReader, highestVersion: number): ClusterVersion {
   const active = reader.u32();
   checkClusterVersion(active, highestVersion);

@@ -18,6 +18,7 @@ import type { Settings } from "./programs/upgraded-program.ts";
 const test = suite("end-to-end: deployed releases");
 const getPostgres = sharedPostgres(test);
 
+const CONCLAVE = "src/tools/cli/main.ts";
 const LONG = { timeoutMs: 400_000 };
 
 /** Returns the settings of the process with a number, for the data with a name. */
@@ -97,7 +98,7 @@ class Application {
   }
 }
 
-async function checkRejected(program: Program): Promise<void> {
+async function checkRejected(program: Running): Promise<void> {
   await program.exited;
   assert.match(program.errors, /^DATA_TOO_NEW .*Install the newer release again/m);
 }
@@ -134,7 +135,9 @@ async function upgrade(count: number, getSettings: GetSettings): Promise<void> {
   await app.restartAll(next.root);
   await app.check(NEXT_VERSION);
 
-  // The remedy of that error works.
+  // The remedy of that error works, and `inspect` tells which backup it needs.
+  await app.oldest.call("backUp", `${backup}-late`);
+  await checkRejected(new Running(...command(path.join(PROJECT, CONCLAVE), "inspect", `${backup}-late`)));
   await app.killAll();
   const restored = app.launch(PROJECT, 0, backup);
   await restored.event("started");
@@ -176,7 +179,7 @@ test.slow(
     const app = new Application(onOneHost);
     await app.stop(await app.start(PROJECT));
     app.next.hasDelayPassed = true;
-    const conclave = path.join(app.next.root, "src/tools/cli/main.ts");
+    const conclave = path.join(app.next.root, CONCLAVE);
     const put = new Running(
       ...command(conclave, "client", "--data-dir", path.join(app.folder, "data"), "put", "a", "1"),
     );

@@ -3,6 +3,7 @@
 import { readdir, stat } from "node:fs/promises";
 import * as path from "node:path";
 import type { Command } from "commander";
+import { checkSnapshotVersion } from "../../machine/state-snapshot.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../platform/errors.ts";
 import { limitProgress, type OnProgress } from "../../platform/runtime/async/progress.ts";
 import { realEnvironment } from "../../platform/runtime/real-environment.ts";
@@ -12,9 +13,11 @@ import {
   isNodeFolder,
   type PayloadFileReport,
   type Range,
+  readBackup,
   type SnapshotReport,
   verifyBackup,
 } from "../../storage/index.ts";
+import { CLUSTER_VERSIONS } from "../../transport/link/hello.ts";
 import { byteSize, colours, describeMissingPayloads, errorText, table } from "./console/text.ts";
 
 export const define = (command: Command) =>
@@ -47,9 +50,10 @@ export async function run(command: ReturnType<typeof define>): Promise<void> {
   process.exitCode = isSound ? 0 : 1;
 }
 
-/** @returns whether the backup has all of its payloads @throws ConclaveError `DATA_CORRUPT` */
+/** @returns whether the backup has all of its payloads @throws ConclaveError `DATA_CORRUPT`, `DATA_TOO_NEW` */
 async function showBackup(file: string, isJson = false): Promise<boolean> {
   const backup = await verifyBackup(disk, file, printProgress(file));
+  await checkSnapshotVersion(readBackup(disk, file, backup.files), CLUSTER_VERSIONS.highest);
   const { cluster, index, term, bytes, pieces, missingPayloads } = backup;
   const savedAt = new Date(backup.savedAt).toISOString();
   const payloadBytes = backup.files.reduce((sum, one) => sum + one.bytes, 0);
