@@ -140,8 +140,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "server/activation.ts",
-        find: "...ofMembers,",
-        replace: "Math.max(...ofMembers),",
+        find: "...hellos.map((one) => one?.versions.highest)",
+        replace: "Math.max(...hellos.map((one) => one?.versions.highest ?? 0))",
       },
     ],
   },
