@@ -11,7 +11,7 @@ export type Settings = { readonly restore?: string | undefined } & (
   | { readonly discover: string[]; readonly url: string; readonly dataDir: string; readonly isFounder: boolean }
 );
 
-const PATIENT = { timeoutMs: 60_000 };
+const LONG_TIMEOUT = { timeoutMs: 60_000 };
 
 function start(settings: Settings) {
   if ("oneHost" in settings) return join(settings);
@@ -26,14 +26,15 @@ function start(settings: Settings) {
 serveCalls({
   /** Fails a job until it has no attempts left, then completes a mail. Returns the number of attempts. */
   async work(): Promise<number> {
-    await hooks.push("flaky", PATIENT);
+    await hooks.push("flaky", LONG_TIMEOUT);
     let attempts = 0;
-    for (; (await hooks.getJobCounts(PATIENT)).waiting > 0; attempts++) await (await hooks.take()).nack({ delayMs: 0 });
+    for (; (await hooks.getJobCounts(LONG_TIMEOUT)).waiting > 0; attempts++)
+      await (await hooks.take()).nack({ delayMs: 0 });
     await mails.push("hello", { removeOnComplete: false });
     await (await mails.take()).ack();
     return attempts;
   },
-  countMails: async () => (await mails.getJobCounts(PATIENT)).completed,
+  countMails: async () => (await mails.getJobCounts(LONG_TIMEOUT)).completed,
   getVersions: async () => (await client.cluster.status()).map((one) => ("error" in one ? null : one.clusterVersion)),
   backUp: (file: string) => saveBackup(client, file),
   async close(): Promise<void> {
@@ -52,7 +53,7 @@ let isClosing = false;
 /** Ends the process if a call fails, or does not take effect exactly once. */
 async function keepWriting(): Promise<void> {
   for (let count = 1; !isClosing; count++) {
-    const sum = await client.counter(`writes of ${process.pid}`).add(1, PATIENT);
+    const sum = await client.counter(`writes of ${process.pid}`).add(1, LONG_TIMEOUT);
     if (sum !== count) throw new Error(`${count} writes have counted to ${sum}`);
     await sleep(50);
   }
