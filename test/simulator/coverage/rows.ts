@@ -53,8 +53,8 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
 export const EXCLUDED_FUNCTIONS: Readonly<Record<string, RegExp>> = {
   "called only by the command line": /^platform\/security\/secret.ts (createSecret|idOfSecret|parseInvitation)$/,
   "called only by `conclave copy`":
-    /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get))$/,
-  "called only by `conclave backup`": /^(backup.ts (testRestore|isEmpty)|storage\/backup-file.ts readBackupHead)$/,
+    /^features\/(rate-limit\/\w+.ts (limitOfKey|isSharedKey)|schedule\/\w+.ts (list|get)|custom\/machine.ts exists)$/,
+  "called only by `conclave backup`": /^(backup.ts testRestore|storage\/backup-file.ts readBackupHead)$/,
   "warnings of the process": /^(features\/\S+ (#warn|warnOf\w+)|join\/warnings.ts report)$/,
   "called only by the adapters of cron packages": /^features\/schedule\/client.ts (followTestClock|get timeMs)$/,
   "checks of the options for secrets and TLS": /^join\/environment.ts $/,
