@@ -49,14 +49,15 @@ const FILES = {
   "/conclave.js": ["text/javascript", read("../../dist/client.min.js")], // In your program: "conclave/client.min.js".
   "/edits.js": ["text/javascript", `export const apply = ${apply};\nexport const move = ${move};`],
 };
-// Without a subject, each token counts as a user of its own.
 const grant = { allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };
 
 const port = Number(process.env["PORT"] ?? 7401);
 const server = createServer();
 const node = await join({ server, actors: [document], oneHost: true });
 server.on("request", (request, response) => {
-  if (request.url === "/token") return response.end(node.client.accessToken(grant));
+  // A page keeps its subject for all of its tokens, because a repeated call is recognized only for the same subject.
+  const [, subject] = /^\/token\/([\w-]{1,64})$/.exec(request.url) ?? [];
+  if (subject !== undefined) return response.end(node.client.accessToken({ ...grant, subject }));
   const [type, content] = FILES[request.url] ?? ["text/plain", "not found"];
   response.setHeader("content-type", type).end(content);
 });
