@@ -12,6 +12,7 @@ import {
   TrafficClass,
 } from "../../src/transport/link/frame.ts";
 import {
+  CLUSTER_VERSIONS,
   type Closing,
   decodeHello,
   encodeHello,
@@ -20,7 +21,6 @@ import {
   type LinkLimits,
   type LinkOwner,
   type LinkRejection,
-  CLUSTER_VERSIONS,
 } from "../../src/transport/link/index.ts";
 import { connect, type End, Events, serve, type TestServer } from "./network.ts";
 
