@@ -168,7 +168,8 @@ async function measureSpeed(bench: ActorBench, seconds: number): Promise<string>
 async function measureChanges(bench: ActorBench): Promise<string> {
   await bench.addProcess();
   const actor = (bench.clients[0] as Client).actor(large, "1");
-  const written = (): number => bytesIn(path.join(folder, "data")) / bench.nodes.length;
+  // Counts only the log, because a snapshot would add the whole actor to whichever row is being measured.
+  const written = (): number => bytesIn(path.join(folder, "data"), "wal-") / bench.nodes.length;
   const count = 30;
   const rows: string[][] = [];
   for (const kind of Object.keys(CHANGES)) {
@@ -178,7 +179,7 @@ async function measureChanges(bench: ActorBench): Promise<string> {
     const ms = (performance.now() - startMs) / count;
     rows.push([kind, grouped((written() - before) / count), ms.toFixed(1)]);
   }
-  return table([["change of 500 KB", "bytes on each disk", "ms"], ...rows]);
+  return table([["change of 500 KB", "bytes in each log", "ms"], ...rows]);
 }
 
 /** Kills a process that runs `AWAKE` actors, and measures the time until all of them have answered again. */
@@ -238,9 +239,9 @@ async function measureSleeping(bench: ActorBench, count: number): Promise<string
 }
 
 /** Returns the size of the files in a folder, without the zeros that the log has preallocated. */
-const bytesIn = (directory: string): number =>
+const bytesIn = (directory: string, prefix = ""): number =>
   readdirSync(directory, { recursive: true, withFileTypes: true })
-    .filter((entry) => entry.isFile())
+    .filter((entry) => entry.isFile() && entry.name.startsWith(prefix))
     .map(({ parentPath, name }) => readFileSync(path.join(parentPath, name)).findLastIndex((byte) => byte !== 0) + 1)
     .reduce((sum, bytes) => sum + bytes, 0);
 
