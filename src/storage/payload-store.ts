@@ -164,7 +164,6 @@ export class PayloadStore {
     save: (writer: PayloadWriter) => Promise<T>,
     budget = ANY_BUDGET,
   ): Promise<T> {
-    await this.#removing; // An earlier file with the same content, and so the same name, might be on its way out.
     const repairedCount = this.#repairedCount;
     const writer = new PayloadWriter({
       disk: this.#disk,
@@ -173,11 +172,7 @@ export class PayloadStore {
       ...this.plan(budget),
       files: this.#current.files,
       read: (payloads) => this.read(payloads),
-      onNamed: (name) => {
-        this.#unlisted.push(name);
-        this.#names.add(name);
-        this.#damagedFiles.delete(name);
-      },
+      nameDraft: (name) => this.#nameDraft(name),
     });
     try {
       const list = await save(writer);
@@ -190,6 +185,15 @@ export class PayloadStore {
     } finally {
       this.#unlisted = [];
     }
+  }
+
+  /** A name depends only on the index and the content, so an earlier file or a file of another node can have it too. */
+  async #nameDraft(name: string): Promise<void> {
+    this.#unlisted.push(name); // No later deletion chooses this name,
+    await this.#removing; // but one that has begun might have chosen it.
+    await this.#disk.rename(this.#pathOf(PAYLOAD_DRAFT), this.#pathOf(name));
+    this.#names.add(name); // Only now can a transfer rely on the file.
+    this.#damagedFiles.delete(name);
   }
 
   /**

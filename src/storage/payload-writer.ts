@@ -33,8 +33,8 @@ export interface PayloadWriterParts extends Pick<PayloadPlan, "kept" | "maxFileB
   /** All files that have payloads now. A payload that can't be read stays in its file, even if that is not `kept`. */
   readonly files: readonly PayloadFileInfo[];
   read(payloads: readonly PayloadHandle[]): Promise<PayloadContent[]>;
-  /** Called just before a new file gets its name. */
-  onNamed(name: string): void;
+  /** Gives `PAYLOAD_DRAFT` its final name. */
+  nameDraft(name: string): Promise<void>;
 }
 
 /** A file to which the snapshot refers. A new file gets its name when it is complete. */
@@ -56,7 +56,7 @@ export function createLister(disk: Disk, folder: string, files: readonly Payload
     kept,
     maxFileBytes: 0,
     read: async () => [],
-    onNamed() {},
+    nameDraft: async () => {},
   });
 }
 
@@ -143,14 +143,13 @@ export class PayloadWriter {
   }
 
   async #finishFile(draft: ListedFile): Promise<void> {
-    const { disk, folder, index, onNamed } = this.#parts;
+    const { index, nameDraft } = this.#parts;
     const file = await this.#writeBuffer(draft);
     await file.sync();
     this.#file = null;
     await file.close();
     draft.name = payloadFileName(index, this.#tag);
-    onNamed(draft.name);
-    await disk.rename(`${folder}/${PAYLOAD_DRAFT}`, `${folder}/${draft.name}`);
+    await nameDraft(draft.name);
     this.#draft = null;
     this.#tag = 0;
   }

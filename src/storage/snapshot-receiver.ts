@@ -65,6 +65,8 @@ interface Parts {
   readonly payloads: Pick<PayloadStore, "hasIntact" | "receive" | "addReceived">;
   /** Called when the snapshot's own file is complete, before any payload is received. */
   readonly plan: (incoming: ReadableSnapshot) => Promise<Transfer>;
+  /** Calls `store` while the node writes no snapshot of its own. */
+  readonly inTurn: (store: () => Promise<SnapshotInfo>) => Promise<SnapshotInfo>;
   /** Called when the snapshot has its final name, and when that name is durable. */
   readonly onRenamed: (info: SnapshotInfo) => void;
   readonly onFinished: (info: SnapshotInfo) => void;
@@ -160,35 +162,37 @@ export class SnapshotReceiver {
    * @throws ConclaveError `DATA_CORRUPT` if the snapshot is incomplete, `DISK_FULL`, `DISK_FAILED`, `CLOSED`
    */
   finish(): Promise<SnapshotInfo> {
-    return this.#run(async () => {
-      const { disk, paths, onRenamed, onFinished } = this.#parts;
-      const { header, payloads, checksum } = this.#progress;
-      const transfer = this.#transfer;
-      if (header === null || transfer === null || this.#completeFiles < transfer.copies.length) {
-        throw this.#invalid(this.offset, "the snapshot is incomplete");
-      }
-      const rewritten = await this.#relocate(header, transfer);
-      const info = rewritten ?? { ...header, ...payloads, bytes: this.#offset, checksum };
-      this.#isClosed = true;
-      let path = rewritten === null ? paths.partial : paths.relocated;
-      try {
-        // A crash must not leave the snapshot without the names of its payload files.
-        if (payloads.files.length > 0) await disk.syncFolder(paths.folder);
-        await disk.rename(path, paths.draft);
-        path = paths.draft;
-        await this.#file.sync();
-        await this.#file.close();
-        await disk.rename(paths.draft, paths.final);
-        onRenamed(info);
-        await disk.syncFolder(paths.folder);
-      } catch (error) {
-        await this.#file.close().catch(() => {});
-        await disk.remove(path).catch(() => {});
-        throw error;
-      }
-      onFinished(info);
-      return info;
-    });
+    return this.#run(() => this.#parts.inTurn(() => this.#store()));
+  }
+
+  async #store(): Promise<SnapshotInfo> {
+    const { disk, paths, onRenamed, onFinished } = this.#parts;
+    const { header, payloads, checksum } = this.#progress;
+    const transfer = this.#transfer;
+    if (header === null || transfer === null || this.#completeFiles < transfer.copies.length) {
+      throw this.#invalid(this.offset, "the snapshot is incomplete");
+    }
+    const rewritten = await this.#relocate(header, transfer);
+    const info = rewritten ?? { ...header, ...payloads, bytes: this.#offset, checksum };
+    this.#isClosed = true;
+    let path = rewritten === null ? paths.partial : paths.relocated;
+    try {
+      // A crash must not leave the snapshot without the names of its payload files.
+      if (payloads.files.length > 0) await disk.syncFolder(paths.folder);
+      await disk.rename(path, paths.draft);
+      path = paths.draft;
+      await this.#file.sync();
+      await this.#file.close();
+      await disk.rename(paths.draft, paths.final);
+      onRenamed(info);
+      await disk.syncFolder(paths.folder);
+    } catch (error) {
+      await this.#file.close().catch(() => {});
+      await disk.remove(path).catch(() => {});
+      throw error;
+    }
+    onFinished(info);
+    return info;
   }
 
   /**

@@ -181,6 +181,63 @@ test("the replicated state's files stay beside a newer snapshot that was receive
   assert.equal(await own.store.payloads.read(payloads), [1, 2].map(contentOf));
 });
 
+test("a slow deletion of a file that a crash has left does not hit the new file with the same name", async () => {
+  const { disk, save } = await setUp();
+  await save(1, payloadsOf(1, 2));
+  disk.deleteFile(disk.paths().find((path) => path.endsWith(".snap")) as string);
+  const store = await open(disk);
+  const flush = disk.hold("sync");
+  const writing = store.write(headerOf(1), [payloadsOf(1, 2), text("state")]);
+  await flush.reached;
+  const deletion = disk.hold("remove");
+  const deleting = store.keepOnly(new Set([0]));
+  await deletion.reached;
+  flush.release();
+  await turns();
+  deletion.release();
+  await Promise.all([writing, deleting]);
+  assert.equal(await intactOn(disk), [1, 2]);
+});
+
+test("a transfer does not rely on a file that the node's own snapshot fails to name", async () => {
+  const [sender, own] = [await setUp(), await setUp()];
+  const payloads = payloadsOf(1, 2);
+  await sender.save(1, payloads);
+  await sender.save(9, payloads);
+  const receiver = await receive(own.store, sender.store);
+  const naming = own.disk.hold("rename");
+  const writing = codeOf(own.save(1, payloadsOf(1, 2)));
+  await naming.reached;
+  const sending = send(sender.store, receiver);
+  await turns();
+  own.disk.failNext("rename", "ENOSPC");
+  naming.release();
+  assert.is(await writing, "DISK_FULL");
+  await sending;
+  await receiver.finish();
+  assert.equal(await intactOn(own.disk.crash()), [1, 2]);
+});
+
+test("a node can write and receive snapshots of the same entry at once, and crash at any moment", async () => {
+  const [sender, own] = [await setUp(), await setUp()];
+  const payloads = payloadsOf(1, 2);
+  await sender.save(1, payloads);
+  await sender.save(9, payloads);
+  const receiver = await receive(own.store, sender.store);
+  await send(sender.store, receiver);
+  const crashes: MemoryDisk[] = [];
+  own.disk.onOperation = () => crashes.push(own.disk.crash({ namesKept: own.disk.unsyncedNames }));
+  const flush = own.disk.hold("sync");
+  const finishing = receiver.finish();
+  await flush.reached;
+  const writing = own.save(9, payloadsOf(1, 2));
+  await turns();
+  flush.release();
+  await Promise.allSettled([finishing, writing]);
+  const found = await Promise.all(crashes.map(intactOn));
+  assert.equal([...new Set(found.map(String))], ["", "1,2"]);
+});
+
 test("whichever bit of a file flips, no wrong payload is read or sent, and the next snapshot keeps the others", async () => {
   for (let bit = 0; bit < 8 * 2 * RECORD_BYTES; bit += 29) {
     const { disk, store, save } = await setUp();

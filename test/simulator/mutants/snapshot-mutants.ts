@@ -119,7 +119,7 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "storage/snapshot-receiver.ts",
-        find: "onRenamed(info);\n        await disk.syncFolder(paths.folder);",
+        find: "onRenamed(info);\n      await disk.syncFolder(paths.folder);",
         replace: "onRenamed(info);",
       },
     ],
