@@ -38,7 +38,9 @@ const NEARLY_ACCURATE_CLOCKS: ClockRates = { min: 0.98, max: 1.02 };
 const ROUNDING_MS = 1e-6;
 const SYNC_MS = [0, 1] as const;
 const READ_MS = [0, 0.5] as const;
-/** For disk operations other than flushes and reads. */
+/** Real payload files are large, so a whole snapshot can overtake their deletion. */
+const DELETE_PAYLOADS_MS = [0, 100] as const;
+/** For all other disk operations. */
 const OPERATION_MS = [0, 0.1] as const;
 const MIN_OPERATION_MS = 0.01;
 const ID_CHARACTERS = "0123456789abcdefghijklmnopqrstuv";
@@ -76,7 +78,7 @@ export class Process implements NetworkProcess {
     this.name = name;
     this.#scheduler = scheduler;
     this.#prng = prng;
-    memoryDisk.delay = (operation) => this.#delay(operation, getSyncMs);
+    memoryDisk.delay = (operation, path) => this.#delay(operation, path, getSyncMs);
     this.#clockStartMs = prng.below(1e6);
     this.clockRate = randomClockRate(prng, options.clockRates ?? INACCURATE_CLOCKS);
     this.environment = {
@@ -160,9 +162,10 @@ export class Process implements NetworkProcess {
     };
   }
 
-  #delay(operation: DiskOperation, getSyncMs: () => readonly [number, number]): Promise<void> {
+  #delay(operation: DiskOperation, path: string, getSyncMs: () => readonly [number, number]): Promise<void> {
     const isFlush = operation === "sync" || operation === "syncFolder";
-    const [minMs, maxMs] = isFlush ? getSyncMs() : operation === "read" ? READ_MS : OPERATION_MS;
+    const otherMs = operation === "remove" && /\/payloads-\d/.test(path) ? DELETE_PAYLOADS_MS : OPERATION_MS;
+    const [minMs, maxMs] = isFlush ? getSyncMs() : operation === "read" ? READ_MS : otherMs;
     const delayMs = this.#prng.skewed(Math.max(minMs, MIN_OPERATION_MS), maxMs);
     return new Promise((resolve) => void this.#schedule(delayMs, "disk", resolve));
   }

@@ -62,6 +62,14 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "deletion-hits-new-payloads",
+    rule: "A new payload file gets its name only after an earlier file with that name is deleted.",
+    ...BACKLOGS,
+    faultKinds: ["snapshot-crash"],
+    caughtBy: ["payloads-durable"],
+    edits: [{ file: "storage/payload-store.ts", find: "await this.#removing; // but", replace: "// but" }],
+  },
+  {
     name: "received-payloads-deleted-early",
     rule: "The payload files of a received snapshot are kept, although the replicated state has not loaded that snapshot yet.",
     ...BACKLOGS,

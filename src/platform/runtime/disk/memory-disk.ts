@@ -151,7 +151,7 @@ export class MemoryDisk implements Disk {
    * Set this to slow operations down: each operation waits for the promise that this function returns. A sync covers
    * only what was written before the sync started.
    */
-  delay: (operation: DiskOperation) => Promise<void> | null = () => null;
+  delay: (operation: DiskOperation, path: string) => Promise<void> | null = () => null;
   /** By how many bytes the files can grow before the disk is full. */
   freeBytes = Number.POSITIVE_INFINITY;
   /** While this is false, operations that need a file descriptor fail with EMFILE. */
@@ -392,7 +392,7 @@ export class MemoryDisk implements Disk {
     const gate = this.#gates.get(operation);
     gate?.reached();
     await gate?.open;
-    await this.delay(operation);
+    await this.delay(operation, path);
     if (!this.hasFreeDescriptors && NEED_DESCRIPTOR.includes(operation)) throw systemError("EMFILE", path);
     // Writes and syncs call `#fault` themselves, because they can have an effect before they fail.
     if (operation === "write" || operation === "sync") return;
