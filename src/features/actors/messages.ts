@@ -95,6 +95,11 @@ export interface CallMessage extends CallAttempt {
   readonly chain: readonly string[];
   /** The W3C `traceparent` of the caller; null if the call is not traced. */
   readonly traceparent: string | null;
+  /**
+   * The attempt runs only if this is its `user`, because the attempts of two users count as two calls. Only a client
+   * whose token can change states it.
+   */
+  readonly expectedUser?: string | null | undefined;
 }
 
 /** Returns the id of a call, which is the same for all attempts. */
@@ -126,7 +131,9 @@ export type ActorAnswer =
    * The method interleaves, but the caller has sent the call as an ordered call, which would make later calls wait. The
    * method has not run, and the caller sends the call again without a `place`.
    */
-  | { readonly type: "interleaves" };
+  | { readonly type: "interleaves" }
+  /** The attempt has not run, because it came from `user`, and not from its `expectedUser`. */
+  | { readonly type: "other-user"; readonly user: string | null };
 
 export const MOVED: ActorAnswer = { type: "moved" };
 
@@ -240,6 +247,7 @@ export const MAX_BUSIEST = 100;
 export const ANSWER = v.variant("type", [
   v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
   v.object({ type: v.literal("interleaves") }),
+  v.object({ type: v.literal("other-user"), user: v.nullable(v.string()) }),
   v.object({ type: v.literal("moved"), isLost: v.optional(v.boolean()) }),
   v.object({
     type: v.literal("failed"),

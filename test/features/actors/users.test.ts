@@ -49,6 +49,10 @@ const room = defineActor({
       throw new Error("too late");
     },
     wait: () => sleep(1_000),
+    async saySlowly({ state }, text: string): Promise<void> {
+      await sleep(3_000);
+      state.lines.push(text);
+    },
   },
 });
 
@@ -140,6 +144,40 @@ test("a user who knows the conversation of another one's call gets neither its r
     assert.equal((await reader.actor(room, "2").read()).lines, ["eve: two", "eve: three"]);
     assert.is(await ann.get(room, "1", {}).say("four"), 2);
     await Promise.all([ann.close(), eve.close()]);
+  }));
+
+/** Connects a page whose tokens expire after 40 seconds. */
+const connectPage = ({ cluster, server }: Scene, getUser: () => { subject?: string }): Promise<Client> =>
+  cluster.connect({
+    accessToken: async () => server.accessToken({ ...getUser(), allow: { actors: ["room/"] }, expiresInMs: 40_000 }),
+  });
+
+const RENEWALS = [
+  ["the same subject", () => ({ subject: "ann" }), []],
+  ["another subject", () => ({ subject: `user ${++serial}` }), ["UNKNOWN_OUTCOME"]],
+  ["no subject", () => ({}), ["UNKNOWN_OUTCOME"]],
+] as const;
+
+for (const [title, getUser, expectedCodes] of RENEWALS) {
+  test(`a call that is open while its page gets a new token with ${title} takes effect once`, () =>
+    withRooms(async (scene) => {
+      const page = (await connectPage(scene, getUser)).actor(room, "1");
+      const lines = Array.from({ length: 20 }, (_, i) => String(i));
+      const codes: string[] = [];
+      for (const line of lines) await page.saySlowly(line).catch(({ code }) => codes.push(code));
+      assert.equal([(await page.read()).lines, codes], [lines, expectedCodes]);
+    }));
+}
+
+test("the calls that a page makes after it has become another user succeed, in their order", () =>
+  withRooms(async (scene) => {
+    let subject = "guest";
+    const page = (await connectPage(scene, () => ({ subject }))).actor(room, "1");
+    await Promise.all([page.say("1"), page.say("2")]);
+    subject = "ann";
+    await sleep(50_000);
+    await Promise.all([page.say("3"), page.say("4"), page.say("5")]);
+    assert.equal((await page.read()).lines, ["guest: 1", "guest: 2", "ann: 3", "ann: 4", "ann: 5"]);
   }));
 
 test("a user who repeats a call, or does not wait for it, can't make its method skip a call of another actor", () =>

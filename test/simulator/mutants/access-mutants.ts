@@ -352,6 +352,14 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "call-repeated-as-other-user",
+    rule: "A call that might have run is not repeated after a new token has made its caller another user.",
+    profile: "faulty",
+    features: ["actors"],
+    caughtBy: ["actors-exact"],
+    edits: [{ file: "features/actors/executor/remote-calls.ts", find: "user !== expectedUser", replace: "false" }],
+  },
+  {
     name: "chain-of-user-trusted",
     rule: "A caller with a token can't pose as an actor, which may call private methods.",
     ...ADVERSARY,

@@ -68,6 +68,8 @@ const LONG_MS = GENERATION_MS / 2;
 /** The minimum delay of the timer that repeats calls, so that one timer serves many calls. */
 const CHECK_MS = 25;
 const MAX_CALLS = 100_000;
+/** No subject is empty, so an attempt that expects this user never runs. Its answer names the real user. */
+const UNKNOWN_USER = "";
 
 const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
 
@@ -86,6 +88,8 @@ export class ActorCalls implements CallOwner {
   readonly #interleaving = new Set<string>();
   /** The open streams, by the id of their call. */
   readonly #readers = new Map<string, StreamReader>();
+  /** The `expectedUser` of new calls. */
+  #user: CallMessage["expectedUser"];
   #isClosed = false;
   #isSubscribed = false;
   /**
@@ -102,6 +106,7 @@ export class ActorCalls implements CallOwner {
   constructor(options: ActorCallsOptions) {
     const { environment, placement, machine } = options;
     this.#options = options;
+    if (environment.security?.authenticator.canChange === true) this.#user = UNKNOWN_USER;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
     this.#conversations = new Conversations(environment, machine);
@@ -235,8 +240,9 @@ export class ActorCalls implements CallOwner {
     call.isHeldBack = false;
     if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
-    // As long as no attempt can have reached an actor, the call may switch to a newer generation.
+    // As long as no attempt can have reached an actor, the call may switch to a newer generation and another user.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
+    if (call.sent === 0) call.expectedUser = this.#user;
     const isLocal = executor?.id === owner;
     if (call.sinceMs === null) {
       void this.#prepare("generation", call, (signal) => this.#conversations.readGeneration(fields.name, signal));
@@ -253,7 +259,17 @@ export class ActorCalls implements CallOwner {
     this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, MAX_REPEAT_MS));
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
-    const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs: call.deadlineMs - nowMs };
+    const { sinceMs, expectedUser } = call;
+    const timeoutMs = call.deadlineMs - nowMs;
+    const message = {
+      ...stated,
+      place,
+      attempt,
+      sinceMs,
+      token,
+      timeoutMs,
+      ...(expectedUser !== undefined && { expectedUser }),
+    };
     if (isLocal) {
       call.sent++;
       this.#markReceived(call, token);
@@ -375,6 +391,10 @@ export class ActorCalls implements CallOwner {
       this.#send(call);
       return;
     }
+    if (answer.type === "other-user") {
+      this.#changeUser(call, answer.user);
+      return;
+    }
     if (isOwnConversation(call.fields)) this.#conversations.free(conversation);
     if (call.hasEnded) {
       call.release();
@@ -391,6 +411,19 @@ export class ActorCalls implements CallOwner {
       if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
       else call.reject(error as Error);
     }
+  }
+
+  /** Sends a refused call again as the client's new user, unless an earlier attempt might have run as the former one. */
+  #changeUser(call: Call, user: string | null): void {
+    if (call.expectedUser === user) return; // The answer has arrived twice.
+    const mayHaveRun = --call.sent > 0 && call.expectedUser !== UNKNOWN_USER;
+    this.#user = user;
+    call.expectedUser = user;
+    call.receivedBy = null;
+    if (call.hasEnded) call.release();
+    else if (mayHaveRun)
+      call.rejectAsUnknown("a new token has changed the user (give all tokens of a user one `subject`)");
+    else this.#send(call);
   }
 
   /** Resolves the call of a streaming method with a reader for its items. */

@@ -52,6 +52,7 @@ export const callSchema = v.object({
   timeoutMs: v.number(),
   chain: list(text(512), MAX_CHAIN),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
+  expectedUser: v.nullish(v.string()),
 });
 const CALL_FIELDS = Object.keys({ ...callSchema.entries, ...TIMER_FIELDS });
 
@@ -145,7 +146,8 @@ export class RemoteCalls {
 
   /** Never rejects. */
   async handle(sent: ActorCall, { body, quotaBytes }: Forwarded): Promise<ActorAnswer> {
-    const { user } = sent;
+    const { user, expectedUser = user } = sent;
+    if (user !== expectedUser) return { type: "other-user", user };
     if (user === null) return this.#run(sent);
     if (sent.kind === "abort") return failed(new InvalidCall("FORBIDDEN", NOT_FOR_TOKENS));
     const nowMs = this.#environment.clock.nowMs();

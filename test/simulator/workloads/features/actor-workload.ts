@@ -245,7 +245,7 @@ class ActorWorkload implements FeatureWorkload {
     const { prng, process } = worker;
     const hasToken = !isExecutor && hasSecrets(worker) && prng.chance(TOKEN_SHARE);
     const client = hasToken
-      ? connectWith(worker, { id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } })
+      ? connectWith(worker, () => ({ id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } }))
       : worker.client;
     const journal = this.#createJournal(worker, version);
     const executor: HazardExecutor = { lease: null, isClosing: false };
