@@ -50,4 +50,19 @@ test(
   }),
 );
 
+test(
+  "a lone node on a full disk stops without a warning, and keeps its log",
+  withHosts(async (hosts) => {
+    const disk = new MemoryDisk();
+    const events: string[] = [];
+    await hosts.replaceDisk("a", disk, { peers, onEvent: ({ type }) => void events.push(type) });
+    const client = await hosts.client("a");
+    await client.put("key", "x".repeat(100_000));
+    disk.freeBytes = 50_000;
+    assert.ok(await restart(hosts));
+    assert.not.ok(events.includes("snapshot-failed"));
+    assert.ok(await client.get("key"));
+  }),
+);
+
 test.run();
