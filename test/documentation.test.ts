@@ -41,7 +41,7 @@ test("every command in a document exists", () => {
   }
 });
 
-test("the front page claims no more mutants than the simulator detects", () => {
+test("the simulator detects as many mutants as the front page claims", () => {
   const [, count] = /Over (\d+)\s+\[bugs/.exec(textOf("README.md")) ?? [];
   assert.ok(DETECTED_MUTANTS.length > Number(count), `${DETECTED_MUTANTS.length} are not over ${count}`);
 });

@@ -171,13 +171,13 @@ for (const [title, getUser, expectedCodes] of RENEWALS) {
 
 test("the calls that a page makes after it has become another user succeed, in their order", () =>
   withRooms(async (scene) => {
-    let subject = "guest";
+    let subject = "visitor";
     const page = (await connectPage(scene, () => ({ subject }))).actor(room, "1");
     await Promise.all([page.say("1"), page.say("2")]);
     subject = "ann";
     await sleep(50_000);
     await Promise.all([page.say("3"), page.say("4"), page.say("5")]);
-    assert.equal((await page.read()).lines, ["guest: 1", "guest: 2", "ann: 3", "ann: 4", "ann: 5"]);
+    assert.equal((await page.read()).lines, ["visitor: 1", "visitor: 2", "ann: 3", "ann: 4", "ann: 5"]);
   }));
 
 test("a user who repeats a call, or does not wait for it, can't make its method skip a call of another actor", () =>
