@@ -164,6 +164,7 @@ export class PayloadStore {
     save: (writer: PayloadWriter) => Promise<T>,
     budget = ANY_BUDGET,
   ): Promise<T> {
+    await this.#removing; // The snapshot might need the space.
     const repairedCount = this.#repairedCount;
     const writer = new PayloadWriter({
       disk: this.#disk,

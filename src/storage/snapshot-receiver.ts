@@ -65,7 +65,7 @@ interface Parts {
   readonly payloads: Pick<PayloadStore, "hasIntact" | "receive" | "addReceived">;
   /** Called when the snapshot's own file is complete, before any payload is received. */
   readonly plan: (incoming: ReadableSnapshot) => Promise<Transfer>;
-  /** Calls `store` while the node writes no snapshot of its own. */
+  /** Calls `store` while the node writes no snapshot of the same entry. */
   readonly inTurn: (store: () => Promise<SnapshotInfo>) => Promise<SnapshotInfo>;
   /** Called when the snapshot has its final name, and when that name is durable. */
   readonly onRenamed: (info: SnapshotInfo) => void;

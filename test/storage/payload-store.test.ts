@@ -238,6 +238,18 @@ test("a node can write and receive snapshots of the same entry at once, and cras
   assert.equal([...new Set(found.map(String))], ["", "1,2"]);
 });
 
+test("a snapshot that is deleted during its last flush leaves no payload files", async () => {
+  const { disk, store, save } = await setUp();
+  await save(9, []);
+  disk.delay = (operation) => {
+    if (operation !== "syncFolder" || !disk.paths().some((path) => path.endsWith("5.snap"))) return null;
+    return store.keepOnly(new Set([9]));
+  };
+  await store.write(headerOf(5), [payloadsOf(1, 2), text("state")]);
+  await save(20, []);
+  assert.equal(filesOn(disk), []);
+});
+
 test("whichever bit of a file flips, no wrong payload is read or sent, and the next snapshot keeps the others", async () => {
   for (let bit = 0; bit < 8 * 2 * RECORD_BYTES; bit += 29) {
     const { disk, store, save } = await setUp();
