@@ -3,7 +3,7 @@
 // @own-process: it replaces the global WebSocket, and sets CONCLAVE_SECRET.
 
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, renameSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import * as os from "node:os";
@@ -174,7 +174,7 @@ test.slow("a page reaches the cluster through a process whose own node has faile
   const [own, other] = servers;
   assert.ok(own !== undefined && other !== undefined);
   await eventually("three voters", () => servers.every(({ node }) => /leader|follower/.test(node.status().role)));
-  rmSync(Reflect.get(all[0] ?? {}, "dataDir"), { recursive: true });
+  renameSync(Reflect.get(all[0] ?? {}, "dataDir"), path.join(root, "moved"));
   await other.node.client.put("a", "1", { timeoutMs: 60_000 });
   await own.node.stopped;
   const page = await openPage(own.url, other.node.client.accessToken({ ...GRANT, allow: { keys: ["a"] } }));

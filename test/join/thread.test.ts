@@ -4,7 +4,7 @@
 
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, renameSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import * as path from "node:path";
@@ -118,7 +118,8 @@ test("a node in a thread locks its data directory, and a failure reaches `stoppe
   const [{ name, message }] = await warned;
   assert.match(`${name}: ${message}`, /^ConclaveWarning: .*unused.backup is not restored/);
   assert.is(await codeOf(join({ ...options, thread: false })), "DATA_LOCKED");
-  rmSync(options.dataDir, { recursive: true });
+  // Moves the folder, because deleting it would fail if the thread created a file in the meantime.
+  renameSync(path.join(options.dataDir, "a"), path.join(options.dataDir, "moved"));
   const error = await node.stopped;
   assert.instance(error, ConclaveError);
   assert.match(error?.message ?? "", options.dataDir);
