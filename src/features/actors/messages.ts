@@ -13,7 +13,7 @@ import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/e
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
-import type { Forwarded } from "../../transport/protocol/topics.ts";
+import type { Forwarded, UserNotice } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { CallAttempt } from "./machine/saved-calls.ts";
 
@@ -131,9 +131,7 @@ export type ActorAnswer =
    * The method interleaves, but the caller has sent the call as an ordered call, which would make later calls wait. The
    * method has not run, and the caller sends the call again without a `place`.
    */
-  | { readonly type: "interleaves" }
-  /** The attempt has not run, because it came from `user`, and not from its `expectedUser`. */
-  | { readonly type: "other-user"; readonly user: string | null };
+  | { readonly type: "interleaves" };
 
 export const MOVED: ActorAnswer = { type: "moved" };
 
@@ -247,7 +245,6 @@ export const MAX_BUSIEST = 100;
 export const ANSWER = v.variant("type", [
   v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
   v.object({ type: v.literal("interleaves") }),
-  v.object({ type: v.literal("other-user"), user: v.nullable(v.string()) }),
   v.object({ type: v.literal("moved"), isLost: v.optional(v.boolean()) }),
   v.object({
     type: v.literal("failed"),
@@ -269,6 +266,7 @@ const answerSchema = v.object({
 });
 
 const text = v.nullable(v.string());
+const userSchema = v.object({ user: text });
 const actorStatusSchema = v.object({ name: v.string(), running: text, waiting: COUNT, calls: COUNT, lastError: text });
 const statusSchema = v.object({
   executor: v.string(),
@@ -277,4 +275,5 @@ const statusSchema = v.object({
 });
 
 export const isAnswerMessage = (message: unknown): message is AnswerMessage => v.is(answerSchema, message);
+export const isUserNotice = (message: unknown): message is UserNotice => v.is(userSchema, message);
 export const isStatusAnswer = (message: unknown): message is StatusAnswer => v.is(statusSchema, message);

@@ -24,6 +24,7 @@ import {
 import {
   ANSWERS,
   type Forwarded,
+  type UserNotice,
   isSending,
   MAX_MEMBER_BYTES,
   type MessageKind,
@@ -229,8 +230,7 @@ export class Topics {
       case "subscribe-broadcasts":
         return this.#subscribe("broadcast", name, peer);
       case "subscribe-answers":
-        this.#subscriberOf(peer);
-        return this.#subscribers.size;
+        return this.#subscribeToAnswers(peer);
       case "unsubscribe":
         this.#unsubscribe(id, name, peer);
         return 0;
@@ -283,6 +283,14 @@ export class Topics {
       body,
     };
     return yield* this.#publish("call", executor, encodeValue(call));
+  }
+
+  /** Like `#subscribe`. Also tells the client which user it is, because it can't read the tokens of other issuers. */
+  #subscribeToAnswers(peer: Peer): number {
+    const subscriber = this.#subscriberOf(peer);
+    const notice: UserNotice = { user: peer.identity.token?.subject ?? null };
+    this.#sendNow(subscriber, encode("answer", ANSWERS, "", encodeValue(notice)));
+    return this.#subscribers.size;
   }
 
   /** Subscribes a client. Returns the number of all clients with subscriptions, whatever their topics. */

@@ -100,6 +100,12 @@ export interface Forwarded extends Principal {
 }
 
 /**
+ * Tells a client which user it is. It arrives among the `ANSWERS`: from the leader when it subscribes to them, and
+ * from an executor in place of the answer to a call that expects another user.
+ */
+export type UserNotice = Pick<Forwarded, "user">;
+
+/**
  * The notifications to a client. Besides the kinds of messages, these are:
  *
  * - `joined`, `left`: a member of the topic has joined or left.

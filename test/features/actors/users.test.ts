@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
-import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
+import { type CallMessage, isAnswerMessage, type Messenger } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { ANSWERS } from "../../../src/transport/protocol/topics.ts";
@@ -119,9 +119,9 @@ test("a user gets neither the calls nor the answers of another one, and no topic
     await ann.actor(room, "1").subscribe((line) => heard.push(line));
     await server.publish("room/1", Uint8Array.of(0));
     await ann.actor(room, "1").say("hello");
-    assert.equal([overheard, heard], [[], ["hello"]]);
+    assert.equal([overheard, heard], [[{ user: "eve" }], ["hello"]]);
     await eve.actor(room, "1").read();
-    assert.is(overheard.length, 1);
+    assert.is(overheard.filter(isAnswerMessage).length, 1);
   }));
 
 test("a user who knows the conversation of another one's call gets neither its result, nor blocks the next one", () =>
@@ -168,6 +168,21 @@ for (const [title, getUser, expectedCodes] of RENEWALS) {
       assert.equal([(await page.read()).lines, codes], [lines, expectedCodes]);
     }));
 }
+
+test("the first read of a page that fetches its tokens needs no write", ({ disk }) =>
+  withRooms(async (scene) => {
+    const page = await connectPage(scene, () => ({ subject: "ann" }));
+    const flush = disk.hold("sync");
+    await page.actor(room, "first", { timeoutMs: 500 }).read().finally(flush.release);
+  }));
+
+test("an attempt that expects another user does not run", () =>
+  withRooms(async ({ server, user }) => {
+    const forger = await createForger(await user("ann", "room/1"), (call) => ({ ...call, expectedUser: "bob" }));
+    await outcomeOf(forger.get(room, "1", { timeoutMs: 500 }).say("hello"));
+    assert.equal((await server.actor(room, "1").read()).lines, []);
+    await forger.close();
+  }));
 
 test("the calls that a page makes after it has become another user succeed, in their order", () =>
   withRooms(async (scene) => {

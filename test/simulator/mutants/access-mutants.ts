@@ -357,7 +357,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/executor/remote-calls.ts", find: "user !== expectedUser", replace: "false" }],
+    edits: [{ file: "features/actors/caller/calls.ts", find: "isChange && sent > 0", replace: "false" }],
   },
   {
     name: "chain-of-user-trusted",

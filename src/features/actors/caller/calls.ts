@@ -31,6 +31,7 @@ import {
   FROM_THIS_PROCESS,
   idOf,
   isAnswerMessage,
+  isUserNotice,
   MAX_REPEAT_MS,
   type Messenger,
   REPEAT_MS,
@@ -68,8 +69,6 @@ const LONG_MS = GENERATION_MS / 2;
 /** The minimum delay of the timer that repeats calls, so that one timer serves many calls. */
 const CHECK_MS = 25;
 const MAX_CALLS = 100_000;
-/** No subject is empty, so an attempt that expects this user never runs. Its answer names the real user. */
-const UNKNOWN_USER = "";
 
 const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
 
@@ -88,8 +87,8 @@ export class ActorCalls implements CallOwner {
   readonly #interleaving = new Set<string>();
   /** The open streams, by the id of their call. */
   readonly #readers = new Map<string, StreamReader>();
-  /** The `expectedUser` of new calls. */
-  #user: CallMessage["expectedUser"];
+  /** Part of each attempt. Empty until the first `UserNotice`, and null if the client's token never changes. */
+  #expectation: Pick<CallMessage, "expectedUser"> | null;
   #isClosed = false;
   #isSubscribed = false;
   /**
@@ -106,7 +105,7 @@ export class ActorCalls implements CallOwner {
   constructor(options: ActorCallsOptions) {
     const { environment, placement, machine } = options;
     this.#options = options;
-    if (environment.security?.authenticator.canChange === true) this.#user = UNKNOWN_USER;
+    this.#expectation = environment.security?.authenticator.canChange === true ? {} : null;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
     this.#conversations = new Conversations(environment, machine);
@@ -240,9 +239,8 @@ export class ActorCalls implements CallOwner {
     call.isHeldBack = false;
     if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
-    // As long as no attempt can have reached an actor, the call may switch to a newer generation and another user.
+    // As long as no attempt can have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
-    if (call.sent === 0) call.expectedUser = this.#user;
     const isLocal = executor?.id === owner;
     if (call.sinceMs === null) {
       void this.#prepare("generation", call, (signal) => this.#conversations.readGeneration(fields.name, signal));
@@ -252,6 +250,7 @@ export class ActorCalls implements CallOwner {
       void this.#prepare("answers", call, (signal) => this.#subscribe(signal));
       return;
     }
+    if (!isLocal && this.#expectation !== null && this.#expectation.expectedUser === undefined) return;
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
     call.token = token;
@@ -259,17 +258,8 @@ export class ActorCalls implements CallOwner {
     this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, MAX_REPEAT_MS));
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
-    const { sinceMs, expectedUser } = call;
     const timeoutMs = call.deadlineMs - nowMs;
-    const message = {
-      ...stated,
-      place,
-      attempt,
-      sinceMs,
-      token,
-      timeoutMs,
-      ...(expectedUser !== undefined && { expectedUser }),
-    };
+    const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs, ...this.#expectation };
     if (isLocal) {
       call.sent++;
       this.#markReceived(call, token);
@@ -294,7 +284,11 @@ export class ActorCalls implements CallOwner {
     if (signal.aborted) return;
     this.#preparations.delete(purpose);
     if (error !== null) call.cancel(error);
-    for (const waiting of [...this.#open.values()]) if (waiting.isWaiting) this.#send(waiting);
+    this.#sendWaiting();
+  }
+
+  #sendWaiting(): void {
+    for (const call of [...this.#open.values()]) if (call.isWaiting) this.#send(call);
   }
 
   /** Subscribes to the answers of executors. The signal only cancels the setup, and does not end the subscription. */
@@ -302,6 +296,7 @@ export class ActorCalls implements CallOwner {
     const receive = (message: unknown): void => {
       if (isAnswerMessage(message)) this.#receive(message);
       else if (isStreamItems(message)) this.#readers.get(message.stream)?.receive(message);
+      else if (isUserNotice(message)) this.#setUser(message.user);
     };
     const onGap = (): void => {
       for (const reader of this.#readers.values()) reader.repeat();
@@ -312,6 +307,19 @@ export class ActorCalls implements CallOwner {
     const options = { onGap, signal: pending.signal };
     await this.#options.messenger.listen({ kind: "answer", topic: ANSWERS }, receive, options).finally(removeListener);
     if (!pending.signal.aborted) this.#isSubscribed = true;
+  }
+
+  /** Ends the calls that might have run as another user, because no executor would recognize their repetitions. */
+  #setUser(user: string | null): void {
+    if (this.#expectation === null || this.#expectation.expectedUser === user) return;
+    const isChange = this.#expectation.expectedUser !== undefined;
+    this.#expectation = { expectedUser: user };
+    // Begins with the newest call, because the end of a call can send the next one.
+    for (const call of [...this.#open.values()].filter(({ sent }) => isChange && sent > 0).reverse()) {
+      if (call.hasEnded) call.release();
+      else call.rejectAsUnknown("a new token has changed the user (give all tokens of a user one `subject`)");
+    }
+    this.#sendWaiting();
   }
 
   async #sendToExecutor(call: Call, executor: string, message: CallMessage): Promise<void> {
@@ -391,10 +399,6 @@ export class ActorCalls implements CallOwner {
       this.#send(call);
       return;
     }
-    if (answer.type === "other-user") {
-      this.#changeUser(call, answer.user);
-      return;
-    }
     if (isOwnConversation(call.fields)) this.#conversations.free(conversation);
     if (call.hasEnded) {
       call.release();
@@ -411,19 +415,6 @@ export class ActorCalls implements CallOwner {
       if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
       else call.reject(error as Error);
     }
-  }
-
-  /** Sends a refused call again as the client's new user, unless an earlier attempt might have run as the former one. */
-  #changeUser(call: Call, user: string | null): void {
-    if (call.expectedUser === user) return; // The answer has arrived twice.
-    const mayHaveRun = --call.sent > 0 && call.expectedUser !== UNKNOWN_USER;
-    this.#user = user;
-    call.expectedUser = user;
-    call.receivedBy = null;
-    if (call.hasEnded) call.release();
-    else if (mayHaveRun)
-      call.rejectAsUnknown("a new token has changed the user (give all tokens of a user one `subject`)");
-    else this.#send(call);
   }
 
   /** Resolves the call of a streaming method with a reader for its items. */

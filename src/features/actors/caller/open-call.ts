@@ -15,7 +15,7 @@ import { type ActorCall, type FROM_THIS_PROCESS, idOf } from "../messages.ts";
 /** The fields that all attempts of a call share. */
 type CallFields = Omit<
   ActorCall,
-  "caller" | keyof typeof FROM_THIS_PROCESS | "attempt" | "sinceMs" | "token" | "timeoutMs" | "place" | "expectedUser"
+  "caller" | keyof typeof FROM_THIS_PROCESS | "attempt" | "sinceMs" | "token" | "timeoutMs" | "place"
 >;
 
 /** A call in its sequence: see `sequences.ts`. */
@@ -52,7 +52,6 @@ export class Call extends OpenCall<unknown> {
   attempt: number;
   /** See `CallAttempt.sinceMs`. Null until it is chosen for the first attempt. */
   sinceMs: number | null;
-  expectedUser: ActorCall["expectedUser"];
   /** The fencing token with which the latest attempt was sent; null while the call waits to be sent. */
   token: number | null = null;
   /** The id of the executor to which the latest attempt was sent. */

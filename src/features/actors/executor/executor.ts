@@ -13,7 +13,7 @@ import { onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import type { Forwarded } from "../../../transport/protocol/topics.ts";
+import type { Forwarded, UserNotice } from "../../../transport/protocol/topics.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { AnyActor } from "../definition.ts";
@@ -284,13 +284,15 @@ class ExecutorRegistration {
 
   async #receive(forwarded: Forwarded): Promise<void> {
     const { name, caller, user, secretIds, replyTo } = forwarded;
-    const send = (message: AnswerMessage | StatusAnswer | StreamItems): Promise<number> =>
+    const send = (message: AnswerMessage | StatusAnswer | StreamItems | UserNotice): Promise<number> =>
       this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
     if (name === null) return void send(this.#status).catch(() => {});
     const message = readCall(forwarded);
     const request = message === null ? readStreamRequest(forwarded) : null;
     if (request !== null) return this.streams.read(forwarded, request, send);
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
+    const { expectedUser = user } = message;
+    if (user !== expectedUser) return void send({ user }).catch(() => {});
     const receivedAtMs = this.#options.environment.clock.nowMs();
     const call = { ...message, name, caller, user, secretIds, receivedAtMs, usage: null };
     // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.

@@ -146,8 +146,7 @@ export class RemoteCalls {
 
   /** Never rejects. */
   async handle(sent: ActorCall, { body, quotaBytes }: Forwarded): Promise<ActorAnswer> {
-    const { user, expectedUser = user } = sent;
-    if (user !== expectedUser) return { type: "other-user", user };
+    const { user } = sent;
     if (user === null) return this.#run(sent);
     if (sent.kind === "abort") return failed(new InvalidCall("FORBIDDEN", NOT_FOR_TOKENS));
     const nowMs = this.#environment.clock.nowMs();
