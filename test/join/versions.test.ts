@@ -77,15 +77,18 @@ test("a member that is down keeps the version, until it is removed", async () =>
   assert.is(await cluster.getVersionAfter(10), NEW);
 });
 
-test("a member that restarts with the new release delays the activation only while it is down", async () => {
-  await using cluster = await start(OLD);
-  await cluster.deploy(NEW);
-  assert.is(await cluster.getVersionAfter(6), OLD);
-  cluster.kill("n3");
-  assert.is(await cluster.getVersionAfter(6), OLD);
-  await cluster.deploy(NEW, ["n3"]);
-  assert.is(await cluster.getVersionAfter(1), NEW);
-});
+test.virtual.slow(
+  "a member that restarts with the new release delays the activation only while it is down",
+  async () => {
+    await using cluster = await start(OLD);
+    await cluster.deploy(NEW);
+    assert.is(await cluster.getVersionAfter(6), OLD);
+    cluster.kill("n3");
+    assert.is(await cluster.getVersionAfter(6), OLD);
+    await cluster.deploy(NEW, ["n3"]);
+    assert.is(await cluster.getVersionAfter(1), NEW);
+  },
+);
 
 test("the ten minutes continue across restarts, and begin again after a rollback", async () => {
   await using cluster = await start(OLD, 1);

@@ -1,5 +1,7 @@
 /** Commands, timers and attachments of built-in machines that throw. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import { type NodeEvent, Rejection } from "../../src/index.ts";
 import { FailureReports, type MachineFailure } from "../../src/machine/failure-reports.ts";

@@ -6,6 +6,8 @@
  *     RUNS=500 node test/server/adversarial-peers.test.ts   more runs
  */
 
+// @slow
+
 import * as process from "node:process";
 import * as assert from "uvu/assert";
 import { type ConnectOptions, connect as connectClient } from "../../src/client.ts";

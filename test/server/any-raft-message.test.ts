@@ -6,7 +6,7 @@
  *     RUNS=50000 node test/server/any-raft-message.test.ts   more runs
  */
 
-// @deno-in-full @bun-in-full
+// @slow
 
 import * as process from "node:process";
 import * as assert from "uvu/assert";

@@ -121,7 +121,7 @@ test(
   }),
 );
 
-test(
+test.virtual.slow(
   "timers are on time after rolling restarts of an idle cluster whose wall clocks differ",
   withFixture(3, async (fixture) => {
     const { cluster } = fixture;
@@ -159,7 +159,7 @@ test(
   }),
 );
 
-test(
+test.virtual.slow(
   "a leader that has got its timers from a snapshot fires them on time",
   withFixture(
     3,

@@ -1,5 +1,7 @@
 /** Nodes that start with an older copy of their disk, or with a copy of the disk of a node that runs. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import { hasCode, type JoinOptions } from "../../src/index.ts";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";

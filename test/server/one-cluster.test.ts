@@ -160,7 +160,7 @@ test.virtual(
   }),
 );
 
-test.virtual(
+test.virtual.slow(
   "initial members that have drawn a new id with empty disks join their old cluster, and stay in it",
   withHosts(async (hosts) => {
     const others = ["d", "e", "f", "g"];

@@ -103,7 +103,7 @@ test.virtual.slow(
   }),
 );
 
-test.virtual(
+test.virtual.slow(
   "no job is lost or loses an attempt if every node has damage, but each payload has an intact copy",
   withHosts(async (hosts) => {
     const events = await start(hosts, THREE);

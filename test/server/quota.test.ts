@@ -1,5 +1,7 @@
 /** A cluster whose state reaches its quota: what is rejected, what goes on, and how the quota follows the members. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../src/adapters/keyv.ts";
 import {

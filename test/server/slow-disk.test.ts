@@ -1,5 +1,7 @@
 /** A cluster on slow disks replaces its leader within a few flushes, in virtual time. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import { MemoryDisk } from "../../src/platform/runtime/disk/memory-disk.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";

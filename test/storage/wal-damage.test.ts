@@ -1,6 +1,6 @@
 /** A log that was closed opens unchanged, or is rejected with file and offset of the damage. */
 
-// @bun-in-full @deno-in-full
+// @slow
 
 import * as assert from "uvu/assert";
 import { hasCode } from "../../src/platform/errors.ts";

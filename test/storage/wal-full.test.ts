@@ -1,6 +1,6 @@
 /** On a full disk, appends wait for space, and then succeed in their order. */
 
-// @bun-in-full @deno-in-full
+// @slow
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";

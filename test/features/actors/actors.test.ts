@@ -344,7 +344,7 @@ test("a call of a type that the secret does not allow fails before its deadline,
     await caller.close();
   }));
 
-test("a call that times out because no node answers does not blame a missing type of actors", async () => {
+test.virtual.slow("a call that times out because no node answers does not blame a missing type of actors", async () => {
   await using cluster = await testCluster({ actors: [room] });
   const client = await cluster.connect();
   cluster.partition(cluster.ids, ["client"]);
@@ -353,7 +353,7 @@ test("a call that times out because no node answers does not blame a missing typ
   await read(30_000).then(fail, ({ code }) => assert.is(code, "NO_LEADER"));
 });
 
-test("an orderly stop and a new process fail no call, and each call takes effect once", async () => {
+test.virtual.slow("an orderly stop and a new process fail no call, and each call takes effect once", async () => {
   await using cluster = await testCluster({ actors: [counter] });
   const names = Array.from({ length: 20 }, (_, i) => `${i}`);
   let isOver = false;
@@ -684,7 +684,7 @@ test("an actor that sleeps at once answers, also a method that takes longer than
   });
 });
 
-test("a scheduled call runs in time, also if other calls never stop", async () => {
+test.virtual.slow("a scheduled call runs in time, also if other calls never stop", async () => {
   const auction = defineActor({
     name: "auction",
     state: () => ({ isOver: false, offers: 0 }),

@@ -69,22 +69,25 @@ async function sumOf(client: Client, ids: readonly string[], key: "cents" | "fai
   return states.reduce((sum, state) => sum + state[key], 0);
 }
 
-test("in a cycle of any length, one call fails at once and never takes effect, and the error names the cycle", async () => {
-  await using cluster = await startCluster();
-  const { client } = cluster;
-  for (const length of [1, 2, 3, 40]) {
-    const ids = Array.from({ length }, (_, i) => `${length}-${i}`);
-    const errors = await errorsOf(ids.map((id, i) => accountOf(client, id).pay([`${length}-${(i + 1) % length}`])));
-    assert.equal(
-      errors.map(({ code }) => code),
-      ["CALL_CYCLE"],
-    );
-    const others = length > 8 ? "(account/\\S+ → ){7}… → " : `(account/\\S+ → ){${length - 1}}`;
-    assert.match(errors[0]?.message ?? "", new RegExp(`: (account/\\S+\\.pay) → ${others}\\1\\. Use \`send\``));
-    await sleep(2_000);
-    assert.is(await sumOf(client, ids), 0);
-  }
-});
+test.virtual.slow(
+  "in a cycle of any length, one call fails at once and never takes effect, and the error names the cycle",
+  async () => {
+    await using cluster = await startCluster();
+    const { client } = cluster;
+    for (const length of [1, 2, 3, 40]) {
+      const ids = Array.from({ length }, (_, i) => `${length}-${i}`);
+      const errors = await errorsOf(ids.map((id, i) => accountOf(client, id).pay([`${length}-${(i + 1) % length}`])));
+      assert.equal(
+        errors.map(({ code }) => code),
+        ["CALL_CYCLE"],
+      );
+      const others = length > 8 ? "(account/\\S+ → ){7}… → " : `(account/\\S+ → ){${length - 1}}`;
+      assert.match(errors[0]?.message ?? "", new RegExp(`: (account/\\S+\\.pay) → ${others}\\1\\. Use \`send\``));
+      await sleep(2_000);
+      assert.is(await sumOf(client, ids), 0);
+    }
+  },
+);
 
 test("a cycle is found among parallel calls, and through methods that wait for their own calls or interleave", async () => {
   await using cluster = await startCluster();
@@ -96,17 +99,20 @@ test("a cycle is found among parallel calls, and through methods that wait for t
   assert.equal(await codesOf(of("a").pay(["b"]), of("b").relay("relay", ["c", "a"])), ["CALL_CYCLE"]);
 });
 
-test("many cycles in a row are found without delay, although their methods have waited for long", async () => {
-  await using cluster = await startCluster();
-  const ids = [..."abcd"];
-  const payments = Array.from({ length: 60 }, (_, i) =>
-    cluster.client
-      .actor(account, ids[i % 4] ?? "", { timeoutMs: 9_000 })
-      .pay([ids[(i + 1 + ((i >> 2) % 3)) % 4] ?? ""]),
-  );
-  assert.equal(new Set((await errorsOf(payments)).map(({ code }) => code)), new Set(["CALL_CYCLE"]));
-  assert.is(await sumOf(cluster.client, ids), 0);
-});
+test.virtual.slow(
+  "many cycles in a row are found without delay, although their methods have waited for long",
+  async () => {
+    await using cluster = await startCluster();
+    const ids = [..."abcd"];
+    const payments = Array.from({ length: 60 }, (_, i) =>
+      cluster.client
+        .actor(account, ids[i % 4] ?? "", { timeoutMs: 9_000 })
+        .pay([ids[(i + 1 + ((i >> 2) % 3)) % 4] ?? ""]),
+    );
+    assert.equal(new Set((await errorsOf(payments)).map(({ code }) => code)), new Set(["CALL_CYCLE"]));
+    assert.is(await sumOf(cluster.client, ids), 0);
+  },
+);
 
 test("a cycle of a scheduled and a one-way call is found", async () => {
   await using cluster = await startCluster();

@@ -58,7 +58,7 @@ test("executors keep their actors if they are blocked for 3 seconds", async () =
   assert.equal(await callAll(cluster), tokens);
 });
 
-test("executors that have lost their leases run actors again as soon as the cluster is back", async () => {
+test.virtual.slow("executors that have lost their leases run actors again as soon as the cluster is back", async () => {
   await using cluster = await startCluster();
   const before = await callAll(cluster);
   cluster.partition(...cluster.ids.map((id) => [id]));
@@ -69,17 +69,20 @@ test("executors that have lost their leases run actors again as soon as the clus
   assert.ok((await callAll(cluster)).every((token) => token > Math.max(...before)));
 });
 
-test("the actors of a killed executor move within its time to live, however often the leader changes", async () => {
-  await using cluster = await startCluster();
-  cluster.kill("n3");
-  const moved = measure(() => callAll(cluster));
-  for (let i = 0; i < 10; i++) {
-    await sleep(500);
-    await cluster.client.cluster.transferLeadership((await cluster.leader()).id === "n1" ? "n2" : "n1");
-  }
-  const movedMs = await moved;
-  assert.ok(movedMs > 3_000 && movedMs < DEFAULT_TTL_MS + 500, `${movedMs} ms`);
-});
+test.virtual.slow(
+  "the actors of a killed executor move within its time to live, however often the leader changes",
+  async () => {
+    await using cluster = await startCluster();
+    cluster.kill("n3");
+    const moved = measure(() => callAll(cluster));
+    for (let i = 0; i < 10; i++) {
+      await sleep(500);
+      await cluster.client.cluster.transferLeadership((await cluster.leader()).id === "n1" ? "n2" : "n1");
+    }
+    const movedMs = await moved;
+    assert.ok(movedMs > 3_000 && movedMs < DEFAULT_TTL_MS + 500, `${movedMs} ms`);
+  },
+);
 
 test("of the calls that an executor does not receive, only one is repeated soon, and the others follow it", async () => {
   await using cluster = await testCluster({ nodes: 1 });

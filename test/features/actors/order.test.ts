@@ -111,7 +111,7 @@ test("the calls of a user keep their order beyond its share, and none waits for 
     await waiting;
   }));
 
-test(
+test.virtual.slow(
   "a call can take many minutes, and its method's calls take effect once if it then runs again",
   async () => {
     let runs = 0;

@@ -12,7 +12,7 @@ const test = virtualSuite("actors: quota");
 const MiB = 1024 * 1024;
 const ARGS = new Uint8Array(20_000);
 
-test("a receiver can run the one-way calls that have filled the share of their sender's type", () =>
+test.virtual.slow("a receiver can run the one-way calls that have filled the share of their sender's type", () =>
   withSecureCluster(1, async ({ start }) => {
     const { client } = await start("n1", { quotaBytes: 8 * MiB });
     const machine = client.machine(actors);
@@ -37,7 +37,8 @@ test("a receiver can run the one-way calls that have filled the share of their s
     const receipts = taken.actors.flat().map(({ id }) => ({ id, failures: 0, repeatMs: null }));
     await machine.save({ ...requestOf("b", 0), receipts });
     assert.is(await send(), "done");
-  }));
+  }),
+);
 
 test("calls that a token causes leave the last room of a type to the program", () =>
   withSecureCluster(1, async ({ start, connect }) => {

@@ -105,7 +105,7 @@ test("jobs that end together each get their result and their event, also beside 
     );
   }));
 
-test("jobs that end together are completed if their shared command gets no answer", () =>
+test.virtual.slow("jobs that end together are completed if their shared command gets no answer", () =>
   withClients(async ([a], cluster) => {
     const queue = a.queue("q");
     await queue.pushBulk(numbers(2));
@@ -123,7 +123,8 @@ test("jobs that end together are completed if their shared command gets no answe
       (await queue.getJobs({ state: "completed" })).map(({ attemptsMade }) => attemptsMade),
       [1, 1],
     );
-  }));
+  }),
+);
 
 test("jobs that end together get their events if these exceed the limit for one message", async () => {
   await using cluster = await testCluster({ nodes: 1, config: { limits: { maxValueBytes: 4_096 } } });

@@ -174,7 +174,7 @@ test("a function that does not await the call neither completes without its chil
     );
   }));
 
-test("a flow grows to 100 levels, and no further", () =>
+test.virtual.slow("a flow grows to 100 levels, and no further", () =>
   withQueue(async (queue) => {
     await using _worker = queue.work(async (job) => {
       const [deepest] = await job.getChildrenValues();
@@ -183,7 +183,8 @@ test("a flow grows to 100 levels, and no further", () =>
       );
     });
     assert.is(await queue.result(await queue.push(1)), "TOO_LARGE at 100");
-  }));
+  }),
+);
 
 test.slow("a flow grows beyond 10,000 jobs, and its parent reads its children in pages of a bounded size", () => {
   const machine = new TestQueues();

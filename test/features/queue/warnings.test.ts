@@ -63,30 +63,33 @@ test("many failures cause few events, whose counts include every job, also if th
   assert.equal([warnings.length, totalOf(warnings)], [32, 120]);
 });
 
-test("failed jobs that another queue evicts are reported with their number, and kept jobs with the quota", async () => {
-  const { cluster, warnings } = await startCluster(1);
-  await using _cluster = cluster;
-  const invoices = cluster.client.queue("invoices");
-  for (let i = 0; i < 10; i++) {
-    await invoices.push(null, { attempts: 1 });
-    const job = await invoices.take();
-    await job.progress("x".repeat(20_000)); // Unlike large data, the progress stays in memory.
-    await job.nack();
-  }
-  assert.equal(warnings, []);
-  let error: unknown;
-  while (error === undefined)
-    await cluster.client
-      .queue("news")
-      .pushBulk(Array.from({ length: 40 }, () => ({ data: "x".repeat(250) })))
-      .catch((cause) => (error = cause));
-  assert.match(String(error), /"news".*count too.*`client.queue\(name\).drain\(\{ states/);
-  assert.match(
-    warnings.map(describeWarning).join(),
-    /^\d+ failed jobs? of the queue "invoices" (was|were) deleted early.*`removeOnFail: false`\.$/,
-  );
-  await sleep(MINUTE_MS + 1_000);
-  assert.equal([warnings.length, totalOf(warnings)], [2, 10 - (await invoices.getJobCounts()).failed]);
-});
+test.virtual.slow(
+  "failed jobs that another queue evicts are reported with their number, and kept jobs with the quota",
+  async () => {
+    const { cluster, warnings } = await startCluster(1);
+    await using _cluster = cluster;
+    const invoices = cluster.client.queue("invoices");
+    for (let i = 0; i < 10; i++) {
+      await invoices.push(null, { attempts: 1 });
+      const job = await invoices.take();
+      await job.progress("x".repeat(20_000)); // Unlike large data, the progress stays in memory.
+      await job.nack();
+    }
+    assert.equal(warnings, []);
+    let error: unknown;
+    while (error === undefined)
+      await cluster.client
+        .queue("news")
+        .pushBulk(Array.from({ length: 40 }, () => ({ data: "x".repeat(250) })))
+        .catch((cause) => (error = cause));
+    assert.match(String(error), /"news".*count too.*`client.queue\(name\).drain\(\{ states/);
+    assert.match(
+      warnings.map(describeWarning).join(),
+      /^\d+ failed jobs? of the queue "invoices" (was|were) deleted early.*`removeOnFail: false`\.$/,
+    );
+    await sleep(MINUTE_MS + 1_000);
+    assert.equal([warnings.length, totalOf(warnings)], [2, 10 - (await invoices.getJobCounts()).failed]);
+  },
+);
 
 test.run();

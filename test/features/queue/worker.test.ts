@@ -40,7 +40,7 @@ const pushAll = async (queue: Queue<string>, ...items: readonly string[]): Promi
   for (const data of items) await queue.push(data, { id: data });
 };
 
-test("jobs that were taken together, and each block the event loop, run once", ({ block }) =>
+test.virtual.slow("jobs that were taken together, and each block the event loop, run once", ({ block }) =>
   withClients(async ([a]) => {
     const queue = a.queue<number>("work");
     const ids = await queue.pushBulk(Array.from({ length: 20 }, (_, data) => ({ data })));
@@ -52,7 +52,8 @@ test("jobs that were taken together, and each block the event loop, run once", (
     await using _worker = queue.work(compute, { concurrency: 20 });
     for (const id of ids) await queue.result(id);
     assert.is(runs, 20);
-  }));
+  }),
+);
 
 test("a worker runs a limited number of jobs at once, and waits for them when it is closed", () =>
   withClients(async ([a, b]) => {

@@ -3,6 +3,7 @@
  * so the time stays linear however the runtime hashes.
  */
 
+// @slow
 // @own-process: it replaces methods of Map and Set.
 
 import * as assert from "uvu/assert";

@@ -5,6 +5,7 @@
  *     FRAMES=10000000 node test/platform/security/fuzz.test.ts   more frames
  */
 
+// @slow
 // @own-process: it measures the memory.
 
 import * as assert from "uvu/assert";

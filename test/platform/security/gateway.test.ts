@@ -101,27 +101,30 @@ test.virtual(
   },
 );
 
-test.virtual("a user who connects again and again causes 200 links to the node, and then 10 a second", async (host) => {
-  const { dial, dials } = await setUp(host);
-  const token = tokenFor("eve", {});
-  const countLinks = async (attempts: number): Promise<number> => {
-    dials.count = 0;
-    for (let i = 0; i < attempts; i++) {
-      const page = dial(token);
-      const event = await page.events.when("the answer");
-      if (event.type === "open") event.link.close(CloseCode.normal, "");
-      await closing(page);
-    }
-    return dials.count;
-  };
-  // Virtual time passes during the attempts, too.
-  const first = await countLinks(250);
-  assert.ok(first >= 200 && first <= 205, `${first} links`);
-  await opened(dial(tokenFor("ann", {})));
-  await sleep(1_000);
-  const later = await countLinks(20);
-  assert.ok(later >= 10 && later <= 11, `${later} links`);
-});
+test.virtual.slow(
+  "a user who connects again and again causes 200 links to the node, and then 10 a second",
+  async (host) => {
+    const { dial, dials } = await setUp(host);
+    const token = tokenFor("eve", {});
+    const countLinks = async (attempts: number): Promise<number> => {
+      dials.count = 0;
+      for (let i = 0; i < attempts; i++) {
+        const page = dial(token);
+        const event = await page.events.when("the answer");
+        if (event.type === "open") event.link.close(CloseCode.normal, "");
+        await closing(page);
+      }
+      return dials.count;
+    };
+    // Virtual time passes during the attempts, too.
+    const first = await countLinks(250);
+    assert.ok(first >= 200 && first <= 205, `${first} links`);
+    await opened(dial(tokenFor("ann", {})));
+    await sleep(1_000);
+    const later = await countLinks(20);
+    assert.ok(later >= 10 && later <= 11, `${later} links`);
+  },
+);
 
 test.virtual("tokens that are derived from a revoked secret cause one link to the node in all", async (host) => {
   const { node, dial, dials } = await setUp(host);

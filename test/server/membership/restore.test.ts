@@ -82,7 +82,7 @@ function moveClock(byMs: number): void {
   standardClock.timeMs = () => timeMs() + byMs;
 }
 
-test(
+test.virtual.slow(
   "no token, revision or term is used again, whichever backups are restored in whichever order",
   withHosts(async (hosts) => {
     const { client, backup: first } = await prepare(hosts);
@@ -330,7 +330,7 @@ test(
   }),
 );
 
-test(
+test.virtual.slow(
   "a restore can be repeated after a crash at any disk operation",
   withHosts(async (hosts) => {
     const { backup } = await prepare(hosts, ["a"]);

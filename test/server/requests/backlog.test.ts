@@ -1,6 +1,6 @@
 /** The number, size and waiting time of requests are limited, in total and for each connection. */
 
-// @deno-in-full @bun-in-full
+// @slow
 
 import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
