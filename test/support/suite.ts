@@ -89,8 +89,10 @@ export function suite(title: string): Suite {
     tests(name, withTimeout(body, `${title}: ${name}`, Math.max(options.timeoutMs ?? 0, TEST_TIMEOUT_MS)));
   };
   const leaveOut = (name: string): void => tests.skip(name);
-  const addVirtual: AddVirtualTest = (name, body, { timeoutMs = 0 } = {}) =>
-    add(name, () => inVirtualTime(body, Math.max(timeoutMs, VIRTUAL_TIMEOUT_MS)));
+  const toVirtual =
+    (addTest: AddTest): AddVirtualTest =>
+    (name, body, { timeoutMs = 0 } = {}) =>
+      addTest(name, () => inVirtualTime(body, Math.max(timeoutMs, VIRTUAL_TIMEOUT_MS)));
   const addSlow: AddTest = (name, body, { timeoutMs = 0 } = {}) =>
     add(name, body, { timeoutMs: Math.max(timeoutMs, SLOW_TIMEOUT_MS) });
   const addSteady: AddTest = (name, body, options) => {
@@ -107,9 +109,7 @@ export function suite(title: string): Suite {
     tests.skip(name);
   };
   return Object.assign<AddTest, SuiteMethods>((...test) => real(...test), {
-    virtual: Object.assign((isSelected("virtual") ? addVirtual : leaveOut).bind(null), {
-      slow: isSelected("slow") ? addVirtual : leaveOut,
-    }),
+    virtual: Object.assign(toVirtual(isSelected("virtual") ? add : leaveOut), { slow: toVirtual(slow) }),
     real,
     slow,
     full: IS_FULL_RUN ? addSlow : leaveOut,
