@@ -1,5 +1,7 @@
 /** The adapter for `@nestjs/schedule`, with several applications that use one cluster. */
 
+// @slow
+
 import "reflect-metadata";
 import { type INestApplicationContext, type LoggerService, Module, type Provider } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";

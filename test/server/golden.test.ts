@@ -1,6 +1,6 @@
 /** Golden tests: scripts with the expected behaviour of whole nodes. See golden/README.md. */
 
-// @deno-in-full @bun-in-full @long
+// @slow @long
 
 import * as path from "node:path";
 import { addGoldenTests } from "../raft/golden/runner.ts";

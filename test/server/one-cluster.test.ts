@@ -1,5 +1,7 @@
 /** Clusters with the same name and members never merge, and the wrong one stops. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import { bootstrap, hasCode, type NodeEvent } from "../../src/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";

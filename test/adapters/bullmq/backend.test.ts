@@ -1,6 +1,6 @@
 /** Tests the backend for BullMQ where Redis has no counterpart. `comparison.test.ts` covers the rest. */
 
-// @node-only
+// @slow @node-only
 
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";

@@ -1,5 +1,6 @@
 /** The warning about calls to a type of actors that no process runs. */
 
+// @slow
 // @own-process: it replaces the output of warnings.
 
 import * as assert from "uvu/assert";

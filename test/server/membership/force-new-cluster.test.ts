@@ -3,6 +3,8 @@
  * also after a crash at any moment, and the nodes of the old cluster cannot connect to it.
  */
 
+// @slow
+
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { decodePage } from "../../../src/features/key-value/answers.ts";

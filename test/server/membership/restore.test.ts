@@ -1,5 +1,7 @@
 /** A cluster starts from a backup if none of its nodes has data, and uses no number of an earlier generation again. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import {
   bootstrap,

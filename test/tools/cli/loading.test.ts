@@ -1,6 +1,6 @@
 /** Each process of the demo loads only the code that it runs, because loading takes most of the time of its start. */
 
-// @node-only
+// @slow @node-only
 
 import { execFile } from "node:child_process";
 import * as path from "node:path";

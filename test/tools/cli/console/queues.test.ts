@@ -1,5 +1,7 @@
 /** The commands of the prompt for queues and jobs. */
 
+// @slow
+
 import * as assert from "uvu/assert";
 import type { ChildJob, Queue } from "../../../../src/client.ts";
 import { codeOf } from "../../../support/network.ts";
