@@ -18,6 +18,7 @@ import { build, removeAll, SKIP_REASON } from "../package/packed.ts";
 import { type InProcessCluster, withNodes } from "../server/in-process.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
+import { SLOW_START } from "../support/warnings.ts";
 
 const test = suite("examples");
 
@@ -304,7 +305,7 @@ async function chat(browser: Browser): Promise<void> {
     await submit(bob, "say", markup);
     for (const page of [ann, bob]) assert.equal(await readMessages(page, 2), ["ann: a secret", `bob: ${markup}`]);
     await server.kill("SIGTERM");
-    assert.equal([(await server.exited).code, server.errors], [0, ""]);
+    assert.equal([(await server.exited).code, server.errors.replace(SLOW_START, "")], [0, ""]);
   }, folder);
 }
 

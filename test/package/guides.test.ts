@@ -17,6 +17,7 @@ import { PROJECT, Running } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
+import { SLOW_START } from "../support/warnings.ts";
 import { ENDING_PROGRAM } from "./from-sources.ts";
 import { build, removeAll, SKIP_REASON } from "./packed.ts";
 
@@ -219,10 +220,6 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     },
   ],
 };
-
-/** The warning of a program whose node takes seconds to start, as it does on a busy host. */
-const SLOW_START =
-  /^.*Calls wait for the node\. .* (?:is being started by this process|does not answer yet)\.\s+(?:\(Use `node .*\n)?/;
 
 /** The tests in test/deployments run the programs that begin with their file name. */
 const NAMED_FILE = /^\/\/ \S+\.(c?js|test\.mjs)\n/;

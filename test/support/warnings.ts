@@ -17,3 +17,7 @@ export function collectWarningsStartingWith(start: string): string[] {
   afterTest(() => Object.assign(warningOutput, { emit }));
   return texts;
 }
+
+/** The warning of a program whose node takes seconds to start, as it does on a busy host. */
+export const SLOW_START =
+  /^.*Calls wait for the node\. .* (?:is being started by this process|does not answer yet)\.\s+(?:\(Use `node .*\n)?/;
