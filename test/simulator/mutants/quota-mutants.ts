@@ -45,6 +45,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["full-queues"],
     caughtBy: ["jobs-only-delayed"],
+    rare: "The children of waiting parents have to use up all room. features/queue/room.test.ts detects it.",
     edits: [
       {
         file: "features/queue/machine/late-children.ts",
