@@ -56,6 +56,7 @@ const CALL: Required<CallMessage> = {
     version: 1,
   },
   ...{ method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
+  expectedUser: undefined,
 };
 const READ: Required<StreamRequest> = { stream: "a.1", action: "repeat", received: 0, consumed: 0 };
 
