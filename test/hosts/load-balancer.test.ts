@@ -61,7 +61,8 @@ async function runChat(title: string, deployment: Deployment, balancing: Balanci
     await checkLogins();
     await withUser(site.addVisitor("ann"), folder, (ann) =>
       withUser(site.addVisitor("bob"), folder, async (bob) => {
-        await Promise.all([ann, bob].map((user) => enter(user, servers, nginx, balancing)));
+        // One after the other, or one browser could take all turns of a server in the round-robin.
+        for (const user of [ann, bob]) await enter(user, servers, nginx, balancing);
         test.note([title, ...(await talkThroughFailures([ann, bob], servers, nginx))]);
       }),
     );
