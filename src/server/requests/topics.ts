@@ -24,7 +24,6 @@ import {
 import {
   ANSWERS,
   type Forwarded,
-  type UserNotice,
   isSending,
   MAX_MEMBER_BYTES,
   type MessageKind,
@@ -33,6 +32,7 @@ import {
   TOPICS_ACTOR,
   type TopicNotification,
   type TopicRequest,
+  type UserNotice,
 } from "../../transport/protocol/topics.ts";
 import { MAX_TURN_MS } from "../applier.ts";
 
