@@ -6,11 +6,11 @@ import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } fr
 import * as v from "valibot";
 import { ConclaveError, messageOf } from "../errors.ts";
 import { warn } from "../runtime/process/warning.ts";
-import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
+import { type Authenticator, type Exchange, MAX_SECRET_LENGTH, type Verifier } from "./authenticator.ts";
 import { type CheckedGrant, checkGrant, identityOf, parseGrants } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import { type Grant, type Identity, NOT_FOR_TOKENS } from "./rights.ts";
-import { deriveBytes, isAccessSecret, MAX_GRANTS, parseSecret, type Secret } from "./secret.ts";
+import { deriveBytes, isAccessSecret, MAX_GRANTS, type Secret, verifyAccessSecret } from "./secret.ts";
 import { REVOKED } from "./security.ts";
 import { parseSmallJson } from "./small-json.ts";
 
@@ -51,7 +51,7 @@ const statementSchema = v.object({
 });
 const proofSchema = v.union([
   v.object({ grants: v.pipe(v.array(v.string()), v.maxLength(MAX_GRANTS)), mac: v.string() }),
-  v.object({ token: v.string() }),
+  v.object({ token: v.pipe(v.string(), v.maxLength(MAX_SECRET_LENGTH)) }),
 ]);
 
 export class SecretAuthenticator implements Authenticator, Verifier {
@@ -86,7 +86,7 @@ export class SecretAuthenticator implements Authenticator, Verifier {
       if (this.#options.allowsNoSecret) return new Uint8Array(0);
       throw new ConclaveError("WRONG_SECRET", "it has no secret. Start it with the secret of the cluster");
     }
-    const statement = decode(statementSchema, Buffer.from(signed.statement));
+    const statement = parseSmallJson(statementSchema, signed.statement);
     if (statement === null) throw new ConclaveError("WRONG_SECRET", "its answer is not valid");
     const { secret: id, certificate } = statement;
     const secret = this.#options.secrets.find(({ authority }) => authority.id === id);
@@ -128,13 +128,9 @@ export class SecretAuthenticator implements Authenticator, Verifier {
   }
 
   async #grantsOfToken(token: string): Promise<readonly CheckedGrant[]> {
-    const { secrets } = this.#options;
     if (isAccessSecret(token)) {
-      const secret = tryParseSecret(token);
-      const isOwn = secrets.some(
-        ({ parent }) => secret !== null && timingSafeEqual(secret.bytes, deriveBytes(parent, secret.grants)),
-      );
-      if (secret !== null && isOwn) return readGrants(secret.grants);
+      const grants = verifyAccessSecret(token, this.#options.secrets);
+      if (grants !== null) return readGrants(grants);
     } else {
       const grant = await this.#authenticate(token);
       if (grant !== null) return [grant];
@@ -171,15 +167,6 @@ function readGrants(texts: readonly string[]): readonly CheckedGrant[] {
   }
 }
 
-/** Returns null if the token is incomplete. */
-function tryParseSecret(token: string): Secret | null {
-  try {
-    return parseSecret(token);
-  } catch {
-    return null;
-  }
-}
-
 /**
  * Returns a digest of everything that was exchanged. `purpose` keeps the proof of one side from being reused as the
  * proof of the other side.
@@ -207,14 +194,6 @@ const createNonce = (): string => randomBytes(16).toString("base64url");
 
 const encode = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value));
 
-/**
- * Returns null if the bytes are not valid. It must not throw, because the bytes come from a process that is not
- * authenticated yet.
- */
-function decode<T extends object>(schema: v.GenericSchema<unknown, T>, bytes: Uint8Array): T | null {
-  try {
-    return ownFields(v.parse(schema, ownFields(parseSmallJson(Buffer.from(bytes).toString()) as object)));
-  } catch {
-    return null;
-  }
-}
+/** Returns null if the bytes are not valid. */
+const decode = <T extends object>(schema: v.GenericSchema<unknown, T>, bytes: Uint8Array): T | null =>
+  parseSmallJson(schema, Buffer.from(bytes).toString());

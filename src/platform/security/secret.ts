@@ -8,7 +8,16 @@
  *                            --HKDF-->  s0,  s1 = HMAC(s0, first grant),  s2 = HMAC(s1, second grant), …
  */
 
-import { createHash, createHmac, createPublicKey, hkdfSync, type KeyObject, randomBytes } from "node:crypto";
+import {
+  createHash,
+  createHmac,
+  createPublicKey,
+  hkdfSync,
+  type KeyObject,
+  randomBytes,
+  timingSafeEqual,
+} from "node:crypto";
+import * as v from "valibot";
 import { ConclaveError, invalidArgument } from "../errors.ts";
 import { checkNoOptions } from "../options.ts";
 import { MAX_SECRET_LENGTH } from "./authenticator.ts";
@@ -90,7 +99,7 @@ export function parseSecret(text: string, source = "This"): Secret {
 /** Returns the secret, or a sentence that says why the text is not a valid secret. */
 function readSecret(text: string): Secret | string {
   if (text.startsWith(CLUSTER_PREFIX)) return parseClusterSecret(text.slice(CLUSTER_PREFIX.length));
-  if (text.startsWith(ACCESS_PREFIX)) return parseAccessSecret(text.slice(ACCESS_PREFIX.length));
+  if (text.startsWith(ACCESS_PREFIX)) return parseAccessSecret(text);
   if (text.startsWith(INVITATION_PREFIX)) return parseInvitation(text.slice(INVITATION_PREFIX.length));
   if (/^["'`]/.test(text)) return "It is in quotes: remove them.";
   return text === ""
@@ -116,26 +125,44 @@ function parseClusterSecret(text: string): Secret | string {
   return { authority, grants: [], bytes: derive(bytes, "node"), parent: derive(bytes, "access") };
 }
 
-/** An access secret as text: its grants, its bytes, and the public half of the authority. */
-interface AccessSecretText {
-  readonly authority: string;
-  readonly grants: readonly string[];
-  readonly bytes: string;
-}
+/** The JSON of a derived secret: the public half of the authority, the grants, and the bytes. */
+const accessSecretSchema = v.object({
+  authority: v.string(),
+  grants: v.pipe(v.array(v.string()), v.minLength(1), v.maxLength(MAX_GRANTS)),
+  bytes: v.pipe(
+    v.string(),
+    v.transform((text) => Buffer.from(text, "base64url")),
+    v.length(SECRET_BYTES),
+  ),
+});
+
+const decodeAccessSecret = (text: string) =>
+  parseSmallJson(accessSecretSchema, Buffer.from(text.slice(ACCESS_PREFIX.length), "base64url").toString());
 
 function parseAccessSecret(text: string): Secret | string {
+  const problem = "It is incomplete, or was changed.";
+  const decoded = decodeAccessSecret(text);
+  if (decoded === null) return problem;
+  const { authority, grants, bytes } = decoded;
   try {
-    const json = parseSmallJson(Buffer.from(text, "base64url").toString()) as AccessSecretText;
-    const publicKey = createPublicKey({ key: Buffer.from(json.authority, "base64url"), format: "der", type: "spki" });
-    const bytes = Buffer.from(json.bytes, "base64url");
-    // The grants are not parsed here, because a node must first check that they are not forged.
-    if (!json.grants.every((grant) => typeof grant === "string")) throw new TypeError("not a text");
-    if (json.grants.length === 0 || json.grants.length > MAX_GRANTS || bytes.byteLength !== SECRET_BYTES)
-      throw new RangeError("incomplete");
-    return { authority: authorityOf(publicKey), grants: json.grants, bytes, parent: bytes };
+    const publicKey = createPublicKey({ key: Buffer.from(authority, "base64url"), format: "der", type: "spki" });
+    return { authority: authorityOf(publicKey), grants, bytes, parent: bytes };
   } catch {
-    return "It is incomplete, or was changed.";
+    return problem;
   }
+}
+
+/**
+ * Checks the HMAC of a derived secret that an unauthenticated client has sent. It parses neither the grants nor the key
+ * of the authority, because the check does not need them, and a well-formed key can be slow to parse.
+ *
+ * @returns the grants; null unless the text was derived from one of `secrets`
+ */
+export function verifyAccessSecret(text: string, secrets: readonly Secret[]): readonly string[] | null {
+  const decoded = decodeAccessSecret(text);
+  if (decoded === null) return null;
+  const { grants, bytes } = decoded;
+  return secrets.some(({ parent }) => timingSafeEqual(bytes, deriveBytes(parent, grants))) ? grants : null;
 }
 
 /** Returns a new secret that is allowed to do only what both the given secret and the grant allow. */
@@ -146,7 +173,7 @@ export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant
   const id = checkGrant(grant).id ?? randomBytes(6).toString("base64url");
   const text = JSON.stringify({ ...grant, id });
   parseGrants([...grants, text]);
-  const json: AccessSecretText = {
+  const json: v.InferInput<typeof accessSecretSchema> = {
     authority: authority.publicKey.export({ format: "der", type: "spki" }).toString("base64url"),
     grants: [...grants, text],
     bytes: deriveBytes(parent, [text]).toString("base64url"),
