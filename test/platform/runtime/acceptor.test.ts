@@ -5,6 +5,7 @@ import { createServer } from "node:http";
 import * as net from "node:net";
 import * as tls from "node:tls";
 import * as assert from "uvu/assert";
+import { WebSocket, WebSocketServer } from "#ws";
 import type { AcceptedSocket, ListenOptions } from "../../../src/platform/runtime/environment.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { admitRequest, createHttpServer } from "../../../src/platform/runtime/network/requests.ts";
@@ -14,12 +15,14 @@ import { createSecurity } from "../../../src/platform/security/create-security.t
 import {
   type AcceptedEnd,
   closed,
+  connect,
   Events,
   handlersFor,
   LISTEN,
   message,
   RawSocket,
   type SocketEvent,
+  serve,
   typesOf,
 } from "../../support/network.ts";
 import { SECRET } from "../../support/secure-cluster.ts";
@@ -56,6 +59,15 @@ const FLOODS: Readonly<Record<string, (raw: RawSocket) => unknown>> = {
     }
   },
 };
+
+/** Each is sent before each of `ROUNDS` small messages, which reset the limits of an incomplete message. */
+const BURSTS: Readonly<Record<string, Buffer>> = {
+  pongs: frames(0x8a, 0, 50),
+  pings: frames(0x89, 0, 50),
+  "text messages": frames(0x81, 0, 50),
+  "messages in empty fragments": Buffer.concat([frames(2, 0), frames(0, 0, 200), frames(0x80, 1)]),
+};
+const ROUNDS = 1_000;
 
 const get = (path: string, headers = ""): string => `GET ${path}/page HTTP/1.1\r\nHost: localhost\r\n${headers}\r\n`;
 
@@ -106,10 +118,24 @@ for (const place of ["its own port", "a shared server"]) {
       for (const isAuthenticated of [false, true]) {
         const end = await sendAround(isAuthenticated, flood);
         await end.events.when("the message or the close");
-        // `ws` ends a burst of pings itself, but still delivers the rest of that chunk.
+        // `ws` still delivers the rest of the chunk in which a burst of pings ends the connection.
         if (name !== "a burst of pings") assert.equal(typesOf(end), ["close"]);
         await closed(end);
       }
+    });
+  }
+
+  for (const [name, burst] of Object.entries(BURSTS)) {
+    test(`a listener on ${place} closes an authenticated connection that sends ${name} between its messages`, async () => {
+      const end = await sendAround(true, (raw) => {
+        raw.write(frames(0x80, 1));
+        for (let i = 0; i < ROUNDS; i++) raw.write(Buffer.concat([burst, frames(0x82, 1)]));
+        raw.write(frames(2, 2));
+      });
+      const isLast = (event?: SocketEvent): boolean => event?.type === "message" && event.bytes.byteLength === 3;
+      const { all } = end.events;
+      await end.events.until("the last message or the close", () => isLast(all.at(-1)) || all.at(-1)?.type === "close");
+      assert.not(all.some(isLast));
     });
   }
 
@@ -124,8 +150,10 @@ for (const place of ["its own port", "a shared server"]) {
     assert.is(await countAnswers(get(path).repeat(1_000)), 1);
   });
 
-  test(`a listener on ${place} closes a connection whose GET request has a body or too many headers`, async () => {
-    for (const headers of ["Transfer-Encoding: chunked\r\n", "Content-Length: 9\r\n", "X: y\r\n".repeat(150)]) {
+  test(`a listener on ${place} closes a connection whose GET request has a body, or costly headers`, async () => {
+    const long = ["Host", "Origin", "Sec-WebSocket-Protocol"].map((name) => `${name}: xn--${"a".repeat(600)}\r\n`);
+    const bodies = ["Transfer-Encoding: chunked\r\n", "Content-Length: 9\r\n"];
+    for (const headers of [...bodies, ...long, "X: y\r\n".repeat(150)]) {
       assert.is(await countAnswers(get(path, headers)), 0, headers);
     }
   });
@@ -146,6 +174,49 @@ for (const place of ["its own port", "a shared server"]) {
     await send(await listen(path, { pages, upgradeTimeoutMs: 50 }), get(path));
   });
 }
+
+/** Returns both ends of an authenticated connection. The client is that of `ws`, which answers and reports pings. */
+async function openWebSocket() {
+  const { listener, url, accepted } = await serve({ maxMessageBytes: 100_000 });
+  afterTest(() => void listener.close());
+  const client = new WebSocket(url);
+  await once(client, "open");
+  return { client, ...(await accepted.when("the connection")) };
+}
+
+test("a listener accepts any number of messages in fragments of 4 KiB with an empty last fragment", async () => {
+  const { client, events } = await openWebSocket();
+  for (let i = 0; i < 5_000; i++) {
+    for (const bytes of i % 100 === 0 ? [4_096, 4_096, 7] : [10]) client.send(new Uint8Array(bytes), { fin: false });
+    client.send(new Uint8Array(0));
+  }
+  await events.until("the last message or the close", () => events.all.length === 5_000 || client.readyState > 1);
+  assert.is(events.all.at(-1)?.type, "message");
+});
+
+test("a listener keeps only the first and the most recent ping of a peer that does not read", async () => {
+  const { client, socket, events } = await openWebSocket();
+  const pongs = new Events<string>();
+  client.on("pong", (data) => pongs.add(String(data))).pause();
+  socket.send(new Uint8Array(32 * 1024 * 1024));
+  for (let i = 1; i <= 50; i++) client.ping(`${i}`);
+  client.send(new Uint8Array(1));
+  await events.when("the message after the pings");
+  client.resume();
+  await pongs.when("the last pong", (data) => data === "50");
+  assert.equal(pongs.all, ["1", "50"]);
+});
+
+test("a client closes its connection to a server that floods it with pings", async () => {
+  const server = new WebSocketServer({ host: "127.0.0.1", port: 0 });
+  afterTest(() => server.close());
+  server.on("connection", (socket) => {
+    for (let i = 0; i < 1_000; i++) socket.ping();
+  });
+  await once(server, "listening");
+  const end = connect(network, `ws://127.0.0.1:${(server.address() as net.AddressInfo).port}`);
+  assert.match((await closed(end)).reason, /too many pings/);
+});
 
 test("a listener closes a connection that sends more bytes than a request can have", async () => {
   const listener = await network.listen({ ...LISTEN, security, upgradeTimeoutMs: 600_000 }, () => {});

@@ -1,4 +1,4 @@
-/** Bounds the memory that `ws` keeps for the incomplete message of an accepted connection. */
+/** Bounds the memory and the time that `ws` needs for the chunks and fragments of an accepted connection. */
 
 import type { Duplex } from "node:stream";
 import type { WebSocket } from "#ws";
@@ -10,10 +10,13 @@ const CHUNK_COST_BYTES = 512;
 const MAX_SMALL_CHUNKS = 64;
 /** Room for the headers of a message's fragments, and for pings between them. */
 const FRAMING_BYTES = 64 * 1024;
+/** Returns the most bytes that a message needs with the headers of its fragments: one header for each 100 bytes, and four. */
+const framedBytesOf = (bytes: number): number => bytes + bytes / 16 + 32;
 
 /**
  * Closes a connection that sends too many bytes without completing its handshake or a message, or that sends them in
- * tiny chunks. Pings count too, because a fragment keeps its whole chunk in memory.
+ * tiny chunks. Pings count too, because a fragment keeps its whole chunk in memory. Also closes a connection that keeps
+ * splitting its messages into tiny fragments, because the limits of a link count only messages.
  *
  * @returns the function to call at the end of the handshake
  */
@@ -27,6 +30,9 @@ export function limitInput(
   /** The input since the last complete message. */
   let bytes = 0;
   let chunks = 0;
+  /** The input beyond what the received messages, pings and pongs need. It includes the rest of the last chunk. */
+  let surplusBytes = 0;
+  let lastChunkBytes = 0;
   const reset = (): void => {
     addIncomplete(-bytes);
     bytes = 0;
@@ -43,12 +49,22 @@ export function limitInput(
     const isTooBig = bytes > maxMessageBytes + FRAMING_BYTES;
     bytes += byteLength;
     chunks++;
+    surplusBytes += byteLength;
+    lastChunkBytes = byteLength;
     handshakeBytesLeft -= byteLength;
     if (!addIncomplete(byteLength) || chunks > MAX_SMALL_CHUNKS + bytes / CHUNK_COST_BYTES) socket.terminate();
     else if (handshakeBytesLeft < 0) reject("too much was sent before the end of the handshake");
     else if (isTooBig) reject("too much was sent before the end of a message");
   });
-  socket.on("message", reset).once("close", reset);
+  const subtract = ({ byteLength }: Uint8Array): void => {
+    surplusBytes = Math.max(0, surplusBytes - framedBytesOf(byteLength));
+  };
+  socket.on("ping", subtract).on("pong", subtract).once("close", reset);
+  socket.on("message", (data: Uint8Array) => {
+    reset();
+    subtract(data);
+    if (surplusBytes > lastChunkBytes + FRAMING_BYTES) reject("the messages have too many fragments");
+  });
   return (add = addIncomplete) => {
     reset();
     handshakeBytesLeft = Number.POSITIVE_INFINITY;

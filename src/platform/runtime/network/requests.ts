@@ -8,6 +8,12 @@ import { http } from "./node-http.ts";
 
 /** Each header costs far more memory than its bytes. A runtime also drops further headers, which could hide `Origin`. */
 const MAX_HEADERS = 100;
+/**
+ * The headers that are parsed as URLs or lists. They have to be short, because parsing takes quadratic time for a host
+ * name in Punycode, and for protocols with equal hashes.
+ */
+const PARSED_HEADERS = ["host", "origin", "sec-websocket-protocol"];
+const MAX_PARSED_HEADER_LENGTH = 512;
 /** The longest text that a page accepts. */
 export const MAX_BODY_BYTES = 64 * 1024;
 /** Leaves room for the headers. */
@@ -29,15 +35,16 @@ export function upgradeOf(request: IncomingMessage): string | null {
 const used = new WeakSet<object>();
 
 /**
- * Breaks the connection of a request that could take much memory, and then returns false. A connection can send only
- * one request, because the runtime would keep all pipelined requests and their responses. Only POST can have a body,
- * and not in chunks, because the runtime would keep each chunk as an object.
+ * Breaks the connection of a request that could take much memory or time, and then returns false. A connection can send
+ * only one request, because the runtime would keep all pipelined requests and their responses. Only POST can have a
+ * body, and not in chunks, because the runtime would keep each chunk as an object.
  */
 export function admitRequest(request: IncomingMessage): boolean {
   const { socket, method, rawHeaders } = request;
   const isBounded =
     !used.has(socket) &&
     rawHeaders.length <= 2 * MAX_HEADERS &&
+    PARSED_HEADERS.every((name) => (headerOf(request, name) ?? "").length <= MAX_PARSED_HEADER_LENGTH) &&
     headerOf(request, "transfer-encoding") === null &&
     (method === "POST" || Number(headerOf(request, "content-length")) === 0);
   used.add(socket);

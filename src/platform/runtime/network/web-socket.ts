@@ -11,10 +11,19 @@ export const SOCKET_OPTIONS = {
   skipUTF8Validation: true,
   // Each fragment is kept as an object, even if it has one byte. Browsers send fragments of about 128 KiB.
   maxFragments: 256,
+  // See `answerPings`.
+  autoPong: false,
 } as const;
 
 /** The time limit for the other side to answer a WebSocket closing handshake. After it, the connection is broken. */
 const CLOSE_TIMEOUT_MS = 1_000;
+
+/**
+ * A connection can send this many pings, pongs and text messages in each period. Conclave sends none of them, and proxies
+ * send a ping every few seconds. No other limit counts these frames, because they deliver no message to a link.
+ */
+const MAX_UNDELIVERED_FRAMES = 100;
+const FRAME_PERIOD_MS = 10_000;
 
 /** RFC 6455, section 7.4.1. */
 export const TOO_BIG = 1009;
@@ -58,10 +67,44 @@ export function attach(
 ): void {
   let isTooBig = false;
   let failure = "";
-  socket.on("message", (data, isBinary) => (isBinary ? handlers.onMessage(bytesOf(data)) : handlers.onText()));
+  let period = { endMs: Number.NEGATIVE_INFINITY, frames: 0 };
+  const countUndelivered = (): void => {
+    const nowMs = standardClock.nowMs();
+    if (nowMs >= period.endMs) period = { endMs: nowMs + FRAME_PERIOD_MS, frames: 0 };
+    if (++period.frames <= MAX_UNDELIVERED_FRAMES) return;
+    failure = "too many pings, pongs or text messages";
+    socket.terminate();
+  };
+  socket.on("ping", countUndelivered).on("pong", countUndelivered);
+  answerPings(socket);
+  socket.on("message", (data, isBinary) => {
+    if (isBinary) return handlers.onMessage(bytesOf(data));
+    handlers.onText();
+    countUndelivered();
+  });
   socket.on("error", (error) => {
     failure = explain(error);
     if ("code" in error && error.code === "WS_ERR_UNSUPPORTED_MESSAGE_LENGTH") isTooBig = true;
   });
   socket.once("close", (code, reason) => handlers.onClose(isTooBig ? TOO_BIG : code, String(reason) || failure));
+}
+
+/**
+ * Answers pings, with one pong at a time. While a pong waits for a peer that does not read, only the most recent ping is
+ * kept (RFC 6455, section 5.5.3). `ws` would keep 60 pongs, each with the whole chunk in which its ping has arrived.
+ */
+function answerPings(socket: WebSocket): void {
+  /** The data of the ping whose pong is being sent, and of the most recent ping after it. */
+  const pings: Uint8Array[] = [];
+  const sendNext = (): void => {
+    if (pings.length === 0 || socket.readyState !== WebSocket.OPEN) return;
+    socket.pong(pings[0], undefined, () => {
+      pings.shift();
+      sendNext();
+    });
+  };
+  socket.on("ping", (data) => {
+    pings.length = Math.min(pings.length, 1);
+    if (pings.push(new Uint8Array(data)) === 1) sendNext();
+  });
 }
