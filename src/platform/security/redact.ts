@@ -25,8 +25,9 @@ export const redact = (text: string): string => (mayHaveSecret(text) ? REDACTED 
  * parameter. The password could then leak, because errors of drivers, name servers and databases quote these parts.
  */
 export function mayMisreadPassword(url: string): boolean {
-  // The text after the scheme, the user and the password, as parsers see them.
-  const [, rest = url] = /^[\w+]+:\/\/(?:[^:=/?#]*(?::[^/?#]*)?@)?(.*)$/s.exec(url) ?? [];
+  // The text after the scheme, the user and the password, as parsers see them. An unknown scheme might be a user, as in
+  // ann://x@db with the password "//x".
+  const [, rest = url] = /^(?:postgres|pg|socket)[\w+]*:\/\/(?:[^:=/?#]*(?::[^/?#]*)?@)?(.*)$/s.exec(url) ?? [];
   const [place = ""] = rest.split("?", 1);
   const parameters = rest.slice(place.length + 1).split("&");
   // A `password` parameter is safe only at the end, because any parameter after it might really be a part of the

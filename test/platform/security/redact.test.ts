@@ -66,6 +66,7 @@ test("no error about a database has a part of its password", async () => {
       ["54329/zqxj?a=b", false],
       ["zqxj@/", false],
       ["zqxj%", false],
+      ["//zqxj", true],
     ],
     numRuns: 30,
   });
