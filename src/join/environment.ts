@@ -4,7 +4,6 @@ import type { Server } from "node:http";
 import type { Config } from "../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
-import { usesTls } from "../platform/runtime/network/exposure.ts";
 import { realEnvironment } from "../platform/runtime/real-environment.ts";
 import { createSecurity, type SecurityOptions } from "../platform/security/create-security.ts";
 import { ownField, ownFields } from "../platform/security/own-fields.ts";
@@ -45,7 +44,7 @@ export function environmentOf(options: EnvironmentOptions, config: Config, read?
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkProxies(options: Pick<EnvironmentOptions, "server" | "proxies">): void {
   const { server, proxies = [] } = ownFields(options);
-  if (proxies.length > 0 && (server === undefined || usesTls(server))) throw invalidArgument(UNUSED_PROXIES);
+  if (proxies.length > 0 && server === undefined) throw invalidArgument(UNUSED_PROXIES);
 }
 
 /** @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT` */
@@ -64,8 +63,7 @@ const TLS_WITHOUT_SECRET =
   "A certificate encrypts connections, but does not keep strangers out. Set CONCLAVE_SECRET, or `requestCertificates` for " +
   "mutual TLS.";
 
-const UNUSED_PROXIES =
-  "`proxies` only has an effect with a `server` that does not use TLS. Pass such a server, or leave `proxies` out.";
+const UNUSED_PROXIES = "`proxies` only has an effect with a `server`. Pass your HTTP server, or leave `proxies` out.";
 
 const UNUSED_CERTIFICATE =
   "`tls.cert` has no effect, because `server` decides whether to use TLS. Give the certificate to an HTTPS server, or " +

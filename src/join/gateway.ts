@@ -38,11 +38,13 @@ export interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent"> {
   findRoute(signal: AbortSignal): Promise<Omit<RelayRoute, "target">>;
 }
 
-/** Returns the options for a node that has a gateway beside it. */
-export function withoutGateway<Options extends Pick<JoinOptions, "server" | "path" | "proxies">>(
+type GatewayOption = "server" | "path" | "proxies" | "insecure";
+
+/** Returns the options for a node that has a gateway beside it. Plain text at the gateway must not reach its links. */
+export function withoutGateway<Options extends Pick<JoinOptions, GatewayOption>>(
   options: Options,
-): Omit<Options, "server" | "path" | "proxies"> {
-  const { server: _server, path: _path, proxies: _proxies, ...rest } = options;
+): Omit<Options, GatewayOption> {
+  const { server: _server, path: _path, proxies: _proxies, insecure: _insecure, ...rest } = options;
   return rest;
 }
 

@@ -5,16 +5,16 @@
 import { once } from "node:events";
 import { mkdtempSync, renameSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, createServer as createTcpServer } from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { WebSocket } from "#ws";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
-import { type Client, type ClusterNode, connect, defineActor, join } from "../../src/index.ts";
+import { type Client, type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
 import { createClientEnvironment } from "../../src/platform/runtime/browser-environment.ts";
-import { codeOf, eventually } from "../support/network.ts";
+import { codeOf, Events, eventually, statusOf, upgradeFrom } from "../support/network.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { SECRET } from "../support/secure-cluster.ts";
 import { afterTest, suite } from "../support/suite.ts";
@@ -35,10 +35,12 @@ const GRANT = { subject: "ann", id: "ann", allow: { actors: ["counter/ann"] }, e
 
 /** The URLs that pages have dialed. */
 const dialed: string[] = [];
+/** The headers that a proxy adds to the requests of pages. */
+const pageHeaders: Record<string, string> = {};
 /** Sends the origin of a page from the host that it connects to, as browsers do. */
 class PageWebSocket extends WebSocket {
   constructor(url: string) {
-    super(url, { origin: new URL(url.replace("ws:", "http:")).origin });
+    super(url, { origin: new URL(url.replace("ws:", "http:")).origin, headers: pageHeaders });
     this.on("error", () => {}); // Browsers do not throw it.
     dialed.push(url);
   }
@@ -143,6 +145,46 @@ test("on one host, `authenticate` checks the tokens of pages at the chosen path"
   await node.close();
 });
 
+test("`insecure` beside a gateway lets the links between nodes neither accept nor use plain text", async () => {
+  const [first = {}] = await (DEPLOYMENTS["on fixed hosts"]?.() ?? []);
+  const { n0: ownUrl, n1: otherUrl } = Reflect.get(first, "peers");
+  /** The first chunk of each connection that the node opens to another member. */
+  const firstChunks = new Events<string>();
+  const other = createTcpServer((socket) => {
+    socket.on("error", () => {});
+    socket.once("data", (chunk) => {
+      firstChunks.add(String(chunk));
+      socket.end("HTTP/1.1 400 Bad Request\r\n\r\n");
+    });
+  });
+  afterTest(() => void other.close());
+  await once(other.listen(Number(new URL(otherUrl).port), "127.0.0.1"), "listening");
+  const { node } = await startServer({ ...first, insecure: true });
+  for (const chunk of await firstChunks.first(6)) assert.not.match(chunk, /upgrade: websocket/i);
+  assert.is(await statusOf(Number(new URL(ownUrl).port), upgradeFrom()), 426);
+  await node.close();
+});
+
+test("behind a trusted proxy, the logs of the gateway and of the node name the address of the visitor", async () => {
+  const events = new Events<NodeEvent>();
+  const onEvent = (event: NodeEvent): void => events.add(event);
+  const { node, url } = await startServer({
+    oneHost: true,
+    dataDir: createFolder(),
+    proxies: ["127.0.0.0/8"],
+    onEvent,
+  });
+  pageHeaders["x-forwarded-for"] = "198.51.100.1, 192.0.2.7, 127.0.0.9";
+  afterTest(() => delete pageHeaders["x-forwarded-for"]);
+  assert.is(await codeOf((await openPage(url, node.client.accessToken(GRANT))).get("private")), "FORBIDDEN");
+  const denied = await events.when("the denial", ({ type }) => type === "access-denied");
+  assert.is(denied.type === "access-denied" && denied.remoteAddress, "192.0.2.7");
+  assert.is(await codeOf((await openPage(url, "forged")).get("private")), "WRONG_SECRET");
+  const rejected = await events.when("the rejection", ({ type }) => type === "link-rejected");
+  assert.match(rejected.type === "link-rejected" ? rejected.peer : "", / at 192\.0\.2\.7$/);
+  await node.close();
+});
+
 test("calls of join with the same server share a gateway, which ends with the last of them", async () => {
   const options = { oneHost: true, dataDir: createFolder() };
   const { node, server, url } = await startServer(options);
@@ -157,14 +199,14 @@ test("calls of join with the same server share a gateway, which ends with the la
 test("a gateway answers health checks, is not ready without a leader, and leaves other requests to the program", async () => {
   const [first = {}, ...others] = await (DEPLOYMENTS["on fixed hosts"]?.() ?? []);
   const { node, port } = await startServer(first);
-  const statusOf = async (name: string): Promise<number> => {
+  const statusAt = async (name: string): Promise<number> => {
     const response = await fetch(`http://127.0.0.1:${port}/conclave/${name}`);
     await response.text();
     return response.status;
   };
-  assert.equal(await Promise.all(["livez", "readyz", "metrics", "ui"].map(statusOf)), [200, 503, 404, 404]);
+  assert.equal(await Promise.all(["livez", "readyz", "metrics", "ui"].map(statusAt)), [200, 503, 404, 404]);
   const servers = await Promise.all(others.map((options) => startServer(options)));
-  await eventually("the readiness", async () => (await statusOf("readyz")) === 200);
+  await eventually("the readiness", async () => (await statusAt("readyz")) === 200);
   await Promise.all([node, ...servers.map((one) => one.node)].map((one) => one.close()));
 });
 

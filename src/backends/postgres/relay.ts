@@ -39,7 +39,14 @@ const ABNORMAL = 1006;
 const TOO_BIG = 1009;
 const LOST = "the database has lost a message";
 
-const CHANNEL: Channel = { address: null, isLoopback: false, isForwarded: false, tls: "none", isTrusted: true };
+const CHANNEL: Channel = {
+  address: null,
+  isLoopback: false,
+  isFromProxy: false,
+  isForwarded: false,
+  tls: "none",
+  isTrusted: true,
+};
 
 interface Closing {
   readonly code: number;

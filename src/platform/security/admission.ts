@@ -10,10 +10,15 @@ import { SECURITY_DEFAULTS, type Security } from "./security.ts";
 
 /** Describes how an incoming connection has reached this process. */
 export interface Channel {
-  /** The IP address of the other side; null if it has none, as on a Unix socket. */
+  /**
+   * The IP address of the other side, or of the visitor behind a trusted proxy. Null if the other side has none, as on a
+   * Unix socket. It is only for logs.
+   */
   readonly address: string | null;
   /** The connection does not leave this host. */
   readonly isLoopback: boolean;
+  /** The other side has an address in the option `proxies`. */
+  readonly isFromProxy: boolean;
   /** A header such as `X-Forwarded-For` says that a proxy has forwarded the connection. */
   readonly isForwarded: boolean;
   /** `mutual`: the other side has a certificate that this side trusts. */
@@ -32,6 +37,7 @@ export interface Channel {
 export const IN_PROCESS: Channel = {
   address: null,
   isLoopback: true,
+  isFromProxy: false,
   isForwarded: false,
   tls: "mutual",
   isTrusted: false,
@@ -44,7 +50,7 @@ export type AdmissionResult =
 
 /** @param security undefined if the process has no secret, and no other security option */
 export function admit(security: Security | undefined, channel: Channel): AdmissionResult {
-  const { verifier, encryption, isInsecure, proxies } = security ?? SECURITY_DEFAULTS;
+  const { verifier, encryption, isInsecure } = security ?? SECURITY_DEFAULTS;
   if (channel.isTrusted) return { type: "admitted", verifier: orAnyone(verifier) };
   if (encryption?.requestsCertificates && channel.tls !== "mutual") {
     return { type: "forbidden", reason: "this process requires the certificate of a client" };
@@ -56,9 +62,8 @@ export function admit(security: Security | undefined, channel: Channel): Admissi
   }
   if (verifier === undefined)
     return { type: "forbidden", reason: "this process does not have the secret of a cluster" };
-  const isFromProxy = channel.address !== null && proxies.includes(channel.address);
-  if (channel.tls !== "none" || channel.isLoopback || isFromProxy || isInsecure) return { type: "admitted", verifier };
-  return { type: "plain-text", reason: "TLS required" };
+  const isProtected = channel.tls !== "none" || channel.isLoopback || channel.isFromProxy;
+  return isProtected || isInsecure ? { type: "admitted", verifier } : { type: "plain-text", reason: "TLS required" };
 }
 
 /** Whether a connection without a secret can get all rights. */

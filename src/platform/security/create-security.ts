@@ -1,14 +1,13 @@
 /** Creates the secrets and certificates of a process from the options of its program, on Node, Deno and Bun. */
 
-import { isIP } from "node:net";
 import { ConclaveError, invalidArgument } from "../errors.ts";
-import { normalAddress } from "./admission.ts";
 import { WITHOUT_SECRETS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
 import { identityOf, parseGrant } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
+import { parseProxies } from "./proxies.ts";
 import type { Grant } from "./rights.ts";
 import { deriveSecret, parseSecret } from "./secret.ts";
 import { SecretAuthenticator } from "./secret-authenticator.ts";
@@ -35,13 +34,14 @@ export interface SecurityOptions {
    */
   readonly tls?: TlsFiles | undefined;
   /**
-   * The IP addresses of proxies that terminate TLS for this process. The node accepts unencrypted connections from
-   * these addresses. Only for `join` with a `server` that does not use TLS.
+   * The IP addresses or ranges of the proxies in front of `server`, such as `["10.0.0.5", "10.1.0.0/16"]`. Conclave
+   * accepts unencrypted connections from them, and logs the visitor's address from their header `X-Forwarded-For`.
    */
   readonly proxies?: readonly string[] | undefined;
   /**
    * Accepts unencrypted connections, and accepts other hosts even without a secret. Use it only in a network that is
-   * secure by other means.
+   * secure by other means. If `server` gets a gateway, the option applies only to that gateway, and the links between
+   * nodes stay encrypted.
    */
   readonly insecure?: boolean | undefined;
   /**
@@ -81,9 +81,9 @@ export function createSecurity(
   timeMs?: () => number,
 ): Security | undefined {
   const options = ownOptions(given);
-  const problem = findProblem(options);
-  if (problem !== null) throw invalidArgument(problem);
   const { insecure: isInsecure = false, tls, authenticate, proxies = [] } = options;
+  const isProxy = proxies.length === 0 ? undefined : parseProxies(proxies);
+  if (isInsecure && tls?.requestCertificates) throw invalidArgument(INSECURE_CERTIFICATES);
   const texts =
     options.secret === undefined
       ? readSecrets(read)
@@ -116,7 +116,7 @@ export function createSecurity(
     allowsNoSecret: isNode && allowsNoSecret,
     isInsecure,
     revokedSecrets,
-    proxies: proxies.map(normalAddress),
+    isProxy,
     caller: identityOf(newest.grants.map(parseGrant)).caller,
     deriveSecret: (grant) => deriveSecret(newest, grant),
     encryption: encryptionWith(tls, authorities, allowsNoSecret || isInsecure, read),
@@ -126,15 +126,8 @@ export function createSecurity(
 const PROXIES_WITHOUT_SECRET =
   '`proxies` has no effect while "none" is among the secrets: everyone who can connect may do everything. Leave out one of them.';
 
-/** Returns why an option can't take effect, or null. */
-function findProblem({ tls, proxies = [], insecure }: SecurityOptions): string | null {
-  if (proxies.some((proxy) => isIP(proxy) === 0)) {
-    return '`proxies` must be a list of IP addresses, such as ["10.0.0.5"], without host names, ports or ranges.';
-  }
-  if (!insecure || (proxies.length === 0 && !tls?.requestCertificates)) return null;
-  const name = proxies.length > 0 ? "proxies" : "tls.requestCertificates";
-  return `\`${name}\` has no effect, because \`insecure\` accepts plain text from all hosts. Leave out one of them.`;
-}
+const INSECURE_CERTIFICATES =
+  "`tls.requestCertificates` has no effect, because `insecure` accepts plain text from all hosts. Leave out one of them.";
 
 function encryptionWith(
   tls: TlsFiles | undefined,

@@ -29,8 +29,8 @@ export interface Security {
   readonly isInsecure: boolean;
   /** The TLS settings. If they are undefined, only connections to wss:// URLs are encrypted. */
   readonly encryption: Encryption | undefined;
-  /** The IP addresses of proxies that decrypt connections for this process. */
-  readonly proxies: readonly string[];
+  /** Whether an IP address is in the option `proxies`. Undefined without that option. */
+  readonly isProxy: ((address: string) => boolean) | undefined;
   /** The ids of derived secrets that are no longer accepted. */
   readonly revokedSecrets: Set<string> | undefined;
   /** The `Principal.caller` of this process. Undefined if the process connects with a token that it can't parse. */
@@ -48,7 +48,7 @@ export const SECURITY_DEFAULTS: Omit<Security, "authenticator"> = {
   allowsNoSecret: false,
   isInsecure: false,
   encryption: undefined,
-  proxies: [],
+  isProxy: undefined,
   revokedSecrets: undefined,
   caller: undefined,
   deriveSecret: undefined,

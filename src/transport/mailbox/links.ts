@@ -433,13 +433,12 @@ export class Links {
     const onEvent = (event: LinkEvent): void => {
       if (!isStranger || this.canReportStranger()) this.#options.onEvent(event);
     };
+    const name = link.remoteAddress === null ? peer : `${peer} at ${link.remoteAddress}`;
     if (byUs && (code === CloseCode.protocolError || code === CloseCode.unsupportedData || code === CloseCode.tooBig)) {
-      onEvent({ type: "protocol-error", peer, code, reason });
+      onEvent({ type: "protocol-error", peer: name, code, reason });
     }
     const hasFailed = code === CloseCode.internalError || code === CloseCode.tryAgainLater;
     if (isRejection({ code }) || (hasFailed && link.remote === null)) {
-      const { remoteAddress } = link;
-      const name = remoteAddress === null || link.claimed?.url != null ? peer : `${peer} at ${remoteAddress}`;
       const key = endpoint?.url ?? link.claimed?.url ?? name;
       if (this.#rejections.get(key) === reason) return;
       this.#rejections.set(key, reason);

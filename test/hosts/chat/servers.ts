@@ -154,8 +154,8 @@ export class Servers {
       row === undefined ? quote(DISCOVER, " })", guide) : quote(`| ${row}`, "` |\n", guide).split("| `")[1];
     assert.ok(options);
     if (!sharesServer) return options;
-    // Nodes that share servers without TLS need `insecure`, which excludes `proxies`.
-    return `${options.replaceAll(":7101", `:${PORT}/conclave`)}, insecure: true, proxies: []`;
+    // Nodes that share servers without TLS need `insecure`.
+    return `${options.replaceAll(":7101", `:${PORT}/conclave`)}, insecure: true`;
   }
 
   #processOf(slot: number): ServerProcess {

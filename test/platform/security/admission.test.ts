@@ -11,7 +11,7 @@ import { freePorts } from "../../../scripts/bench/ports.ts";
 import { connect, type JoinOptions, join } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
-import { admit, type Channel, normalAddress } from "../../../src/platform/security/admission.ts";
+import { admit, type Channel } from "../../../src/platform/security/admission.ts";
 import { WITHOUT_SECRETS } from "../../../src/platform/security/authenticator.ts";
 import type { SecurityOptions } from "../../../src/platform/security/create-security.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
@@ -26,6 +26,7 @@ const test = suite("security: admission");
 const OTHER_HOST: Channel = {
   address: "192.0.2.1",
   isLoopback: false,
+  isFromProxy: false,
   isForwarded: false,
   tls: "none",
   isTrusted: false,
@@ -34,7 +35,7 @@ const CHANNELS: Readonly<Record<string, Channel>> = {
   loopback: { ...OTHER_HOST, address: "127.0.0.1", isLoopback: true },
   forwarded: { ...OTHER_HOST, address: "127.0.0.1", isLoopback: true, isForwarded: true },
   unix: { ...OTHER_HOST, address: null },
-  proxy: { ...OTHER_HOST, address: normalAddress("2001:db8::5") },
+  proxy: { ...OTHER_HOST, isFromProxy: true },
   plain: OTHER_HOST,
   tls: { ...OTHER_HOST, tls: "server" },
   mutual: { ...OTHER_HOST, tls: "mutual" },
@@ -66,8 +67,7 @@ test("only loopback and `insecure` admit a connection without a secret", async (
     assert.is(await admitted({ secret: secrets }), "loopback*");
     assert.is(await admitted({ secret: secrets, insecure: true }), all.map((name) => `${name}*`).join(" "));
   }
-  assert.is(await admitted({ secret: SECRET }), "loopback forwarded tls mutual");
-  assert.is(await admitted({ secret: SECRET, proxies: ["2001:DB8:0::5"] }), "loopback forwarded proxy tls mutual");
+  assert.is(await admitted({ secret: SECRET }), "loopback forwarded proxy tls mutual");
   assert.is(await admitted({ secret: SECRET, insecure: true }), all.join(" "));
 });
 

@@ -3,7 +3,6 @@
 import { spawnSync } from "node:child_process";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
-import * as https from "node:https";
 import * as path from "node:path";
 import { fileURLToPath } from "node:url";
 import { inspect } from "node:util";
@@ -113,9 +112,7 @@ test("options of a node that would have no effect are errors", async () => {
     [{ authenticate: async () => null, insecure: true }, "SECRET_REQUIRED", /`authenticate` has no effect/],
     [{ server, proxies }, "SECRET_REQUIRED", /`proxies` has no effect/],
     [{ secret, proxies }, "INVALID_ARGUMENT", /only has an effect with a `server`/],
-    [{ secret, proxies, server: https.createServer() }, "INVALID_ARGUMENT", /only has an effect with a `server`/],
-    [{ secret, server, proxies, insecure: true }, "INVALID_ARGUMENT", /`proxies` has no effect/],
-    [{ secret, server, proxies: ["10.0.0.0/8"] }, "INVALID_ARGUMENT", /IP addresses/],
+    [{ secret, server, proxies: ["10.0.0.0/33"] }, "INVALID_ARGUMENT", /IP addresses/],
     [{ secret, server, proxies: ["nginx"] }, "INVALID_ARGUMENT", /IP addresses/],
     [{ secret, tls: {} }, "INVALID_ARGUMENT", /names no file/],
     [{ insecure: "false" as never }, "INVALID_ARGUMENT", /insecure/],

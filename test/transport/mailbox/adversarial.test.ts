@@ -137,7 +137,7 @@ for (const [name, invalid] of Object.entries(invalidFrames)) {
       end.socket.send(frameOf(invalid));
       assert.is((await closed(end)).code, CloseCode.protocolError);
       const event = await home.events.when("the event", ({ type }) => type === "protocol-error");
-      assert.is(event.type === "protocol-error" && event.peer, "peer");
+      assert.is(event.type === "protocol-error" && event.peer, "peer at 127.0.0.1");
       await checkServes(start, home);
     }));
 }

@@ -76,7 +76,7 @@ export class Acceptor {
     }
     const connection = request.socket;
     this.strangers.add(connection);
-    const channel = this.#channels.get(connection) ?? channelOf(request);
+    const channel = this.#channels.get(connection) ?? channelOf(request, this.#options.security);
     const rejection = this.#findRejection(request, channel);
     if (rejection !== null) rejectUpgrade(stream, ...rejection);
     else if (upgradeOf(request) === TLS_PROTOCOL && channel.tls === "none") this.#startTls(connection, channel);
@@ -156,8 +156,8 @@ export class Acceptor {
 
 const describePlainText = ({ address }: Channel): string =>
   `A page was rejected, because its connection from ${address ?? "a Unix socket"} is not encrypted. If that is a proxy ` +
-  "that decrypts connections, pass its IP address in the option `proxies` of join. Otherwise use an HTTPS server, or " +
-  "pass `insecure: true` if the network is secure by other means.";
+  "that decrypts connections, pass its IP address or its range in the option `proxies` of join. Otherwise use an HTTPS " +
+  "server, or pass `insecure: true` if the network is secure by other means.";
 
 /** `close` follows each error. Without a listener, an error would end the process. */
 const ignore = (): void => {};

@@ -10,6 +10,7 @@ import { TLSSocket, Server as TlsServer } from "node:tls";
 import { ConclaveError } from "../../errors.ts";
 import { type Channel, isLocalOnly, LOOPBACK, normalAddress } from "../../security/admission.ts";
 import { ownField } from "../../security/own-fields.ts";
+import { findVisitor } from "../../security/proxies.ts";
 import type { Security } from "../../security/security.ts";
 import { headerOf } from "./requests.ts";
 
@@ -26,12 +27,15 @@ const FORWARDING_HEADERS = [
   "via",
 ];
 
-export function channelOf(request: IncomingMessage): Channel {
+export function channelOf(request: IncomingMessage, security: Security | undefined): Channel {
   const { socket } = request;
   const address = addressOf(socket);
+  const isProxy = security?.isProxy;
+  const isFromProxy = address !== null && isProxy?.(address) === true;
   return {
-    address,
+    address: isFromProxy ? findVisitor(address, headerOf(request, "x-forwarded-for") ?? "", isProxy) : address,
     isLoopback: address !== null && LOOPBACK.test(address),
+    isFromProxy,
     isForwarded: FORWARDING_HEADERS.some((name) => headerOf(request, name) !== null),
     tls: tlsOf(socket),
     isTrusted: false,
@@ -48,7 +52,7 @@ function addressOf(socket: Socket): string | null {
  * Tests `encrypted` instead of the class, because Bun has another class for HTTPS sockets. Also checks for a
  * certificate, because on Deno a socket without one can be `authorized`.
  */
-function tlsOf(socket: Socket): Channel["tls"] {
+export function tlsOf(socket: Socket): Channel["tls"] {
   if (ownField(socket as Partial<TLSSocket>, "encrypted") !== true) return "none";
   const isAuthorized = socket instanceof TLSSocket && Object.hasOwn(socket, "authorized") && socket.authorized;
   return isAuthorized && Object.hasOwn(socket.getPeerCertificate() ?? {}, "raw") ? "mutual" : "server";
@@ -72,7 +76,7 @@ export function findExposure(host: string, hasTls: boolean, security: Security |
     const risk = `Other hosts can reach ${host}, and without a secret they could read and change everything.`;
     return new ConclaveError("SECRET_REQUIRED", `${risk} ${security?.verifier ? REMOVE_NONE : SET_SECRET}`);
   }
-  const isProtected = hasTls || security?.isInsecure || Boolean(security?.proxies?.length);
+  const isProtected = hasTls || security?.isInsecure || security?.isProxy !== undefined;
   return isProtected ? null : new ConclaveError("LISTEN_FAILED", PLAIN_SERVER);
 }
 

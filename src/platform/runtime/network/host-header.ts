@@ -8,7 +8,7 @@ import type { IncomingMessage } from "node:http";
 import { isIP } from "node:net";
 import { allowsNoSecret } from "../../security/admission.ts";
 import type { ListenOptions } from "../environment.ts";
-import { channelOf } from "./exposure.ts";
+import { tlsOf } from "./exposure.ts";
 import { headerOf } from "./requests.ts";
 
 /** Returns why a request is rejected for the name in its header `Host`, with the remedy; null if it is not. */
@@ -16,7 +16,7 @@ export function findHostDenial(request: IncomingMessage, options: ListenOptions)
   const { security, url, allowedOrigins } = options;
   const host = headerOf(request, "host");
   // Browsers always send the header, and with TLS they check the name themselves.
-  if (!allowsNoSecret(security) || host === null || channelOf(request).tls !== "none") return null;
+  if (!allowsNoSecret(security) || host === null || tlsOf(request.socket) !== "none") return null;
   const name = nameOf(`http://${host}`);
   if (name !== null) {
     // No web site controls these names (RFC 6761, section 6.3).

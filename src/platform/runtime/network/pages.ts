@@ -33,7 +33,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   if (!allowed.includes(request.method ?? "")) {
     return { status: 405, headers: { allow: allowed.join(", ") }, body: `Use ${method}.\n` };
   }
-  const admission = admit(options.security, channelOf(request));
+  const admission = admit(options.security, channelOf(request, options.security));
   const isAdmitted = admission.type === "admitted";
   // A page that needs no right can be requested without TLS, because the request contains no secret.
   if (!isAdmitted && (admission.type === "forbidden" || right !== "none")) {
