@@ -190,3 +190,14 @@ export interface BackupOptions {
 }
 
 export const BACKUP_OPTIONS: OptionTypes<BackupOptions> = { ...CALL_OPTIONS, node: "string?" };
+
+/** The options of `cluster.revokeSecret`. */
+export interface RevokeOptions extends CallOptions {
+  /**
+   * The revocation ends after this time, and frees its memory. Secrets and tokens with its id then work again, so pass
+   * at least their longest lifetime. A repeated call can extend a revocation, but never shortens it. Default: no end.
+   */
+  readonly expiresInMs?: number;
+}
+
+export const REVOKE_OPTIONS: OptionTypes<RevokeOptions> = { ...CALL_OPTIONS, expiresInMs: "number?" };

@@ -23,11 +23,13 @@ import { Leases } from "./leases.ts";
 import type { ChangeListener, IdleWorkers, RawMachine, Topic } from "./machine.ts";
 import { customMachineMissing } from "./machines.ts";
 import { StateQuota } from "./quota.ts";
+import { REVOCATION_TIMER, RevocationList } from "./revocation-list.ts";
 import {
   deadlinePieces,
   leasePieces,
   readHead,
   readMachine,
+  revocationPieces,
   snapshotPieces,
   withoutHandles,
 } from "./state-snapshot.ts";
@@ -50,7 +52,6 @@ export class ReplicatedState {
   readonly #runner: CommandRunner;
   #version = FIRST_VERSION;
   #sessions = new ClientSessions();
-  #revokedSecrets: ReadonlySet<string> = new Set();
   readonly #quota = new StateQuota({
     usedBytes: () => this.stateBytes,
     payloadBytes: () => this.payloadBytes,
@@ -60,6 +61,7 @@ export class ReplicatedState {
   #appliedIndex = 0;
   #deadlines = new Deadlines();
   #leases = new Leases(this.#deadlines);
+  #revocations = new RevocationList(this.#deadlines);
   #isRestoring = false;
   #onChange: ChangeListener = () => {};
 
@@ -136,15 +138,14 @@ export class ReplicatedState {
     return this.#machine.highestVersion ?? CLUSTER_VERSIONS.highest;
   }
 
-  /** The ids of all secrets that were revoked. */
-  get revokedSecrets(): ReadonlySet<string> {
-    return this.#revokedSecrets;
+  get revocations(): Pick<RevocationList, "size" | "has" | "after"> {
+    return this.#revocations;
   }
 
   /** The estimated memory of the state, without caches. */
   get stateBytes(): number {
     const { bytes, cacheBytes } = this.#machine;
-    const clientBytes = this.#sessions.bytes + this.#leases.bytes;
+    const clientBytes = this.#sessions.bytes + this.#leases.bytes + this.#revocations.bytes;
     return bytes - cacheBytes + clientBytes + this.#deadlines.sizes.bytes;
   }
 
@@ -223,7 +224,7 @@ export class ReplicatedState {
     const last = this.time;
     this.#deadlines.time = advanceTime(last, term, times, tick?.readings ?? [], tick?.downtime);
     this.adjustTime?.(this.#deadlines, last);
-    this.#runner.beginEntry(index, this.#version.active, this.#deadlines, this.#leases, this.#revokedSecrets);
+    this.#runner.beginEntry(index, this.#version.active, this.#deadlines, this.#leases, this.#revocations);
     this.#leases.beginEntry(index, this.#quota.bytes);
     const applied = this.#applyData(index, decoded, times.timeMs);
     this.#machine.trim(this.#quota.room, () => this.#runner.nextContext());
@@ -270,10 +271,12 @@ export class ReplicatedState {
       case "set-disk-quota":
         this.#quota.setDisk(decoded);
         return { type: "disk-quota-set" };
-      case "revoke-secret":
-        this.#revokedSecrets = new Set([...this.#revokedSecrets, decoded.id]);
+      case "revoke-secret": {
+        const revocation = { id: decoded.id, expiresAt: decoded.expiresAt, index };
+        this.#revocations.add(revocation);
         this.#sessions.endAllOf(decoded.id);
-        return { type: "secret-revoked", isComplete: this.#leases.endAllOf(decoded.id, this.#runner.fire) };
+        return { type: "secret-revoked", revocation, isComplete: this.#leases.endAllOf(decoded.id, this.#runner.fire) };
+      }
       case "record-backup":
         this.lastBackupMs = timeMs;
         return { type: "backup-recorded" };
@@ -285,6 +288,7 @@ export class ReplicatedState {
   #fireDue(): Applied {
     for (const deadline of this.#deadlines.takeDue()) {
       if (deadline.kind === "lease") this.#leases.end(deadline.id, this.#runner.fire);
+      else if (deadline.id.startsWith(REVOCATION_TIMER)) this.#revocations.fire(deadline.id);
       else this.#runner.fireTimer(deadline);
     }
     return { type: "ticked" };
@@ -304,7 +308,7 @@ export class ReplicatedState {
     const time = {
       elapsedMs,
       nowMs: elapsedMs + ageMs,
-      revokedSecrets: this.#revokedSecrets,
+      revocations: this.#revocations,
       idleWorkers: this.#runner.idleWorkers,
       holes,
     };
@@ -357,7 +361,7 @@ export class ReplicatedState {
       deadlines: deadlinePieces(this.#deadlines),
       leases: leasePieces(this.#leases),
       sessions: this.#sessions.snapshot(),
-      revokedSecrets: [...this.#revokedSecrets],
+      revocations: revocationPieces(this.#revocations),
       quotaBytes: this.#quota.bytes,
       diskQuota: this.#quota.disk,
       lastBackupMs: this.lastBackupMs,
@@ -382,11 +386,11 @@ export class ReplicatedState {
     const iterator = withoutHandles(pieces, payloads);
     try {
       const head = await readHead(iterator, payloads, this.highestVersion);
-      const { version, deadlines, leases, sessions, revokedSecrets } = head;
+      const { version, deadlines, leases, sessions, revocations } = head;
       await this.#machine.restore(readMachine(iterator, index), payloads);
       this.#version = version;
       this.#sessions = new ClientSessions(sessions);
-      this.#revokedSecrets = new Set(revokedSecrets);
+      this.#revocations = revocations;
       this.#quota.bytes = head.quotaBytes;
       this.#quota.disk = head.diskQuota;
       this.lastBackupMs = head.lastBackupMs;
@@ -423,7 +427,7 @@ export class ReplicatedState {
       this.#runner.applyCommand(commands[position] as Uint8Array, traceparents?.[position] ?? "", principal);
     // Checks the secret again, because the leader might have proposed the batch before it applied the revocation. The
     // revocation has not ended the session if another secret opened it.
-    const isRevoked = principal.secretIds.some((id) => this.#revokedSecrets.has(id));
+    const isRevoked = principal.secretIds.some((id) => this.#revocations.has(id));
     const isOwn = !isRevoked && this.canUseSession(batch.session, batch.secret);
     const outcomes = isOwn ? this.#sessions.applyBatch(batch, this.#quota.bytes, apply) : null;
     return outcomes === null ? { type: "session-unknown" } : { type: "outcomes", outcomes };

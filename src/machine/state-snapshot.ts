@@ -3,7 +3,7 @@
  *
  *     version           the cluster version, which decides the format of the rest
  *     sessions          client sessions, each with its stored outcomes
- *     revokedSecrets    the ids of revoked secrets, if there are any
+ *     revocations       the revoked secrets, if there are any
  *     quota             the quota, once it is set
  *     diskQuota         the disk quota, once it is set
  *     lastBackup        the time of the last backup, if there was one
@@ -29,6 +29,7 @@ import { Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
 import { packPieces } from "./pieces.ts";
 import { DEFAULT_DISK_QUOTA, type DiskQuota } from "./quota.ts";
+import { RevocationList } from "./revocation-list.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
 
 const Tag = {
@@ -38,7 +39,7 @@ const Tag = {
   end: 4,
   deadlines: 5,
   leases: 6,
-  revokedSecrets: 7,
+  revocations: 7,
   version: 8,
   lastBackup: 10,
   quota: 20,
@@ -52,7 +53,7 @@ export interface SnapshotContent {
   readonly deadlines: Iterable<Uint8Array>;
   readonly leases: Iterable<Uint8Array>;
   readonly sessions: SessionTree;
-  readonly revokedSecrets: readonly string[];
+  readonly revocations: Iterable<Uint8Array>;
   readonly quotaBytes: number;
   readonly diskQuota: DiskQuota;
   readonly lastBackupMs: number;
@@ -61,6 +62,7 @@ export interface SnapshotContent {
 
 export const deadlinePieces = (deadlines: Deadlines): Iterable<Uint8Array> => deadlines.snapshot(Tag.deadlines);
 export const leasePieces = (leases: Leases): Iterable<Uint8Array> => leases.snapshot(Tag.leases);
+export const revocationPieces = (list: RevocationList): Iterable<Uint8Array> => list.snapshot(Tag.revocations);
 
 /** @param payloads the list to which `state.machine` adds its handles */
 export function* snapshotPieces(
@@ -101,7 +103,7 @@ function* taggedPieces(index: number, state: SnapshotContent, payloads: PayloadH
 }
 
 function* headPieces(state: SnapshotContent, payloads: PayloadHandle[]): Generator<Uint8Array> {
-  const { version, deadlines, leases, sessions, revokedSecrets, quotaBytes, diskQuota } = state;
+  const { version, deadlines, leases, sessions, revocations, quotaBytes, diskQuota } = state;
   yield new ByteWriter(17)
     .u8(Tag.version)
     .u32(version.active)
@@ -109,11 +111,7 @@ function* headPieces(state: SnapshotContent, payloads: PayloadHandle[]): Generat
     .u53(version.supportedSinceMs)
     .finish();
   yield* packPieces(Uint8Array.of(Tag.sessions), itemsOf(sessions, payloads), (piece, write) => write(piece));
-  if (revokedSecrets.length > 0) {
-    const writer = new ByteWriter(64).u8(Tag.revokedSecrets);
-    for (const id of revokedSecrets) writer.text(id);
-    yield writer.finish();
-  }
+  yield* revocations;
   if (Number.isFinite(quotaBytes)) yield new ByteWriter(9).u8(Tag.quota).u53(quotaBytes).finish();
   if (diskQuota !== DEFAULT_DISK_QUOTA) {
     const { bytes, maxBytes, acceptedBytes } = diskQuota;
@@ -150,9 +148,10 @@ function writeStoredOutcome(writer: ByteWriter, number: number, outcome: Outcome
 }
 
 /** The parts of a snapshot before the pieces of the machine. */
-interface SnapshotHead extends Omit<SnapshotContent, "deadlines" | "leases" | "machine"> {
+interface SnapshotHead extends Omit<SnapshotContent, "deadlines" | "leases" | "revocations" | "machine"> {
   readonly deadlines: Deadlines;
   readonly leases: Leases;
+  readonly revocations: RevocationList;
 }
 
 /** @throws RangeError if the pieces are not a snapshot; as `checkClusterVersion` */
@@ -163,18 +162,18 @@ export async function readHead(
 ): Promise<SnapshotHead> {
   let version = FIRST_VERSION;
   const sessions = new SessionsReader();
-  const revokedSecrets: string[] = [];
   const deadlines = new Deadlines();
   let quotaBytes = Number.POSITIVE_INFINITY;
   let diskQuota = DEFAULT_DISK_QUOTA;
   let lastBackupMs = 0;
   const leases = new Leases(deadlines);
+  const revocations = new RevocationList(deadlines);
   for (let count = 0; ; count++) {
     const reader = await nextPiece(pieces);
     const tag = reader.u8();
     if (tag === Tag.headEnd) {
       checkCount("pieces before those of the machine", reader.u53(), count);
-      const head = { version, deadlines, leases, revokedSecrets, quotaBytes, diskQuota, lastBackupMs };
+      const head = { version, deadlines, leases, revocations, quotaBytes, diskQuota, lastBackupMs };
       return { ...head, sessions: sessions.finish() };
     }
     if (tag === Tag.sessions) sessions.read(reader, payloads);
@@ -185,7 +184,7 @@ export async function readHead(
     else if (tag === Tag.diskQuota)
       diskQuota = { bytes: reader.u53(), maxBytes: reader.u53(), acceptedBytes: reader.u53() };
     else if (tag === Tag.lastBackup) lastBackupMs = reader.u53();
-    else if (tag === Tag.revokedSecrets) while (reader.remaining > 0) revokedSecrets.push(reader.text());
+    else if (tag === Tag.revocations) revocations.read(reader);
     else throw new RangeError(`unexpected piece with tag ${tag} among the sessions`);
   }
 }

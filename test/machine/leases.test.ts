@@ -138,7 +138,7 @@ test("a revocation ends what the secret has attached, also if other secrets have
   const { index, pieces } = fixture.replicated.snapshot();
   await restored.replicated.restore(index, fromDisk(pieces));
   assert.is(restored.replicated.stateBytes, fixture.replicated.stateBytes);
-  restored.entry({ type: "revoke-secret", id: "first" });
+  restored.entry({ type: "revoke-secret", id: "first", expiresAt: Infinity });
   assert.equal(restored.fired, ["in-other-lease", "in-own-lease"]);
 });
 

@@ -302,7 +302,7 @@ test("a batch of a revoked secret is not applied, also in the session of another
     const principal = { caller: "ann", secretIds };
     return fixture.apply({ type: "commands", session, floor: first, first, commands: [call("a")], principal })?.type;
   };
-  fixture.apply({ type: "revoke-secret", id: "parent" });
+  fixture.apply({ type: "revoke-secret", id: "parent", expiresAt: Infinity });
   assert.is(send(1, "parent", "child"), "session-unknown");
   assert.equal(fixture.machine.applied, []);
   assert.is(send(1, "other"), "outcomes");

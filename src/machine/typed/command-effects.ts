@@ -8,7 +8,7 @@ import { decodeValue, encodeValue, TooManyBytes } from "../../platform/codec/val
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import { checkTimer } from "../deadlines.ts";
-import type { ApplyContext, TimerOptions } from "../machine.ts";
+import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";
 import { type Claim, type Growth, OverQuota, type Quota, type Room, type WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
@@ -28,7 +28,7 @@ export function decodeDeferredCall(data: Uint8Array): { readonly command: string
 export class CommandEffects implements CommandContext {
   readonly version: number;
   readonly caller: string | null;
-  readonly revokedSecrets: ReadonlySet<string> | undefined;
+  readonly revocations: RevocationReader | undefined;
   readonly traceparent: string | undefined;
   readonly idleWorkers: ApplyContext["idleWorkers"];
   readonly loggedAt: number;
@@ -60,7 +60,7 @@ export class CommandEffects implements CommandContext {
     this.#hasLease = context.attachments.hasLease();
     this.version = context.version;
     this.caller = context.caller;
-    this.revokedSecrets = context.revokedSecrets;
+    this.revocations = context.revocations;
     this.traceparent = context.traceparent;
     this.idleWorkers = context.idleWorkers;
     this.loggedAt = context.loggedAt;

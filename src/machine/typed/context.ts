@@ -2,7 +2,7 @@
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
 import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
-import type { ApplyContext, QueryTime, TimerOptions } from "../machine.ts";
+import type { ApplyContext, QueryTime, RevocationReader, TimerOptions } from "../machine.ts";
 import type { Growth, WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 
@@ -54,8 +54,7 @@ export interface CommandContext<Change = unknown> {
    * that has no room. A `bookkeeping` command asks before it stores anything else.
    */
   findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null;
-  /** The ids of the revoked secrets, oldest first. */
-  readonly revokedSecrets?: ReadonlySet<string> | undefined;
+  readonly revocations?: RevocationReader | undefined;
   /** The W3C `traceparent` of the command, if it has one. */
   readonly traceparent?: string | undefined;
   /** The maximum memory for a history of recent events in the state, such as finished jobs. */
@@ -86,8 +85,7 @@ export interface QueryContext {
   readonly nowMs: number;
   /** See `IdleWorkers`. */
   readonly idleWorkers: QueryTime["idleWorkers"];
-  /** The ids of the revoked secrets, oldest first. */
-  readonly revokedSecrets?: ReadonlySet<string> | undefined;
+  readonly revocations?: RevocationReader | undefined;
   /** The revision of the latest change. Subscribe from `revision + 1` to receive all later changes. */
   readonly revision: number;
 }

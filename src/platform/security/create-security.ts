@@ -8,6 +8,7 @@ import type { Encryption, TlsFiles } from "./encryption.ts";
 import { identityOf, parseGrant } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import { parseProxies } from "./proxies.ts";
+import { RevokedIds } from "./revoked-ids.ts";
 import type { Grant } from "./rights.ts";
 import { deriveSecret, parseSecret } from "./secret.ts";
 import { SecretAuthenticator } from "./secret-authenticator.ts";
@@ -105,7 +106,7 @@ export function createSecurity(
   const authorities = secrets.map(({ authority }) => authority);
   const allowsNoSecret = texts.includes(NO_SECRET);
   if (allowsNoSecret && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_SECRET);
-  const revokedSecrets = new Set<string>();
+  const revokedSecrets = new RevokedIds(timeMs ?? (() => Date.now()));
   const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, authenticate, timeMs });
   // Only the cluster's own secret can verify peers. With a derived secret, this process would treat every other holder
   // of that secret as a node.

@@ -9,6 +9,7 @@ import { warn } from "../runtime/process/warning.ts";
 import { type Authenticator, type Exchange, MAX_SECRET_LENGTH, type Verifier } from "./authenticator.ts";
 import { type CheckedGrant, checkGrant, identityOf, parseGrants } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
+import type { RevokedIds } from "./revoked-ids.ts";
 import { type Grant, type Identity, NOT_FOR_TOKENS } from "./rights.ts";
 import { deriveBytes, isAccessSecret, MAX_GRANTS, type Secret, verifyAccessSecret } from "./secret.ts";
 import { REVOKED } from "./security.ts";
@@ -26,8 +27,8 @@ export interface SecretAuthenticatorOptions {
   readonly timeMs?: (() => number) | undefined;
   /** Checks a token that was not created by this cluster. Returns null if it is not valid. */
   readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
-  /** The ids of revoked secrets. The owner of the set can add ids at any time. */
-  readonly revokedSecrets?: ReadonlySet<string> | undefined;
+  /** The ids of revoked secrets. Their owner can add ids at any time. */
+  readonly revokedSecrets?: Pick<RevokedIds, "has"> | undefined;
 }
 
 /** This encoding gives all signatures the same length. */

@@ -4,6 +4,7 @@ import { invalidArgument } from "../errors.ts";
 import type { Authenticator, Verifier } from "./authenticator.ts";
 import type { Encryption } from "./encryption.ts";
 import { ownFields } from "./own-fields.ts";
+import type { RevokedIds } from "./revoked-ids.ts";
 import type { Grant } from "./rights.ts";
 
 /** The WebSocket close codes with which a process rejects another one, by error code. */
@@ -32,7 +33,7 @@ export interface Security {
   /** Whether an IP address is in the option `proxies`. Undefined without that option. */
   readonly isProxy: ((address: string) => boolean) | undefined;
   /** The ids of derived secrets that are no longer accepted. */
-  readonly revokedSecrets: Set<string> | undefined;
+  readonly revokedSecrets: RevokedIds | undefined;
   /** The `Principal.caller` of this process. Undefined if the process connects with a token that it can't parse. */
   readonly caller: string | null | undefined;
   /**

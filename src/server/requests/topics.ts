@@ -7,6 +7,7 @@
  */
 
 import type { ReplicatedState } from "../../machine/index.ts";
+import type { RevocationReader } from "../../machine/machine.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
@@ -98,7 +99,7 @@ export interface TopicsOptions {
   readonly limits: Limits;
   /** Returns the term that this node leads; null if it does not lead. */
   getTerm(): number | null;
-  readonly replicated: Pick<ReplicatedState, "revokedSecrets" | "quotaBytes">;
+  readonly replicated: Pick<ReplicatedState, "quotaBytes"> & { readonly revocations: Pick<RevocationReader, "has"> };
 }
 
 /**
@@ -183,7 +184,8 @@ export class Topics {
       // Ignores most requests whose sender expects no answer, because only the answer can slow a sender down.
       if (delivery.answer === null && !WITHOUT_ANSWER.includes(delivery.message.type)) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
-      if (delivery.sender.peer.identity.secretIds.some((id) => this.#options.replicated.revokedSecrets.has(id)))
+      const { clock, replicated } = this.#options;
+      if (delivery.sender.peer.identity.secretIds.some((id) => replicated.revocations.has(id, clock.timeMs())))
         continue;
       yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
     }

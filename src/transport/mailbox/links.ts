@@ -4,6 +4,7 @@ import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
+import { type Revocation, RevokedIds } from "../../platform/security/revoked-ids.ts";
 import { hasRight } from "../../platform/security/rights.ts";
 import { REVOKED } from "../../platform/security/security.ts";
 import {
@@ -108,6 +109,8 @@ const MAX_REJECTIONS = 256;
  */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
+/** A gateway asks the node again after this time, because it does not learn when a revocation ends. */
+const LEARNED_REVOCATION_MS = 10_000;
 const NO_ROUTE: LinkAdmission = {
   type: "rejected",
   code: CloseCode.goingAway,
@@ -131,7 +134,7 @@ export class Links {
    * The ids of revoked secrets. A process without a secret needs them too, because gateways delegate to it. A gateway
    * learns an id when a node rejects a client for it, so that further attempts cause no link to the node.
    */
-  readonly #revokedIds = new Set<string>();
+  readonly #revokedIds: RevokedIds;
   /** The reason of the most recent rejection, by the URL or the name of the peer. */
   readonly #rejections = new Map<string, string>();
   /** The count for `MAX_STRANGERS_REPORTED`, in the minute that began at `sinceMs`. */
@@ -142,6 +145,7 @@ export class Links {
 
   constructor(options: LinksOptions) {
     this.#options = options;
+    this.#revokedIds = new RevokedIds(() => options.environment.clock.timeMs());
     this.#tokens = new TokenPool(options.environment.clock, DEFAULT_LIMITS);
     this.#acceptingOwner = this.#owner(null, (link) => {
       const url = link.remote?.url ?? null;
@@ -248,9 +252,9 @@ export class Links {
     else watcher.link(false, null, peer);
   }
 
-  /** Closes the links whose secret has one of these ids, and admits no such link again. */
-  revoke(ids: ReadonlySet<string>): void {
-    for (const id of ids) this.#revokedIds.add(id);
+  /** Closes the links whose secret is revoked, and admits no such link until the revocation ends. */
+  revoke(revocations: readonly Revocation[]): void {
+    for (const revocation of revocations) this.#revokedIds.add(revocation);
     for (const link of this.#links.keys()) {
       const revocation = this.#findRevocation(link);
       if (revocation !== null) link.close(revocation.code, revocation.reason);
@@ -340,8 +344,7 @@ export class Links {
     const left = new AbortController();
     const route = findRelay?.(target, left.signal) ?? null;
     if (route === null && target !== undefined && target !== settings.hello.url) return NO_ROUTE;
-    // The links of a known id are closed already.
-    const onRevoked = (id: string): void => (this.#revokedIds.has(id) ? undefined : this.revoke(new Set([id])));
+    const onRevoked = (id: string): void => this.#learnRevocation(id);
     const relay = route && new Relay(link, { clock: environment.clock, limits: settings.limits, onRevoked });
     const usage = identity.token && new TokenUsage(this.#tokens, identity.token.subject, relay ?? link);
     this.#admitted.set(link, usage);
@@ -349,6 +352,12 @@ export class Links {
     this.#relays.set(link, { relay, left });
     route?.then((found) => relay.start(found, remote, usage)).catch((error) => relay.terminate(messageOf(error)));
     return { type: "relayed", usage };
+  }
+
+  /** Handles the report of a node that an id of a relayed client is revoked. The links of a known id are closed already. */
+  #learnRevocation(id: string): void {
+    const expiresAt = this.#options.environment.clock.timeMs() + LEARNED_REVOCATION_MS;
+    if (!this.#revokedIds.has(id)) this.revoke([{ id, expiresAt }]);
   }
 
   #findShortage({ identity }: Link): LinkRejection | null {

@@ -4,6 +4,7 @@ import { ByteReader } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
+import type { Revocation } from "../../platform/security/revoked-ids.ts";
 import { findMissingRight, NOT_FOR_TOKENS, nameOf } from "../../platform/security/rights.ts";
 import {
   CLUSTER_VERSIONS,
@@ -255,12 +256,12 @@ export class ActorSystem {
     return this.#links.openCount;
   }
 
-  /** Closes the links of clients whose secret has one of these ids, and rejects new links with these secrets. */
-  rejectSecrets(ids: ReadonlySet<string>): void {
+  /** Closes the links of clients whose secret is revoked, and rejects new links until the revocation ends. */
+  rejectSecrets(revocations: readonly Revocation[]): void {
     const { revokedSecrets } = this.#options.environment.security ?? {};
-    if (ids.size === 0) return;
-    for (const id of ids) revokedSecrets?.add(id);
-    this.#links.revoke(ids);
+    if (revocations.length === 0) return;
+    for (const revocation of revocations) revokedSecrets?.add(revocation);
+    this.#links.revoke(revocations);
   }
 
   /** Stops all actors and closes all links. Open questions fail with `CLOSED`. */

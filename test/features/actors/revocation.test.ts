@@ -1,7 +1,7 @@
 /** The calls of actors that wait or run when their secret is revoked. */
 
 import * as assert from "uvu/assert";
-import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
+import { type ActorContext, type Client, connect, defineActor } from "../../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { eventually } from "../../support/network.ts";
 import { outcomeOf, SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
@@ -104,6 +104,23 @@ test("the streams of a revoked token end before their next item", () =>
     const before = steps;
     await sleep(200);
     assert.equal([steps, openStreams, await admin.actor(room, "1").add()], [before, 0, 1]);
+  }));
+
+test("an executor learns a revocation after earlier ones were removed, and runs calls again after its end", () =>
+  withExecutor(1, SECRETS["a token"], async ({ admin, eve, other }) => {
+    const ids = Array.from({ length: 1_100 }, (_, i) => `session/${i}`);
+    await Promise.all(ids.map((id) => admin.cluster.revokeSecret(id, { expiresInMs: 1_000 })));
+    await eve.actor(room, "1").add();
+    await sleep(62_000);
+    for (let i = 0; i < 20; i++) void outcomeOf(eve.actor(room, "1").mail());
+    await eventually("the first calls", () => steps >= 2);
+    const behind = other.actor(room, "1").add();
+    await admin.cluster.revokeSecret("eve", { expiresInMs: 5_000 });
+    const before = steps;
+    assert.equal([await behind, steps], [2, before]);
+    await sleep(5_000);
+    await using later = await connect({ nodes: [admin.leader?.url ?? ""], secret: SECRETS["a token"] });
+    assert.is(await later.actor(room, "1").add(), 3);
   }));
 
 test.run();

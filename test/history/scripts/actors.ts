@@ -57,7 +57,7 @@ function openRooms(log: ScriptedLog) {
 export const ACTOR_SCRIPTS: Scripts = {
   async "actor-calls"(log, prng) {
     openRooms(log).join("p");
-    log.append({ type: "revoke-secret", id: "revoked" });
+    log.append({ type: "revoke-secret", id: "revoked", expiresAt: Infinity });
     for (let i = 0; i < 240; i++) {
       callActor(log, prng, Math.floor(i / 8));
       if (i === 140) await log.snapshot();

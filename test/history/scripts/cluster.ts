@@ -38,7 +38,15 @@ export const CLUSTER_SCRIPTS: Scripts = {
       log.callerOf(queues)("take", { ...TAKE, queue: "q", consumer: id });
       return log.sender;
     });
-    log.append({ type: "revoke-secret", id: "a" });
+    log.append({ type: "revoke-secret", id: "a", expiresAt: Infinity });
+    log.append({ type: "revoke-secret", id: "a", expiresAt: 0 });
+    for (const [id, ms] of [
+      ["ends", 1_000],
+      ["extended", 1_000],
+      ["extended", 9e9],
+    ] as const) {
+      log.append({ type: "revoke-secret", id, expiresAt: log.state.time.timeMs + ms });
+    }
     log.append({ type: "record-backup" });
     // The snapshot is taken during an upgrade, which is then rolled back.
     log.append({ type: "support-version", version: log.state.version.active + 1 });
@@ -48,7 +56,7 @@ export const CLUSTER_SCRIPTS: Scripts = {
     for (log.sender of senders) log.send(INCREMENT);
     log.sender = { ...log.sender, principal: { caller: "a", secretIds: ["a"] } };
     log.send(INCREMENT);
-    log.append({ type: "revoke-secret", id: "c" });
+    log.append({ type: "revoke-secret", id: "c", expiresAt: Infinity });
     log.append({ type: "compare" });
 
     log.openSession();
@@ -57,6 +65,7 @@ export const CLUSTER_SCRIPTS: Scripts = {
     for (const bytes of [2_000_000, 50_000]) log.append({ type: "set-quota", bytes, canRaise: false });
     log.send(...times(15, (i) => encodeLeaseCommand({ type: "open", id: `${i}`, ttlMs: 100 })));
     log.send(...times(500, () => INCREMENT));
+    log.tick(62_000); // Removes the revocation that has ended.
   },
 
   async coordination(log, prng) {

@@ -130,7 +130,7 @@ test.virtual("tokens that are derived from a revoked secret cause one link to th
   const { node, dial, dials } = await setUp(host);
   const derive = (parent: string, id: string): string =>
     deriveSecret(parseSecret(secretFor({ right: "write", id: parent })), { id });
-  node.rejectSecrets(new Set(["stolen", "eve"]));
+  node.rejectSecrets(["stolen", "eve"].map((id) => ({ id, expiresAt: Infinity })));
   for (const token of [derive("stolen", "a"), derive("stolen", "b"), derive("stolen", "c")]) {
     assert.equal(await closing(dial(token)), { code: CloseCode.secretExpired, reason: REVOKED, byUs: false });
   }
@@ -138,6 +138,14 @@ test.virtual("tokens that are derived from a revoked secret cause one link to th
   // A revoked token must not affect the secret from which it was derived.
   assert.is((await closing(dial(derive("web", "eve")))).reason, REVOKED);
   await opened(dial(derive("web", "a")));
+});
+
+test.virtual("a gateway admits a token again soon after its revocation has ended at the node", async (host) => {
+  const { node, dial } = await setUp(host);
+  node.rejectSecrets([{ id: "eve", expiresAt: realEnvironment.clock.timeMs() + 1_000 }]);
+  assert.is((await closing(dial(tokenFor("eve", {})))).reason, REVOKED);
+  await sleep(10_001);
+  await opened(dial(tokenFor("eve", {})));
 });
 
 test.virtual("a client without a secret does not get the secret of its gateway", async (host) => {

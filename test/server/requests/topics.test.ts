@@ -38,7 +38,7 @@ function createHub() {
     clock,
     limits: DEFAULT_LIMITS,
     getTerm: () => state.term,
-    replicated: { revokedSecrets: state.revoked, quotaBytes: Number.POSITIVE_INFINITY },
+    replicated: { revocations: state.revoked, quotaBytes: Number.POSITIVE_INFINITY },
   });
   const connect = (name: string, process = name): Client => {
     const client: Client = {

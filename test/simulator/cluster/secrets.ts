@@ -1,5 +1,6 @@
 /** The secrets of simulated clusters. There is no TLS: the network is simulated, too. */
 
+import { RevokedIds } from "../../../src/platform/security/revoked-ids.ts";
 import type { Grant, SecretGrant } from "../../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { SecretAuthenticator } from "../../../src/platform/security/secret-authenticator.ts";
@@ -8,9 +9,9 @@ import { SECURITY_DEFAULTS, type Security } from "../../../src/platform/security
 /** Every run has the same secret, because a run must be repeatable. */
 const SECRET = parseSecret("conclave-secret-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
 
-/** Each process has its own list of revoked secrets. */
+/** Each process has its own list of revoked secrets. It needs no clock, because each revocation here lasts for ever. */
 export function createNodeSecurity(): Security {
-  const revokedSecrets = new Set<string>();
+  const revokedSecrets = new RevokedIds(() => 0);
   const authenticator = new SecretAuthenticator({ secrets: [SECRET], revokedSecrets });
   return {
     ...SECURITY_DEFAULTS,

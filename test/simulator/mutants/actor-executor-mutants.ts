@@ -132,7 +132,7 @@ export const ACTOR_EXECUTOR_MUTANTS: readonly Mutant[] = [
     features: ["actors"],
     caughtBy: ["access-limited"],
     edits: [
-      { file: "features/actors/machine/machine.ts", find: "context.revokedSecrets?.has(secretId)", replace: "false" },
+      { file: "features/actors/machine/machine.ts", find: "context.revocations?.has(secretId)", replace: "false" },
     ],
   },
   {

@@ -255,6 +255,22 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "repetition-shortens-revocation",
+    rule: "A repeated revocation never shortens the earlier one.",
+    profile: "calm",
+    features: ["clients"],
+    caughtBy: ["access-limited"],
+    edits: [
+      { file: "machine/revocation-list.ts", find: "known.expiresAt >= revocation.expiresAt", replace: "false" },
+      { file: "platform/security/revoked-ids.ts", find: "this.#ends.get(id) ?? 0", replace: "0" },
+      {
+        file: "platform/security/revoked-ids.ts",
+        find: "this.#timeMs() < expiresAt",
+        replace: "expiresAt === Infinity",
+      },
+    ],
+  },
+  {
     name: "closed-client-keeps-locks",
     rule: "A client releases its locks when it is closed.",
     profile: "calm",

@@ -136,7 +136,7 @@ test("a revocation at the node ends a relayed link, and the gateway then rejects
   const security = withToken(tokenFor("eve", {}));
   const end = dial(security);
   await opened(end);
-  node.rejectSecrets(new Set(["eve"]));
+  node.rejectSecrets([{ id: "eve", expiresAt: Infinity }]);
   for (const one of [end, null, null]) assert.is((await closing(one ?? dial(security))).code, CloseCode.secretExpired);
   await opened(dial(withToken(tokenFor("ann", {}))));
   assert.is(dialed.count, 2);

@@ -62,7 +62,10 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   metrics: fc.record({ type: literal("metrics") }),
   recording: fc.record({ type: literal("recording"), after: count }),
   "record-backup": fc.record({ type: literal("record-backup") }),
-  "revoke-secret": fc.record({ type: literal("revoke-secret"), id: name }),
+  "revoke-secret": fc.record(
+    { type: literal("revoke-secret"), id: name, expiresAt: fc.nat() },
+    { requiredKeys: ["type", "id"] },
+  ),
   recognized: fc.record({ type: literal("recognized") }),
   unrecognized: fc.record({ type: literal("unrecognized") }),
   join: fc.record({

@@ -10,6 +10,7 @@
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import { RevokedIds } from "../../../platform/security/revoked-ids.ts";
 import type { actors } from "../machine/machine.ts";
 import type { ActorCall } from "../messages.ts";
 
@@ -25,13 +26,16 @@ const VALID_MS = 10;
 
 export class Revocations {
   readonly #options: RevocationsOptions;
-  readonly #ids = new Set<string>();
+  readonly #ids: RevokedIds;
+  /** The log index of the newest revocation that was read. Unlike a position in the list, it survives removals. */
+  #lastIndex = 0;
   readonly #waited = new WeakSet<ActorCall>();
   #readAtMs = Number.NEGATIVE_INFINITY;
   #reading: Promise<void> | null = null;
 
   constructor(options: RevocationsOptions) {
     this.#options = options;
+    this.#ids = new RevokedIds(() => options.environment.clock.timeMs());
   }
 
   /**
@@ -69,11 +73,12 @@ export class Revocations {
   async #read(): Promise<void> {
     const { environment, lease, machine } = this.#options;
     const { signal } = lease;
-    const readPage = () => machine().revokedSecrets({ skip: this.#ids.size }, { signal });
+    const readPage = () => machine().revocations({ after: this.#lastIndex }, { signal });
     try {
       for (let hasMore = true; hasMore; ) {
-        const { ids, more } = await retryUntilAvailable(environment, readPage, signal);
-        for (const id of ids) this.#ids.add(id);
+        const { revocations, more } = await retryUntilAvailable(environment, readPage, signal);
+        for (const revocation of revocations) this.#ids.add(revocation);
+        this.#lastIndex = revocations.at(-1)?.index ?? this.#lastIndex;
         hasMore = more;
       }
     } catch {

@@ -8,6 +8,7 @@
  * `src/guides/how-it-works/actors.md` gives an overview.
  */
 
+import type { ListedRevocation } from "../../../machine/machine.ts";
 import type { WorkKind } from "../../../machine/quota.ts";
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
@@ -218,7 +219,7 @@ export const actors = defineMachine({
       if (last !== undefined && last.revision !== revision) {
         throw new Rejection("LOST", undefined, `"${name}" has revision ${last.revision}, not ${revision}.`);
       }
-      if (request.secretIds?.some((secretId) => context.revokedSecrets?.has(secretId))) {
+      if (request.secretIds?.some((secretId) => context.revocations?.has(secretId))) {
         throw new Rejection("REVOKED", undefined, `The secret of a call of "${name}" is revoked.`);
       }
       const actor = request.actor && applyChange(name, before, request.actor);
@@ -343,10 +344,14 @@ export const actors = defineMachine({
     /** Returns the status of an attempt of a call. The executor decides by it whether to run the method. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
 
-    /** Returns a page of the ids of the revoked secrets, oldest first. */
-    revokedSecrets(_state, { skip }: { readonly skip: number }, { revokedSecrets = new Set() }) {
-      const ids = skip < revokedSecrets.size ? [...revokedSecrets].slice(skip, skip + MAX_PAGE_SIZE) : [];
-      return { ids, more: skip + ids.length < revokedSecrets.size };
+    /** Returns a page of the revocations that log entries after the index `after` have added or extended, oldest first. */
+    revocations(_state, { after }: { readonly after: number }, context) {
+      const revocations: ListedRevocation[] = [];
+      for (const revocation of context.revocations?.after(after) ?? []) {
+        if (revocations.length === MAX_PAGE_SIZE) return { revocations, more: true };
+        revocations.push(revocation);
+      }
+      return { revocations, more: false };
     },
 
     /** Returns a page of the calls that are set aside. */

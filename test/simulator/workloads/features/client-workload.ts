@@ -39,8 +39,18 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     }
   };
 
-  const checkRevocation = async ({ client }: Worker, own: Client, id: string): Promise<void> => {
+  /** Checks that a repetition with an end does not let a later secret with the same id in. */
+  const checkRepetition = async (worker: Worker, id: string): Promise<void> => {
+    await worker.client.cluster.revokeSecret(id, { expiresInMs: 1 });
+    const later = connectWith(worker, { ...CLIENT_GRANT, id }, TIMEOUT_MS);
+    await later.put(id, "after the repetition").catch(() => {});
+    await later.close();
+  };
+
+  const checkRevocation = async (worker: Worker, own: Client, id: string): Promise<void> => {
+    const { client, prng } = worker;
     await client.cluster.revokeSecret(id);
+    if (prng.chance(0.5)) await checkRepetition(worker, id);
     await own.put(id, "after the revocation").catch(() => {});
     if ((await client.delete(id)).existed) report("access-limited", `the secret ${id} writes after it was revoked`);
     await client.put(id, "");

@@ -1,0 +1,39 @@
+/** The revocations that one part of a process knows. The replicated list is in `machine/revocation-list.ts`. */
+
+import { SeededMap } from "../runtime/collections/seeded-map.ts";
+
+export interface Revocation {
+  /** The id of the revoked secrets and tokens. */
+  readonly id: string;
+  /**
+   * The time of day, in milliseconds since 1970, at which the revocation ends; infinite if it never does. Each process
+   * compares it with the clock by which it lets tokens expire, so a token that expires earlier is never valid again.
+   */
+  readonly expiresAt: number;
+}
+
+/** Needs no notice of removals, because each revocation has its end, and a repetition can only extend it. */
+export class RevokedIds {
+  readonly #timeMs: () => number;
+  readonly #ends = new SeededMap<number>();
+  /** The size after the most recent removal of ended revocations. */
+  #sweptSize = 0;
+
+  /** @param timeMs returns the time of day */
+  constructor(timeMs: () => number) {
+    this.#timeMs = timeMs;
+  }
+
+  has(id: string): boolean {
+    const expiresAt = this.#ends.get(id);
+    return expiresAt !== undefined && this.#timeMs() < expiresAt;
+  }
+
+  add({ id, expiresAt }: Revocation): void {
+    this.#ends.set(id, Math.max(expiresAt, this.#ends.get(id) ?? 0));
+    if (this.#ends.size <= 2 * this.#sweptSize) return;
+    const timeMs = this.#timeMs();
+    for (const [other, end] of this.#ends) if (end <= timeMs) this.#ends.delete(other);
+    this.#sweptSize = this.#ends.size;
+  }
+}
