@@ -198,6 +198,7 @@ const PURE_IMPORTS = [
 const MACHINE_EXCEPTIONS: Readonly<Record<string, string>> = {
   "machine/digest.ts": "node:crypto",
   "machine/deadlines.ts": "platform/runtime/collections/seeded-map.ts",
+  "machine/revocation-list.ts": "platform/runtime/collections/seeded-map.ts",
   "machine/typed/tables.ts": "platform/runtime/collections/seeded-map.ts",
   "machine/command-runner.ts": "platform/runtime/process/tracing.ts",
   "features/key-value/checks.ts": "client/options.ts",

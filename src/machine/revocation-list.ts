@@ -3,7 +3,7 @@
 import type { ByteReader } from "../platform/codec/bytes.ts";
 import { SeededMap } from "../platform/runtime/collections/seeded-map.ts";
 import { emptyTree, type Tree } from "../platform/runtime/collections/tree.ts";
-import type { Revocation } from "../platform/security/revoked-ids.ts";
+import type { Revocation } from "../platform/security/rights.ts";
 import type { Deadlines } from "./deadlines.ts";
 import type { ListedRevocation, RevocationReader } from "./machine.ts";
 import { packPieces } from "./pieces.ts";

@@ -80,7 +80,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     returnCalls: { executor: "h", ...actor, ids: ["t"] },
     resumeSetAside: { id: "t", isDiscarded: false },
     setAside: { skip: 0 },
-    revocations: { after: 0 },
+    revocations: { afterIndex: 0 },
     list: { ...actor, slot: 0 },
     executors: undefined,
     counts: undefined,

@@ -1,16 +1,7 @@
 /** The revocations that one part of a process knows. The replicated list is in `machine/revocation-list.ts`. */
 
 import { SeededMap } from "../runtime/collections/seeded-map.ts";
-
-export interface Revocation {
-  /** The id of the revoked secrets and tokens. */
-  readonly id: string;
-  /**
-   * The time of day, in milliseconds since 1970, at which the revocation ends; infinite if it never does. Each process
-   * compares it with the clock by which it lets tokens expire, so a token that expires earlier is never valid again.
-   */
-  readonly expiresAt: number;
-}
+import type { Revocation } from "./rights.ts";
 
 /** Needs no notice of removals, because each revocation has its end, and a repetition can only extend it. */
 export class RevokedIds {

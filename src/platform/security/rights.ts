@@ -69,6 +69,17 @@ export interface Principal {
   readonly secretIds: readonly string[];
 }
 
+/** Makes secrets and tokens invalid before they expire. */
+export interface Revocation {
+  /** The id of the revoked secrets and tokens. */
+  readonly id: string;
+  /**
+   * The time of day, in milliseconds since 1970, at which the revocation ends; infinite if it never does. Each process
+   * compares it with the clock by which it lets tokens expire, so a token that expires earlier is never valid again.
+   */
+  readonly expiresAt: number;
+}
+
 /** The four things that a token can allow. */
 export type Permission = "readKey" | "subscribeToTopic" | "subscribeToActor" | "callActor";
 

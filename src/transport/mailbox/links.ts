@@ -4,8 +4,8 @@ import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../platform/limits.ts";
 import type { AcceptedSocket, ClientEnvironment, Listener } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
-import { type Revocation, RevokedIds } from "../../platform/security/revoked-ids.ts";
-import { hasRight } from "../../platform/security/rights.ts";
+import { RevokedIds } from "../../platform/security/revoked-ids.ts";
+import { hasRight, type Revocation } from "../../platform/security/rights.ts";
 import { REVOKED } from "../../platform/security/security.ts";
 import {
   CloseCode,

@@ -4,7 +4,7 @@ import { ByteReader } from "../../platform/codec/bytes.ts";
 import { busy, ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
-import type { Revocation } from "../../platform/security/revoked-ids.ts";
+import type { Revocation } from "../../platform/security/rights.ts";
 import { findMissingRight, NOT_FOR_TOKENS, nameOf } from "../../platform/security/rights.ts";
 import {
   CLUSTER_VERSIONS,

@@ -73,7 +73,7 @@ export class Revocations {
   async #read(): Promise<void> {
     const { environment, lease, machine } = this.#options;
     const { signal } = lease;
-    const readPage = () => machine().revocations({ after: this.#lastIndex }, { signal });
+    const readPage = () => machine().revocations({ afterIndex: this.#lastIndex }, { signal });
     try {
       for (let hasMore = true; hasMore; ) {
         const { revocations, more } = await retryUntilAvailable(environment, readPage, signal);

@@ -115,7 +115,7 @@ export const ACTOR_ARGS = {
   returnCalls: args({ executor: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
   resumeSetAside: args({ id: NAME, isDiscarded: BOOLEAN }),
   setAside: args({ skip: COUNT }),
-  revocations: args({ after: COUNT }),
+  revocations: args({ afterIndex: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, after: v.optional(text(MAX_ACTOR_NAME_LENGTH)) }),
   executors: declare(v.undefined("there must be no arguments")),
   sentCounts: declare(v.undefined("there must be no arguments")),

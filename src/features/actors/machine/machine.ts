@@ -344,10 +344,10 @@ export const actors = defineMachine({
     /** Returns the status of an attempt of a call. The executor decides by it whether to run the method. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),
 
-    /** Returns a page of the revocations that log entries after the index `after` have added or extended, oldest first. */
-    revocations(_state, { after }: { readonly after: number }, context) {
+    /** Returns a page of the revocations that log entries after `afterIndex` have added or extended, oldest first. */
+    revocations(_state, { afterIndex }: { readonly afterIndex: number }, context) {
       const revocations: ListedRevocation[] = [];
-      for (const revocation of context.revocations?.after(after) ?? []) {
+      for (const revocation of context.revocations?.after(afterIndex) ?? []) {
         if (revocations.length === MAX_PAGE_SIZE) return { revocations, more: true };
         revocations.push(revocation);
       }

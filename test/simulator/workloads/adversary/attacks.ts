@@ -105,7 +105,7 @@ const ARGS: Readonly<Record<string, object>> = {
   actors: {
     ...{ executor: VALUE, types: [{ name: USER_TYPE, version: 2, prefer: null }], zone: null, slots: [] },
     ...{ id: "a", ids: ["a"], isDiscarded: true, maxActors: 1 },
-    ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), after: 0 },
+    ...{ call: ATTEMPT, slot: slotOf(idOf(`${VICTIMS[0]}/${SECRET}`)), skip: 0, afterIndex: 0 },
     ...{ token: 1, revision: 0, saveId: 1, actor: null, timeMs: 0, results: [] },
     ...{ start: "", maxBytes: 1_000 },
     ...{ id: `${USER_TYPE}/1`, failures: 0, sent: [], receipts: [] },
