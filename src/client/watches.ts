@@ -4,7 +4,10 @@
  * so the client can switch to any node.
  *
  * Watches that wait for the same page share one request. A slow watch requests its pages alone until it has caught up,
- * so it neither delays the other watches nor needs a buffer.
+ * so it does not delay the other watches.
+ *
+ * The cluster drops changes after an hour (`machine/change-feed.ts`). So that this never ends the watch of a slow
+ * consumer, the client fetches the changes that such a watch has not read every few minutes, into a bounded buffer.
  */
 
 import { copyOfBytes } from "../platform/codec/bytes.ts";
@@ -13,7 +16,7 @@ import { retryUntilAvailable } from "../platform/retry.ts";
 import { linkAbort, onAbort } from "../platform/runtime/async/abort.ts";
 import { type Resolvers, withResolvers } from "../platform/runtime/async/resolvers.ts";
 import { ShortLivedMap } from "../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
+import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import { closableIterator } from "./closable-iterator.ts";
 import type { Commands } from "./commands.ts";
@@ -47,6 +50,11 @@ const MAX_PAGE_SIZE = 1_000;
 /** The timeout of each attempt to find the first revision of a watch. A rejected secret is reported after this time. */
 const START_TIMEOUT_MS = 5_000;
 
+/** Far shorter than the age at which the cluster drops a change. */
+const READ_AHEAD_INTERVAL_MS = 5 * 60_000;
+/** The bounds of the pages that are read ahead: for one watch the size of a history, and for all watches of a client. */
+const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024 } as const;
+
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */
 export interface WatchSource<Change> {
   /** Equal for sources that have the same queries. */
@@ -67,7 +75,17 @@ interface Watch<Change> {
   readonly source: WatchSource<Change>;
   /** The id of the only node to ask; null for any. */
   readonly node: string | null;
+  /** Aborted when the iteration ends. */
   readonly signal: AbortSignal;
+  readonly callerSignal: AbortSignal | undefined;
+  /** The revision at which the next page starts. */
+  from: number | Promise<number>;
+  /** The pages that the consumer has not started to read, with their encoded sizes. */
+  readonly unread: { readonly changes: readonly WithRevision<Change>[]; readonly bytes: number }[];
+  /** Settles when the page that is being fetched is in `unread`. */
+  fetching: Promise<boolean> | null;
+  /** True while the consumer waits for a page. */
+  isWaiting: boolean;
   /**
    * The node that answered most recently, and the leader at that time. The watch stays with that node until the leader
    * changes.
@@ -82,7 +100,9 @@ interface PageRequest<Change> {
   readonly key: string;
   /** The revision from which the next poll asks. It rises while the watches have no changes, see `handleProgress`. */
   from: number;
-  readonly readers: Map<Watch<Change>, Resolvers<WatchPage<Change>>>;
+  /** False if the page is only read ahead, so that no node has to keep the poll open. */
+  readonly canWait: boolean;
+  readonly readers: Map<Watch<Change>, Resolvers<Polled<Change>>>;
   request: Pick<Request, "cancel"> | null;
 }
 
@@ -97,10 +117,18 @@ export class Watches {
   readonly #pending = new ShortLivedMap<string, PageRequest<unknown>>();
   /** The request of each open poll, by the id of the poll. */
   readonly #polls = new ShortLivedMap<number, Pick<PageRequest<unknown>, "from">>();
+  /** The open watches, each with its iterator. The reference is weak, because a program might just drop an iterator. */
+  readonly #open = new Map<Watch<unknown>, WeakRef<object>>();
+  /** The size of the `unread` pages of all open watches. */
+  #unreadBytes = 0;
+  /** Null unless a watch is open. */
+  #readAheadTimer: Timer | null = null;
   #lastId = 0;
 
   constructor(options: WatchesOptions) {
     this.#options = options;
+    const { closed } = options.environment;
+    if (closed !== undefined) onAbort(closed, () => this.#readAheadTimer?.cancel());
   }
 
   /**
@@ -111,17 +139,20 @@ export class Watches {
     source: WatchSource<Change>,
     { fromRevision, signal: callerSignal, node }: WatchOptions,
   ): AsyncIterableIterator<WithRevision<Change>> {
-    return closableIterator(callerSignal, (signal, controller) => {
+    let watch!: Watch<Change>;
+    const iterator = closableIterator(callerSignal, (signal, controller) => {
       const start =
         fromRevision === undefined ? this.#findStart(source, signal, callerSignal) : Promise.resolve(fromRevision);
       start.catch(() => {}); // The first `next` of the iterator reports the error.
       if (fromRevision === undefined) this.#options.commands.holdUntil(start);
-      return this.#changes(
-        { source, node: node ?? null, signal, last: null, maxPageSize: MAX_PAGE_SIZE, pending: null },
-        start,
-        controller,
-      );
+      const pages = { from: start, unread: [], fetching: null, isWaiting: false, maxPageSize: MAX_PAGE_SIZE };
+      watch = { source, node: node ?? null, signal, callerSignal, ...pages, last: null, pending: null };
+      onAbort(signal, () => this.#leave(watch));
+      return this.#changes(watch, controller);
     });
+    this.#open.set(watch, new WeakRef(iterator));
+    this.#planReadAhead();
+    return iterator;
   }
 
   /** Notes that an open poll has no changes before a revision, so that another node need not have the older changes. */
@@ -132,27 +163,67 @@ export class Watches {
 
   async *#changes<Change>(
     watch: Watch<Change>,
-    start: Promise<number>,
     controller: AbortController,
   ): AsyncGenerator<WithRevision<Change>, void, undefined> {
-    const { signal } = watch;
+    const { signal, unread } = watch;
     linkAbort(controller, this.#options.environment.closed);
-    onAbort(signal, () => this.#leave(watch));
     try {
-      signal.throwIfAborted();
-      let from = await start;
       for (;;) {
         signal.throwIfAborted();
-        const page = await this.#page(watch, from);
-        if (page.type === "compacted") throw compactedError(from, page.firstRevision);
-        for (const change of page.changes) {
+        const page = unread.shift();
+        watch.isWaiting = page === undefined;
+        if (page === undefined) await this.#fetchNext(watch);
+        for (const change of page?.changes ?? []) {
           signal.throwIfAborted();
           yield change;
         }
-        from = page.nextRevision;
       }
     } catch (error) {
       throw endReason(error, signal);
+    }
+  }
+
+  /** Adds the next page to `unread`. Returns false if the node had nothing new. @throws ConclaveError `COMPACTED` */
+  #fetchNext<Change>(watch: Watch<Change>): Promise<boolean> {
+    const fetch = async (): Promise<boolean> => {
+      const from = await watch.from;
+      watch.signal.throwIfAborted();
+      const { page, bytes } = await this.#page(watch, from);
+      if (page.type === "compacted") throw compactedError(from, page.firstRevision);
+      if (page.changes.length > 0) watch.unread.push({ changes: page.changes, bytes: bytes?.byteLength ?? 0 });
+      watch.from = page.nextRevision;
+      return bytes !== null;
+    };
+    watch.fetching ??= fetch().finally(() => {
+      watch.fetching = null;
+    });
+    return watch.fetching;
+  }
+
+  #planReadAhead(): void {
+    const { clock, closed } = this.#options.environment;
+    if (this.#readAheadTimer !== null || this.#open.size === 0 || closed?.aborted) return;
+    this.#readAheadTimer = (clock.test ?? clock).setTimer(READ_AHEAD_INTERVAL_MS, () => {
+      this.#readAheadTimer = null;
+      this.#unreadBytes = 0;
+      for (const [watch, iterator] of this.#open) {
+        if (iterator.deref() === undefined || watch.callerSignal?.aborted) this.#open.delete(watch);
+        else this.#unreadBytes += unreadBytesOf(watch);
+      }
+      // The consumer gets the same error when it fetches that page itself.
+      for (const watch of this.#open.keys()) this.#readAhead(watch).catch(() => {});
+      this.#planReadAhead();
+    });
+  }
+
+  /** Fetches pages until the watch is current, its consumer waits, or the buffer is full. */
+  async #readAhead(watch: Watch<unknown>): Promise<void> {
+    for (let hasMore = watch.fetching === null; hasMore && !watch.isWaiting; ) {
+      const bytes = unreadBytesOf(watch);
+      // A watch without changes has to move on, however much the other watches buffer.
+      if (bytes >= MAX_UNREAD_BYTES.watch || (bytes > 0 && this.#unreadBytes >= MAX_UNREAD_BYTES.all)) return;
+      hasMore = await this.#fetchNext(watch);
+      this.#unreadBytes += unreadBytesOf(watch) - bytes;
     }
   }
 
@@ -177,11 +248,11 @@ export class Watches {
   }
 
   /** Waits for the next page of changes. Starts a request unless another watch already waits for the same page. */
-  #page<Change>(watch: Watch<Change>, from: number): Promise<WatchPage<Change>> {
-    const key = `${from} ${watch.source.id} ${watch.node ?? ""}`;
+  #page<Change>(watch: Watch<Change>, from: number): Promise<Polled<Change>> {
+    const key = `${from} ${watch.isWaiting} ${watch.source.id} ${watch.node ?? ""}`;
     // The cast is safe, because sources with the same id have the same type of changes.
     watch.pending = (this.#pending.get(key) as PageRequest<Change> | undefined) ?? this.#fetch(key, watch, from);
-    const reader = withResolvers<WatchPage<Change>>();
+    const reader = withResolvers<Polled<Change>>();
     watch.pending.readers.set(watch, reader);
     return reader.promise;
   }
@@ -189,6 +260,11 @@ export class Watches {
   /** Ends the wait of an aborted watch. The last reader also cancels the request. */
   #leave<Change>(watch: Watch<Change>): void {
     const { pending, signal } = watch;
+    this.#open.delete(watch);
+    if (this.#open.size === 0) {
+      this.#readAheadTimer?.cancel();
+      this.#readAheadTimer = null;
+    }
     if (pending === null) return;
     pending.readers.get(watch)?.reject(signal.reason);
     pending.readers.delete(watch);
@@ -200,14 +276,14 @@ export class Watches {
   /** Requests a page. Tries all nodes before it fails, because one node might run an old version. */
   #fetch<Change>(key: string, watch: Watch<Change>, from: number): PageRequest<Change> {
     const { requests, leaderTracker } = this.#options;
-    const pending: PageRequest<Change> = { key, from, readers: new Map(), request: null };
+    const pending: PageRequest<Change> = { key, from, canWait: watch.isWaiting, readers: new Map(), request: null };
     this.#pending.set(key, pending);
     const to = watch.node === null ? "any" : { id: watch.node };
     const preferred = (): string | null => (watch.last?.leader === leaderTracker.leader ? watch.last.url : null);
     const onOpen = (request: PageRequest<Change>["request"]): void => {
       pending.request = request;
     };
-    const finish = (settle: (reader: Resolvers<WatchPage<Change>>, isOwn: boolean) => void): void => {
+    const finish = (settle: (reader: Resolvers<Polled<Change>>, isOwn: boolean) => void): void => {
       if (pending.readers.size > 0) this.#pending.delete(key);
       for (const [other, reader] of pending.readers) {
         other.pending = null;
@@ -223,7 +299,9 @@ export class Watches {
     polled.then(
       // Each further watch decodes a copy, because the program can change the values that it gets.
       ({ page, bytes }) =>
-        finish(({ resolve }, isOwn) => resolve(isOwn || bytes === null ? page : watch.source.read(copyOfBytes(bytes)))),
+        finish(({ resolve }, isOwn) =>
+          resolve({ page: isOwn || bytes === null ? page : watch.source.read(copyOfBytes(bytes)), bytes }),
+        ),
       (error: unknown) => finish(({ reject }) => reject(error)),
     );
     return pending;
@@ -236,7 +314,7 @@ export class Watches {
     const { from } = pending;
     const id = ++this.#lastId;
     const longMs = attempt.leader === null || watch.node !== null ? POLL_MS : LEADER_POLL_MS;
-    const waitMs = url === watch.last?.url ? longMs : FIRST_POLL_MS;
+    const waitMs = !pending.canWait ? 0 : url === watch.last?.url ? longMs : FIRST_POLL_MS;
     const message = { type: "poll", id, waitMs, query: watch.source.query(from, watch.maxPageSize) } as const;
     this.#polls.set(id, pending);
     try {
@@ -260,6 +338,8 @@ export class Watches {
     return { page: { type: "changes", changes: [], nextRevision: pending.from }, bytes: null };
   }
 }
+
+const unreadBytesOf = ({ unread }: Watch<unknown>): number => unread.reduce((sum, { bytes }) => sum + bytes, 0);
 
 /** Checks that the changes continue where the page before ended. @throws RangeError */
 function checkPage<Change>(page: WatchPage<Change>, from: number): WatchPage<Change> {

@@ -1,10 +1,12 @@
 /**
  * The latest changes of a machine, for watches. They are part of the replicated state, so that a watch can continue at
- * any node.
+ * any node. A change is dropped when the feed is too large, or when the change is old.
  */
 
+import { ByteReader, ByteWriter } from "../platform/codec/bytes.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
 import type { ChangeListener } from "./machine.ts";
+import { HISTORY_PIECE, packPieces } from "./pieces.ts";
 
 export interface FeedChange {
   /** A key of the store, or a topic. Watches select changes by it. */
@@ -42,6 +44,11 @@ export interface FeedQuery {
   readonly limit: number;
 }
 
+/**
+ * The time between two calls of `ChangeFeed.age`. A change is dropped by the third call after it, and so after 60 to 90
+ * minutes. Counting calls instead of time gives watches a whole period to reconnect after an outage of any length.
+ */
+export const AGING_PERIOD_MS = 30 * 60_000;
 /** A page ends at these limits, so that reading it does not block the node. */
 const MAX_PAGE_BYTES = 256 * 1024;
 const MAX_PAGE_SCANNED = 10_000;
@@ -63,6 +70,8 @@ export class ChangeFeed<Change extends FeedChange> {
   /** For exact matches: the latest revision of each key that still has changes. */
   readonly #lastOfKey: Map<string, number> | null;
   #lastRevision: number;
+  /** The last revision at each of the two most recent calls of `age`. */
+  #marks: readonly [older: number, newer: number] = [0, 0];
   /** True if the most recently dropped change is part of a transaction whose other changes have to be dropped, too. */
   #isCut = false;
 
@@ -136,9 +145,37 @@ export class ChangeFeed<Change extends FeedChange> {
     if (this.#memoryBytes > maxMemoryBytes) this.#dropBeyond(maxMemoryBytes);
   }
 
-  /** Returns a copy of the changes, oldest first. */
-  all(): readonly Change[] {
-    return this.#changes.slice(this.#first) as Change[];
+  /** Drops the changes that are older than two periods, see `AGING_PERIOD_MS`. */
+  age(owner: FeedOwner): void {
+    const [older, newer] = this.#marks;
+    while (this.count > 0 && this.firstRevision <= older) this.#dropOldest();
+    this.#marks = [newer, this.#lastRevision];
+    if (this.#progress.revision <= this.#lastRevision) this.#notifyProgress(owner);
+  }
+
+  /** Returns the changes as pieces of a snapshot. Later changes do not affect the pieces. */
+  snapshot(write: (piece: ByteWriter, change: Change) => void): Iterable<Uint8Array> {
+    if (this.count === 0) return [];
+    const head = new ByteWriter().u8(HISTORY_PIECE).u53(this.firstRevision);
+    // A mark before the first change has no effect, and a node that has loaded an empty feed does not know it.
+    for (const mark of this.#marks) head.u53(Math.max(mark, this.firstRevision - 1));
+    return packPieces(head.finish(), this.#changes.slice(this.#first) as Change[], write);
+  }
+
+  /**
+   * Adds a piece of `snapshot` to a new feed. The caller has to check that the last piece restores `lastRevision`.
+   *
+   * @throws RangeError if the piece is invalid
+   */
+  load(piece: Uint8Array, read: (reader: ByteReader, revision: number) => Change): void {
+    const reader = new ByteReader(piece.subarray(1));
+    const firstRevision = reader.u53();
+    this.#marks = [reader.u53(), reader.u53()];
+    if (this.count === 0) {
+      this.#lastRevision = firstRevision - 1;
+      this.#progress = { revision: firstRevision, bytes: 0, memoryBytes: 0 };
+    }
+    while (reader.remaining > 0) this.add(read(reader, this.#lastRevision + 1));
   }
 
   /** Returns the next changes for a watch, oldest first. */
@@ -179,6 +216,10 @@ export class ChangeFeed<Change extends FeedChange> {
     const { revision, bytes, memoryBytes } = this.#progress;
     const count = this.#lastRevision + 1 - revision;
     if (2 * count <= maxCount && 2 * bytes <= maxBytes && 2 * memoryBytes <= maxMemoryBytes) return;
+    this.#notifyProgress(owner);
+  }
+
+  #notifyProgress(owner: FeedOwner | undefined): void {
     this.#progress = { revision: this.#lastRevision + 1, bytes: 0, memoryBytes: 0 };
     owner?.onChange({ type: "progress", machine: owner.machine, nextRevision: this.#progress.revision });
   }

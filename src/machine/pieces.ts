@@ -4,6 +4,11 @@ import { ByteWriter } from "../platform/codec/bytes.ts";
 
 /** A piece ends when it has reached this size. Its last item can exceed it. */
 export const MAX_PIECE_BYTES = 64 * 1024;
+/**
+ * The first byte of each piece of a machine that has nothing but its history of changes. A backup leaves these pieces
+ * out, so a machine has to load its snapshot without them.
+ */
+export const HISTORY_PIECE = 0xff;
 const BUFFER_BYTES = MAX_PIECE_BYTES + 8 * 1024;
 
 /** Yields at least one piece. Each starts with `head`, and has as many items as fit. */

@@ -13,6 +13,7 @@ import { CLUSTER_VERSIONS } from "../transport/link/hello.ts";
 import { type CommandBatch, decodeEntryData, type EntryData, processOf, timesOf } from "../transport/protocol/entry.ts";
 import { callsAmong } from "../transport/protocol/leases.ts";
 import type { Applied, Outcome } from "../transport/protocol/outcome.ts";
+import { AGING_PERIOD_MS } from "./change-feed.ts";
 import { ClientSessions } from "./client-sessions.ts";
 import { advanceTime, type ClusterTime } from "./cluster-time.ts";
 import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./cluster-version.ts";
@@ -41,6 +42,9 @@ export interface StateSnapshot {
   /** Can be iterated once. */
   readonly pieces: IterableIterator<SnapshotPiece>;
 }
+
+/** The id of the one timer by which all histories age. No machine has this name. */
+const HISTORY_TIMER = "#history:";
 
 export class ReplicatedState {
   /** The time of day of the most recent backup that was recorded or restored; 0 if there was none. */
@@ -228,6 +232,10 @@ export class ReplicatedState {
     this.#leases.beginEntry(index, this.#quota.bytes);
     const applied = this.#applyData(index, decoded, times.timeMs);
     this.#machine.trim(this.#quota.room, () => this.#runner.nextContext());
+    // Without a history there is no timer, so a cluster that has nothing to forget writes nothing.
+    if (!this.#deadlines.has("timer", HISTORY_TIMER) && this.#machine.hasHistory) {
+      this.#deadlines.set("timer", HISTORY_TIMER, AGING_PERIOD_MS);
+    }
     return applied;
   }
 
@@ -288,6 +296,7 @@ export class ReplicatedState {
   #fireDue(): Applied {
     for (const deadline of this.#deadlines.takeDue()) {
       if (deadline.kind === "lease") this.#leases.end(deadline.id, this.#runner.fire);
+      else if (deadline.id === HISTORY_TIMER) this.#machine.ageHistory();
       else if (deadline.id.startsWith(REVOCATION_TIMER)) this.#revocations.fire(deadline.id);
       else this.#runner.fireTimer(deadline);
     }

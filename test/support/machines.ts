@@ -34,6 +34,8 @@ export const stubMachine = (overrides: Partial<RawMachine> = {}): RawMachine => 
   payloadBytes: 0,
   cacheBytes: 0,
   trim() {},
+  hasHistory: false,
+  ageHistory() {},
   apply: () => new Uint8Array(),
   checkCommand() {},
   query: () => new Uint8Array(),

@@ -129,6 +129,14 @@ export class KeyValueMachine implements NamedMachine {
     this.#cacheBytesBefore = this.cacheBytes;
   }
 
+  get hasHistory(): boolean {
+    return this.#state.changes.count > 0;
+  }
+
+  ageHistory(): void {
+    this.#state.changes.age(this.#feedOwner);
+  }
+
   apply(bytes: Uint8Array, context: ApplyContext): Uint8Array {
     if (context.index !== this.#work.index) this.#work = new Work(context.index);
     let command: Command;

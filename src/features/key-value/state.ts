@@ -1,7 +1,7 @@
 /** The state of a key space, and its snapshots: pieces with the keys, and then with the latest changes. */
 
 import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
-import { packPieces } from "../../machine/pieces.ts";
+import { HISTORY_PIECE, packPieces } from "../../machine/pieces.ts";
 import { ByteReader, ByteWriter, copyOfBytes } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
 import { type Change, readChange, writeChange } from "./answers.ts";
@@ -31,22 +31,20 @@ export const newFeed = (bounds: FeedBounds, lastRevision = 0): ChangeFeed<Change
   new ChangeFeed({ ...bounds, match: "prefix", bytesOf }, lastRevision);
 
 /** The first byte of a piece: the type of its items. */
-const PieceKind = { entries: 1, changes: 2 } as const;
+const PieceKind = { entries: 1, changes: HISTORY_PIECE } as const;
 
 /** Returns the pieces of a snapshot. The state is cloned first, so later changes do not affect the snapshot. */
 export function writeSnapshot({ entries, changes }: KeyValueState): Iterable<Uint8Array> {
-  return writePieces(entries.clone(), changes.all(), changes.firstRevision, changes.lastRevision);
+  return writePieces(entries.clone(), changes.lastRevision, changes.snapshot(writeChange));
 }
 
 function* writePieces(
   entries: KeyValueState["entries"],
-  changes: readonly Change[],
-  firstRevision: number,
-  lastRevision: number,
+  revision: number,
+  history: Iterable<Uint8Array>,
 ): Generator<Uint8Array> {
-  const head = (kind: number): Uint8Array => new ByteWriter(17).u8(kind).u53(firstRevision).u53(lastRevision).finish();
-  yield* packPieces(head(PieceKind.entries), entries.values(), writeEntry);
-  yield* packPieces(head(PieceKind.changes), changes, writeChange);
+  yield* packPieces(new ByteWriter(9).u8(PieceKind.entries).u53(revision).finish(), entries.values(), writeEntry);
+  yield* history;
 }
 
 function writeEntry(writer: ByteWriter, { key, value, revision, due }: StoredEntry): void {
@@ -81,14 +79,16 @@ export class StateReader {
   add(piece: Uint8Array): void {
     const reader = new ByteReader(piece);
     const kind = reader.u8();
-    const firstRevision = reader.u53();
+    if (kind === PieceKind.changes && this.#read !== null) {
+      this.#read.changes.load(piece, readCopiedChange);
+      return;
+    }
+    if (kind !== PieceKind.entries) throw new RangeError(`unexpected kind of piece: ${kind}`);
     const revision = reader.u53();
-    this.#read ??= { ...emptyState(this.#bounds, this.#space, firstRevision - 1), revision };
+    this.#read ??= { ...emptyState(this.#bounds, this.#space, revision), revision };
     const read = this.#read;
     if (revision !== read.revision) throw new RangeError(`expected revision ${read.revision}, not ${revision}`);
-    if (kind === PieceKind.entries) readEntries(reader, read);
-    else if (kind === PieceKind.changes) readChanges(reader, read.changes);
-    else throw new RangeError(`unknown kind of piece: ${kind}`);
+    readEntries(reader, read);
   }
 
   /** @throws RangeError if pieces are missing */
@@ -110,11 +110,9 @@ function readEntries(reader: ByteReader, state: KeyValueState): void {
   }
 }
 
-function readChanges(reader: ByteReader, changes: ChangeFeed<Change>): void {
-  while (reader.remaining > 0) {
-    const change = readChange(reader);
-    changes.add(change.type === "put" ? { ...change, value: copyValue(change.value) } : change);
-  }
+function readCopiedChange(reader: ByteReader): Change {
+  const change = readChange(reader);
+  return change.type === "put" ? { ...change, value: copyValue(change.value) } : change;
 }
 
 /**

@@ -15,6 +15,7 @@ import {
 } from "../../../src/features/key-value/commands.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
 import type { FeedBounds } from "../../../src/machine/change-feed.ts";
+import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { fromDisk } from "../../support/pieces.ts";
@@ -328,7 +329,17 @@ test("a snapshot has the change log at the time of the call, even if it changes 
   assert.equal([...pieces], atOnce);
 });
 
-test("a snapshot with missing changes, or with pieces of another one, is rejected", async () => {
+test("a snapshot without its history keeps the keys and the revision", async () => {
+  const [store, restored] = [new Store(), new Store()];
+  store.put("k");
+  const pieces = [...store.machine.snapshot()].filter(([kind]) => kind !== HISTORY_PIECE);
+  await restored.machine.restore(fromDisk(pieces));
+  assert.equal([store.machine.hasHistory, restored.machine.hasHistory], [true, false]);
+  const get = encodeQuery({ op: "get", key: "k" });
+  assert.equal(restored.machine.query(get), store.machine.query(get));
+});
+
+test("a snapshot with missing entries or changes, or with pieces of another one, is rejected", async () => {
   const piecesAt = (revision: number): [Uint8Array, Uint8Array] => {
     const store = new Store();
     for (let i = 1; i <= revision; i++) store.put("k", `${i}`);
@@ -341,7 +352,7 @@ test("a snapshot with missing changes, or with pieces of another one, is rejecte
   store.put("k");
   for (const pieces of [
     [],
-    [entries],
+    [changes],
     [entries, oldEntries, changes],
     [entries, oldChanges],
     [entries, changes, changes],

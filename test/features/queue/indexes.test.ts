@@ -13,7 +13,7 @@ import { DEFAULTS, LIMITS, TestQueues } from "./test-queues.ts";
 const test = suite("queue: indexes");
 
 /** The start of the pieces of a snapshot that have the rows of the machine. */
-const ROWS = "020000000003";
+const ROWS = "020000000002";
 
 /** Returns the size of all tables. Every row adds to it, except for further rows of the statistics. */
 function tableBytesOf(machine: TestQueues): number {

@@ -2,6 +2,7 @@
 
 import { crc32 } from "node:zlib";
 import type { ApplyContext, RawMachine } from "../../../src/machine/index.ts";
+import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
 import { OverQuota, UNLIMITED } from "../../../src/machine/quota.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { PayloadHandle } from "../../../src/platform/codec/payload.ts";
@@ -142,31 +143,37 @@ export const addPayloads = (digest: number, payloads: readonly PayloadHandle[]):
 
 const NO_RESULT = new Uint8Array(0);
 const MAX_PART_BYTES = 512;
-/** The first byte of each part of a snapshot. It tells whether the part ends one of the machine's pieces. */
+/** The second byte of each part of a snapshot. It tells whether the part ends one of the machine's pieces. */
 const LAST_PART = 1;
 const OTHER_PART = 0;
 
-const toPart = (kind: number, bytes: Uint8Array): Uint8Array =>
-  new ByteWriter(1 + bytes.byteLength).u8(kind).raw(bytes).finish();
+/** Each part of a history starts with `HISTORY_PIECE` too, so that backups leave it out. */
+function toPart(kind: number, piece: Uint8Array, offset: number): Uint8Array {
+  const mark = piece[0] === HISTORY_PIECE ? HISTORY_PIECE : 0;
+  return new ByteWriter()
+    .u8(mark)
+    .u8(kind)
+    .raw(piece.subarray(offset, offset + MAX_PART_BYTES))
+    .finish();
+}
 
 function* split(pieces: Iterable<Uint8Array>): Generator<Uint8Array> {
   for (const piece of pieces) {
     let offset = 0;
-    for (; offset + MAX_PART_BYTES < piece.byteLength; offset += MAX_PART_BYTES) {
-      yield toPart(OTHER_PART, piece.subarray(offset, offset + MAX_PART_BYTES));
-    }
-    yield toPart(LAST_PART, piece.subarray(offset));
+    for (; offset + MAX_PART_BYTES < piece.byteLength; offset += MAX_PART_BYTES)
+      yield toPart(OTHER_PART, piece, offset);
+    yield toPart(LAST_PART, piece, offset);
   }
 }
 
 const concatParts = (parts: readonly Uint8Array[]): Uint8Array =>
-  parts.reduce((piece, part) => piece.raw(part.subarray(1)), new ByteWriter()).finish();
+  parts.reduce((piece, part) => piece.raw(part.subarray(2)), new ByteWriter()).finish();
 
 /** Joins the parts that `split` has made into the original pieces of the snapshot. */
 export async function* joinParts(parts: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   const pending: Uint8Array[] = [];
   for await (const part of parts) {
     pending.push(part.slice());
-    if (part[0] === LAST_PART) yield concatParts(pending.splice(0));
+    if (part[1] === LAST_PART) yield concatParts(pending.splice(0));
   }
 }

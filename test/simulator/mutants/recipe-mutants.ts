@@ -68,8 +68,8 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine-snapshot.ts",
-        find: ".u53(serial).u53(changes.firstRevision)",
-        replace: ".u53(0 * serial).u53(changes.firstRevision)",
+        find: ".u53(serial).u53(changes.lastRevision)",
+        replace: ".u53(0 * serial).u53(changes.lastRevision)",
       },
     ],
   },
@@ -81,8 +81,13 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "machine/typed/typed-machine-snapshot.ts",
-        find: "const changes = newFeed(definition, reader.u53() - 1);",
-        replace: "const changes = newFeed(definition, reader.u53());",
+        find: "this.#lastRevision = reader.u53();",
+        replace: "this.#lastRevision = reader.u53() + 1;",
+      },
+      {
+        file: "machine/change-feed.ts",
+        find: "this.#lastRevision = firstRevision - 1;",
+        replace: 'this.#lastRevision = firstRevision - Number(this.#options.match === "prefix");',
       },
     ],
   },
