@@ -27,7 +27,7 @@ import { type Outcome, readOutcome, writeOutcome } from "../transport/protocol/o
 import { type ClusterVersion, checkClusterVersion, FIRST_VERSION } from "./cluster-version.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Leases } from "./leases.ts";
-import { packPieces } from "./pieces.ts";
+import { HISTORY_PIECE, packPieces } from "./pieces.ts";
 import { DEFAULT_DISK_QUOTA, type DiskQuota } from "./quota.ts";
 import { RevocationList } from "./revocation-list.ts";
 import { firstStoredNumber, newSession, type Session, type SessionTree, storeOutcome } from "./session.ts";
@@ -73,6 +73,28 @@ export function* snapshotPieces(
   for (const piece of taggedPieces(index, state, payloads)) {
     if (payloads.length > 0) yield payloads.splice(0);
     yield piece;
+  }
+}
+
+/**
+ * Passes on the pieces of a snapshot that belong into a backup. It leaves out the histories of changes and the sessions
+ * with their results, because these can have data that was deleted, and a restore discards them anyway.
+ */
+export async function* selectLivePieces(pieces: AsyncIterable<SnapshotPiece>): AsyncGenerator<SnapshotPiece> {
+  /** The handles of the next piece, and the number of pieces since the start or since `headEnd`. */
+  const handles: SnapshotPiece[] = [];
+  let count = 0;
+  for await (const piece of pieces) {
+    if (!(piece instanceof Uint8Array)) handles.push(piece);
+    else if (piece[0] === Tag.sessions || (piece[0] === Tag.machine && piece[1] === HISTORY_PIECE)) handles.length = 0;
+    else if (piece[0] === Tag.headEnd || piece[0] === Tag.end) {
+      yield new ByteWriter(17).u8(piece[0]).u53(count).raw(piece.subarray(9)).finish();
+      count = 0;
+    } else {
+      yield* handles.splice(0);
+      yield piece;
+      count++;
+    }
   }
 }
 

@@ -31,6 +31,7 @@ export {
   type VerifiedBackup,
   verifyBackup,
 } from "./backup-file.ts";
+export type { BackupReader } from "./backup-reader.ts";
 export { waitForDescriptors } from "./descriptors.ts";
 export { checkLock, fenceDisk, lostLockError } from "./fenced-disk.ts";
 export { DAMAGE_ADVICE, isNotFoundError, noRoomError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";

@@ -2,9 +2,12 @@
  * Decides which payloads a node copies with the snapshot of another node. The files of two nodes differ, but a node
  * that has been away usually has most payloads in files of its own. It keeps these files, copies only the records that
  * it lacks, and then changes the places in the snapshot. Its old snapshot stays complete until the new one is durable.
+ *
+ * A backup copies files in the same way, without their dead records.
  */
 
-import type { PayloadHandle, SnapshotPiece } from "../platform/codec/payload.ts";
+import { crc32 } from "node:zlib";
+import { PayloadHandle, type SnapshotPiece } from "../platform/codec/payload.ts";
 import { addToTag, type PayloadFileInfo, recordBytesOf, withTag } from "./payload-format.ts";
 
 type Pieces = AsyncIterable<SnapshotPiece>;
@@ -111,6 +114,68 @@ function narrow(whole: FileCopy, byOffset: ReadonlyMap<number, PayloadHandle> | 
     bytes += end - start;
   }
   return { info: { name, bytes, liveBytes: bytes }, ranges };
+}
+
+/** Returns the copies that have only the records to which a snapshot refers, and the new places of its payloads. */
+export async function planLiveRecords(
+  snapshot: ReadableSnapshot,
+): Promise<Pick<Transfer, "copies"> & { relocate(payload: PayloadHandle): PayloadHandle }> {
+  const wholeFiles = planWholeFiles(snapshot).copies;
+  // Adjacent records share a span, so that a large backlog needs no object for each payload.
+  const spans = new Map<PayloadHandle["home"], Span[]>(wholeFiles.map(({ info }) => [info.name, []]));
+  const add = (payload: PayloadHandle): void =>
+    addSpan(spans.get(payload.home) ?? [], payload.offset, payload.offset + recordBytesOf(payload));
+  if (wholeFiles.length > 0) await forEachPayload(snapshot.read(), add);
+  const files = new Map<PayloadHandle["home"], { readonly start: number; readonly copy: FileCopy }>();
+  for (const whole of wholeFiles) {
+    const copy = keepSpans(whole, spans.get(whole.info.name) ?? []);
+    if (copy.info.bytes > 0) files.set(whole.info.name, { start: toSourceOffset(whole, 0), copy });
+  }
+  return {
+    copies: [...files.values()].map(({ copy }) => copy),
+    relocate(payload) {
+      const file = files.get(payload.home);
+      if (file === undefined) return payload;
+      const offset = toCopyOffset(file.copy, file.start + payload.offset);
+      return new PayloadHandle(payload.id, payload.byteLength, file.copy.info.name, offset, payload.checksum);
+    },
+  };
+}
+
+/** Whole records, by their offsets in a file. */
+type Span = Omit<Range, "offset">;
+
+/** Extends the last span if the new span touches it. They overlap if several rows share a payload. */
+function addSpan(spans: Span[], start: number, end: number): void {
+  const last = spans.at(-1);
+  if (last !== undefined && last.start <= start && start <= last.end) last.end = Math.max(last.end, end);
+  else spans.push({ start, end });
+}
+
+/** Limits the copy of a whole file to some spans, which can be in any order. */
+function keepSpans(whole: FileCopy, spans: readonly Span[]): FileCopy {
+  const merged: Span[] = [];
+  for (const { start, end } of spans.toSorted((a, b) => a.start - b.start)) addSpan(merged, start, end);
+  let bytes = 0;
+  const ranges = merged.map(({ start, end }) => {
+    bytes += end - start;
+    return { start: toSourceOffset(whole, start), end: toSourceOffset(whole, end), offset: bytes - (end - start) };
+  });
+  if (bytes === whole.info.bytes) return whole;
+  const name = withTag(whole.info.name, crc32(JSON.stringify([whole.info.name, merged])));
+  return { info: { name, bytes, liveBytes: bytes }, ranges };
+}
+
+/** The inverse of `toSourceOffset`. It searches by bisection, because it is called for each payload. */
+function toCopyOffset({ ranges }: FileCopy, sourceOffset: number): number {
+  let [low, high] = [0, ranges.length];
+  while (high - low > 1) {
+    const middle = (low + high) >> 1;
+    if ((ranges[middle]?.start ?? 0) <= sourceOffset) low = middle;
+    else high = middle;
+  }
+  const { start = 0, offset = 0 } = ranges[low] ?? {};
+  return offset + sourceOffset - start;
 }
 
 /** Returns the offset on the other node that belongs to an offset in this node's file. */

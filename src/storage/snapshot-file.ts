@@ -60,63 +60,88 @@ export interface VerifiedSnapshot extends SnapshotInfo {
   readonly pieces: number;
 }
 
+/** Yields the bytes of a snapshot, and then returns its description. */
+export type EncodedSnapshot = AsyncGenerator<Uint8Array, SnapshotInfo>;
+
 /**
  * Writes a snapshot to an empty file, durably. Its payload files are durable before that. Throws what the disk and the
  * pieces throw.
- *
- * @param payloads required if the pieces have handles
  */
 export async function writeSnapshot(
   file: DiskFile,
+  ...snapshot: Parameters<typeof encodeSnapshot>
+): Promise<SnapshotInfo> {
+  const info = await consumeEncoded(encodeSnapshot(...snapshot), (bytes, offset) => file.write(offset, [bytes]));
+  await file.sync();
+  return info;
+}
+
+/** Passes all bytes of a snapshot to `write`. If that throws, the error also ends the iteration of the pieces. */
+export async function consumeEncoded(
+  encoded: EncodedSnapshot,
+  write: (bytes: Uint8Array, offset: number) => unknown,
+): Promise<SnapshotInfo> {
+  for (let offset = 0; ; ) {
+    const step = await encoded.next();
+    if (step.done === true) return step.value;
+    try {
+      await write(step.value, offset);
+    } catch (error) {
+      await encoded.throw(error);
+    }
+    offset += step.value.byteLength;
+  }
+}
+
+/** @param payloads required if the pieces have handles */
+export async function* encodeSnapshot(
   salt: number,
   header: SnapshotHeader,
   pieces: Pieces,
   maxChunkBytes = MAX_CHUNK_BYTES,
   payloads?: Pick<PayloadWriter, "add" | "finish">,
-): Promise<SnapshotInfo> {
+): EncodedSnapshot {
   const partBytes = Math.min(maxChunkBytes, MAX_CHUNK_BYTES);
   let progress = INITIAL_PROGRESS;
   let buffer = new ByteWriter(BUFFER_BYTES);
-  let written = 0;
+  let bytes = 0;
   const add = (kind: Chunk["kind"], content: Uint8Array): void => {
     progress = addChunk(progress, writeChunk(buffer, salt, { number: progress.chunks, kind, content }));
   };
-  const writeBuffer = async (): Promise<void> => {
-    const bytes = buffer.finish();
+  const takeBuffer = (): Uint8Array => {
+    const full = buffer.finish();
     buffer = new ByteWriter(BUFFER_BYTES);
-    await file.write(written, [bytes]);
-    written += bytes.byteLength;
+    bytes += full.byteLength;
+    return full;
   };
-  /** Writes the buffer out before it would have to grow, because growing would copy it. */
-  const addToBuffer = async (kind: Chunk["kind"], content: Uint8Array): Promise<void> => {
-    const isFull = buffer.length + CHUNK_HEADER_BYTES + content.byteLength > BUFFER_BYTES;
-    if (isFull && buffer.length > 0) await writeBuffer();
-    add(kind, content);
-  };
+  /** The buffer is taken before it would have to grow, because growing would copy it. */
+  const isFullFor = ({ byteLength }: Uint8Array): boolean =>
+    buffer.length > 0 && buffer.length + CHUNK_HEADER_BYTES + byteLength > BUFFER_BYTES;
   add(ChunkKind.header, encodeHeader(header));
   for await (const piece of pieces) {
     if (!(piece instanceof Uint8Array)) {
       if (payloads === undefined) throw new TypeError("a snapshot with payloads needs a writer for them");
-      const places = await payloads.add(piece);
-      const count = Math.ceil(partBytes / MAX_PLACE_BYTES);
-      while (places.length > 0) await addToBuffer(ChunkKind.places, encodePlaces(places.splice(0, count)));
+      for (const places = await payloads.add(piece); places.length > 0; ) {
+        const content = encodePlaces(places.splice(0, Math.ceil(partBytes / MAX_PLACE_BYTES)));
+        if (isFullFor(content)) yield takeBuffer();
+        add(ChunkKind.places, content);
+      }
       continue;
     }
     let rest = piece;
     while (rest.byteLength > partBytes) {
       add(ChunkKind.part, rest.subarray(0, partBytes));
       rest = rest.subarray(partBytes);
-      await writeBuffer();
+      yield takeBuffer();
     }
-    await addToBuffer(ChunkKind.piece, rest);
+    if (isFullFor(rest)) yield takeBuffer();
+    add(ChunkKind.piece, rest);
   }
   const list = (await payloads?.finish()) ?? NO_PAYLOADS;
   if (list.files.length + list.missingPayloads > 0) add(ChunkKind.files, encodePayloadList(list));
   add(ChunkKind.end, encodeEnd(progress));
-  await writeBuffer();
-  await file.sync();
-  const { checksum } = progress;
-  return { ...header, ...list, configuration: header.configuration.slice(), bytes: written, checksum };
+  yield takeBuffer();
+  return { ...header, ...list, configuration: header.configuration.slice(), bytes, checksum: progress.checksum };
 }
 
 /**
@@ -180,18 +205,26 @@ export async function* readSnapshot(
 ): AsyncGenerator<SnapshotPiece> {
   const file = await openForReading(disk, path);
   try {
-    let parts: Uint8Array[] = [];
-    for await (const { chunk } of scanChunks(file, path, salt, start)) {
-      if (chunk.kind === ChunkKind.places) yield decodePlaces(chunk.content, files);
-      if (chunk.kind === ChunkKind.part) parts.push(chunk.content);
-      if (chunk.kind !== ChunkKind.piece) continue;
-      yield concat([...parts, chunk.content]);
-      parts = [];
-    }
+    yield* piecesOfChunks(scanChunks(file, path, salt, start), files);
   } catch (error) {
     throw toDiskError(error, `${path} can't be read`);
   } finally {
     await file.close();
+  }
+}
+
+/** Joins the chunks of a snapshot to its pieces. @param files the payload files that the snapshot lists */
+export async function* piecesOfChunks(
+  chunks: AsyncIterable<Pick<ScannedChunk, "chunk">>,
+  files: readonly PayloadFileInfo[],
+): AsyncGenerator<SnapshotPiece> {
+  let parts: Uint8Array[] = [];
+  for await (const { chunk } of chunks) {
+    if (chunk.kind === ChunkKind.places) yield decodePlaces(chunk.content, files);
+    if (chunk.kind === ChunkKind.part) parts.push(chunk.content);
+    if (chunk.kind !== ChunkKind.piece) continue;
+    yield concat([...parts, chunk.content]);
+    parts = [];
   }
 }
 

@@ -139,7 +139,7 @@ export const INVARIANTS = {
     "Subscribers get each message at most once and in the same order, and get `onGap` if they miss a message.",
   "presence-exact": "The joins and leaves of a member alternate, and a member sees itself in the list.",
   "backup-exact":
-    "A backup holds the state of all machines at one moment of the call, and a restore yields exactly that state.",
+    "A backup holds only the live state of all machines at one moment of the call, and a restore yields exactly that state.",
   "generations-apart":
     "A restored or forced cluster uses no revision or token again, and no watch continues in it without an error.",
   "status-exact": "Nodes and clients report the same leader for a term, and a status that is possible.",

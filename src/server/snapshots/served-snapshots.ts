@@ -1,7 +1,13 @@
 /** Snapshots that are kept for clients while they read them as a backup. */
 
-import { busy, ConclaveError, messageOf } from "../../platform/errors.ts";
-import { encodeBackupHeader, type SnapshotInfo, type SnapshotStore, totalBytesOf } from "../../storage/index.ts";
+import { busy, ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
+import {
+  type BackupReader,
+  encodeBackupHeader,
+  type SnapshotInfo,
+  type SnapshotStore,
+  totalBytesOf,
+} from "../../storage/index.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
@@ -17,6 +23,8 @@ const MAX_IDLE_MS = 600_000;
  */
 const MAX_SILENT_MS = 30_000;
 
+type Reader = Pick<BackupReader, "info" | "read">;
+
 interface ServedSnapshot {
   /** The id of the process, by which it is recognized if it reconnects. */
   readonly process: string | null;
@@ -24,6 +32,8 @@ interface ServedSnapshot {
   peer: Peer | null;
   /** Null until the snapshot is written. */
   info: SnapshotInfo | null;
+  /** Null until the size of the backup is known. */
+  reader: Reader | null;
   isReading: boolean;
   expiresAt: number;
 }
@@ -41,7 +51,8 @@ export interface SnapshotReader {
   /** Writes a snapshot of this moment or later. @throws ConclaveError */
   write(): Promise<SnapshotInfo>;
   /** @throws ConclaveError */
-  read(info: SnapshotInfo, offset: number): Promise<NodeAnswer>;
+  open(info: SnapshotInfo): Promise<Reader>;
+  readonly maxPartBytes: number;
 }
 
 export class ServedSnapshots {
@@ -61,7 +72,6 @@ export class ServedSnapshots {
 
   /** Answers with a snapshot of this moment or later, and keeps it for the process. */
   begin(peer: Peer | null, answer: Answer<NodeAnswer>): void {
-    const { store, replicated, cluster, identity, clock, actor } = this.#context;
     const process = processOf(peer);
     // Drops the requests of this client whose connection was lost, because the client now starts again.
     for (const backup of this.#backups) {
@@ -76,32 +86,35 @@ export class ServedSnapshots {
       process,
       peer,
       info: null,
+      reader: null,
       isReading: false,
       expiresAt: this.#after(MAX_IDLE_MS),
     };
     this.#backups.add(backup);
-    if (peer !== null) actor.watch(peer);
-    const { latest } = store;
-    const isCurrent = latest !== null && latest.index >= replicated.appliedIndex && !store.payloads.needsRewrite;
-    (isCurrent ? Promise.resolve(latest) : this.#snapshots.write()).then(
-      (info) => {
-        const { index } = info;
-        backup.info = info;
-        backup.expiresAt = this.#after(MAX_SILENT_MS);
-        const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", savedAt: clock.timeMs() });
-        answer.ok({ type: "snapshot", index, total: totalBytesOf(info), origin });
-      },
-      (error: unknown) => {
-        this.#backups.delete(backup);
-        answer.fail(error instanceof ConclaveError ? error : new ConclaveError("DISK_FAILED", messageOf(error)));
-      },
-    );
+    if (peer !== null) this.#context.actor.watch(peer);
+    this.#open(backup).then(answer.ok, (error: unknown) => {
+      this.#backups.delete(backup);
+      // A snapshot that has turned out to be damaged is being replaced, so the next attempt can succeed.
+      if (hasCode(error, "COMPACTED")) answer.fail(busy(error.message, 0));
+      else answer.fail(error instanceof ConclaveError ? error : new ConclaveError("DISK_FAILED", messageOf(error)));
+    });
   }
 
-  /** Answers with the next part of a snapshot. @throws ConclaveError `COMPACTED`, `BUSY` */
+  async #open(backup: ServedSnapshot): Promise<NodeAnswer> {
+    const { store, replicated, cluster, identity, clock } = this.#context;
+    const { latest } = store;
+    const isCurrent = latest !== null && latest.index >= replicated.appliedIndex && !store.payloads.needsRewrite;
+    backup.info = isCurrent ? latest : await this.#snapshots.write();
+    const origin = encodeBackupHeader({ cluster, clusterId: identity.clusterId ?? "", savedAt: clock.timeMs() });
+    backup.reader = await this.#snapshots.open(backup.info);
+    backup.expiresAt = this.#after(MAX_SILENT_MS);
+    return { type: "snapshot", index: backup.info.index, total: totalBytesOf(backup.reader.info), origin };
+  }
+
+  /** Answers with the next part of a backup. @throws ConclaveError `COMPACTED`, `BUSY` */
   read(index: number, offset: number, peer: Peer | null, answer: Answer<NodeAnswer>): void {
     const backup = this.#find(index, peer);
-    if (backup?.info == null) {
+    if (backup?.reader == null) {
       throw new ConclaveError("COMPACTED", `The snapshot at index ${index} is not kept any more. Start a new backup.`);
     }
     if (backup.isReading) throw busy("Another part of this snapshot is being read.", RETRY_MS);
@@ -109,12 +122,25 @@ export class ServedSnapshots {
     backup.expiresAt = this.#after(MAX_IDLE_MS);
     if (peer !== null && backup.peer !== peer) this.#context.actor.watch(peer);
     backup.peer = peer;
-    this.#snapshots
-      .read(backup.info, offset)
+    this.#readPart(backup.reader, offset)
       .then(answer.ok, answer.fail)
       .finally(() => {
         backup.isReading = false;
       });
+  }
+
+  async #readPart(reader: Reader, offset: number): Promise<NodeAnswer> {
+    const bytes = await reader.read(offset, this.#snapshots.maxPartBytes);
+    const { info } = reader;
+    const [total, end] = [totalBytesOf(info), offset + bytes.byteLength];
+    return {
+      type: "chunks",
+      bytes,
+      next: end < total ? end : null,
+      total,
+      source: `${info.checksum}`,
+      fileBytes: info.bytes,
+    };
   }
 
   release(index: number, peer: Peer): void {
@@ -137,7 +163,7 @@ export class ServedSnapshots {
 
   #find(index: number, peer: Peer | null): ServedSnapshot | undefined {
     const process = processOf(peer);
-    return [...this.#backups].find((backup) => backup.info?.index === index && backup.process === process);
+    return [...this.#backups].find((backup) => backup.reader?.info.index === index && backup.process === process);
   }
 
   #after(ms: number): number {

@@ -34,7 +34,7 @@ function setUp() {
     watched: [] as Peer[],
     got: [] as string[],
     writing: [] as PromiseWithResolvers<SnapshotInfo>[],
-    reading: [] as PromiseWithResolvers<NodeAnswer>[],
+    reading: [] as PromiseWithResolvers<Uint8Array>[],
   };
   const store = {
     payloads: { needsRewrite: false },
@@ -56,11 +56,15 @@ function setUp() {
         state.writing.push(writing);
         return writing.promise;
       },
-      read: () => {
-        const reading = Promise.withResolvers<NodeAnswer>();
-        state.reading.push(reading);
-        return reading.promise;
-      },
+      open: async (info) => ({
+        info,
+        read: () => {
+          const reading = Promise.withResolvers<Uint8Array>();
+          state.reading.push(reading);
+          return reading.promise;
+        },
+      }),
+      maxPartBytes: 1,
     },
   );
   const answerTo = (name: string): Answer<NodeAnswer> => ({
@@ -75,7 +79,7 @@ function setUp() {
       state.got.push(`${name}: ${error.code}`);
     }
   };
-  const chunks = { type: "chunks", bytes: new Uint8Array(1), next: null, total: 1, fileBytes: 1, source: "" } as const;
+  const chunks = new Uint8Array(1);
   return Object.assign(state, { clock, served, answerTo, read, chunks });
 }
 

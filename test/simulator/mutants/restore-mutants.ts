@@ -46,4 +46,12 @@ export const RESTORE_MUTANTS: readonly Mutant[] = [
       },
     ],
   },
+  {
+    name: "backup-has-history",
+    rule: "A backup has no history of changes, which could have deleted data.",
+    profile: "calm",
+    features: ["backups"],
+    caughtBy: ["backup-exact"],
+    edits: [{ file: "machine/state-snapshot.ts", find: "piece[1] === HISTORY_PIECE", replace: "false" }],
+  },
 ];

@@ -92,8 +92,8 @@ export const SNAPSHOT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "storage/snapshot-file.ts",
-        find: "await writeBuffer();\n  await file.sync();",
-        replace: "await writeBuffer();",
+        find: "await file.sync();",
+        replace: "",
       },
     ],
   },

@@ -67,13 +67,16 @@ const model: Model<Values, Operation, Values> = {
 
 const only = (register: number, value: number): Values => REGISTERS.map((i) => (i === register ? value : null));
 
-async function readContent(disk: MemoryDisk, index: number): Promise<Values> {
+/** @param onDeadData called if the backup has more than live data */
+async function readContent(disk: MemoryDisk, index: number, onDeadData: () => void): Promise<Values> {
   const store = new KeyValueMachine();
   const program = createProgram(store, CELLS);
   const machine = overrideMachine(program, {
     restore: (parts, payloads) => program.restore(joinParts(parts), payloads),
   });
-  await new ReplicatedState(machine).restore(index, readBackup(disk, PATH));
+  const replicated = new ReplicatedState(machine);
+  await replicated.restore(index, readBackup(disk, PATH));
+  if (program.hasHistory || replicated.sessionCount > 0) onDeadData();
   const values = CELLS.map((definition) => {
     const result = decodeCallResult(program.query(encodeCall(definition, { type: "query", name: "get", args: null })));
     return result.type === "done" ? Number(result.value) : 0; // The machine might not have been active yet.
@@ -123,7 +126,9 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
 
   const backUp = async (worker: Worker): Promise<void> => {
     const options = { disk: new MemoryDisk([FOLDER]), timeoutMs: TIMEOUT_MS };
-    const save = async () => readContent(options.disk, (await saveBackup(worker.client, PATH, options)).index);
+    const onDeadData = (): void => report("backup-exact", "a backup has a history of changes, or sessions");
+    const save = async () =>
+      readContent(options.disk, (await saveBackup(worker.client, PATH, options)).index, onDeadData);
     await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
       // Simulated nodes have a smaller message limit than a real configuration allows, so a chunk of a snapshot might
       // not fit.
