@@ -16,7 +16,8 @@ const MAX_STRINGS = 32;
 export function parseSmallJson<T extends object>(schema: v.GenericSchema<unknown, T>, json: string): T | null {
   // Without the escapes, each string has two quotes. The names of properties count as strings.
   const quotes = json.replace(/\\./gs, "").split('"', 2 * MAX_STRINGS + 2).length - 1;
-  if (quotes > 2 * MAX_STRINGS) return null;
+  // `ownFields` would turn each element of an array or a string into a property.
+  if (quotes > 2 * MAX_STRINGS || !json.startsWith("{")) return null;
   try {
     // Without `abortEarly`, each wrong element of an array would cost an object with a message.
     return ownFields(v.parse(schema, ownFields(JSON.parse(json)), { abortEarly: true }));

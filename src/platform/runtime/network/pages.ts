@@ -5,7 +5,7 @@ import { text } from "node:stream/consumers";
 import { admit } from "../../security/admission.ts";
 import { ownFields } from "../../security/own-fields.ts";
 import { findPageDenial } from "../../security/page-access.ts";
-import type { ListenOptions, Page, PageContent } from "../environment.ts";
+import type { ListenOptions, Page, PageContent, PageRequest } from "../environment.ts";
 import { channelOf } from "./exposure.ts";
 import { findHostDenial } from "./host-header.ts";
 import { headerOf, MAX_BODY_BYTES } from "./requests.ts";
@@ -46,12 +46,20 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   if (denial === null) {
     const host = headerOf(request, "host") ?? "";
     const origin = headerOf(request, "origin");
-    const query = new URLSearchParams(request.url?.split("?").at(1));
-    if (method === "GET") return answer({ query, host, origin, body: "" });
+    const withBody = (body: string): PageRequest => ({
+      // A query can be slow to parse, and the pages that need no right have no use for it.
+      get query() {
+        return new URLSearchParams(request.url?.split("?").at(1));
+      },
+      host,
+      origin,
+      body,
+    });
+    if (method === "GET") return answer(withBody(""));
     // Checking the header is enough, because the HTTP parser reads no more bytes than the header states.
     const isBounded = Number(headerOf(request, "content-length")) <= MAX_BODY_BYTES;
     if (!isBounded) return { status: 413, body: `Send at most ${MAX_BODY_BYTES} bytes.\n` };
-    return answer({ query, host, origin, body: await text(request) });
+    return answer(withBody(await text(request)));
   }
   const { status, reason } = denial;
   const headers = status === 401 ? { "www-authenticate": "Bearer" } : {};
