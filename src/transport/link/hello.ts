@@ -145,7 +145,8 @@ export function decodeHello(bytes: Uint8Array): Hello | null {
       features: fields.has(Tag.features) ? textIn(fields, Tag.features).split(" ") : [],
       cluster: textIn(fields, Tag.cluster),
       process: textIn(fields, Tag.process),
-      name: textIn(fields, Tag.name),
+      // Logs show the name before the address, so it must not be able to continue like "at 192.0.2.1".
+      name: textIn(fields, Tag.name).replace(/\s/g, "_"),
       incarnation: textIn(fields, Tag.incarnation),
       clusterId: fields.has(Tag.clusterId) ? textIn(fields, Tag.clusterId) : null,
       watermark: mark.remaining === 0 ? null : [mark.u53(), mark.u53(), mark.u53()],

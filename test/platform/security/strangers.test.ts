@@ -11,7 +11,7 @@ import { network } from "../../../src/platform/runtime/network/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { proofOfToken } from "../../../src/platform/security/token-authenticator.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
-import { closed, connect as connectRaw, eventually, serve } from "../../support/network.ts";
+import { closed, connect as connectRaw, Events, eventually, serve } from "../../support/network.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";
 import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
@@ -50,6 +50,17 @@ test("processes without a secret can't fill the log of a node", () =>
     }
     const reports = events.filter(({ type }) => type === "protocol-error" || type === "link-rejected");
     assert.is(reports.length, 100);
+  }));
+
+test("a process without a secret can't make its name look like an address in the log, nor hide its address", () =>
+  withSecureCluster(1, async ({ start, peers }) => {
+    const events = new Events<NodeEvent>();
+    await start("n1", { insecure: true, onEvent: (event) => events.add(event) });
+    const end = connectRaw(network, peers["n1"] ?? "");
+    await end.events.when("the opening");
+    end.socket.send(helloMessage(helloOf("ann at 192.0.2.1", { cluster: "other", url: "ws://n2:7101" })));
+    const event = await events.when("the rejection", ({ type }) => type === "link-rejected");
+    assert.is(event.type === "link-rejected" && event.peer, "ann_at_192.0.2.1 at 127.0.0.1");
   }));
 
 test("at most 500 calls of a slow `authenticate` are open, and secrets of the cluster pass them", async () => {
