@@ -3,15 +3,17 @@
 import type { Duplex } from "node:stream";
 import type { WebSocket } from "#ws";
 import type { AcceptedSocket, ListenOptions } from "../environment.ts";
-import { TOO_BIG } from "./web-socket.ts";
+import { TOO_BIG, terminate, unparsedBytesOf } from "./web-socket.ts";
 
 /** A chunk costs about this much memory besides its bytes. A full TCP segment has more bytes than this. */
 const CHUNK_COST_BYTES = 512;
 const MAX_SMALL_CHUNKS = 64;
 /** Room for the headers of a message's fragments, and for pings between them. */
 const FRAMING_BYTES = 64 * 1024;
-/** Returns the most bytes that a message needs with the headers of its fragments: one header for each 100 bytes, and four. */
+/** Returns the most bytes that a message needs with the headers of its fragments: one for each 128 bytes, and four more. */
 const framedBytesOf = (bytes: number): number => bytes + bytes / 16 + 32;
+/** More than the headers of any single message, so that only a series of messages in tiny fragments is rejected. */
+const MAX_SURPLUS_BYTES = 4 * 1024;
 
 /**
  * Closes a connection that sends too many bytes without completing its handshake or a message, or that sends them in
@@ -30,9 +32,8 @@ export function limitInput(
   /** The input since the last complete message. */
   let bytes = 0;
   let chunks = 0;
-  /** The input beyond what the received messages, pings and pongs need. It includes the rest of the last chunk. */
+  /** The input beyond what the received messages, pings and pongs need. It includes the unparsed input. */
   let surplusBytes = 0;
-  let lastChunkBytes = 0;
   const reset = (): void => {
     addIncomplete(-bytes);
     bytes = 0;
@@ -41,7 +42,7 @@ export function limitInput(
   /** Does not wait for the peer's answer, because the input until then would pile up as garbage. */
   const reject = (reason: string): void => {
     socket.close(TOO_BIG, reason);
-    socket.terminate();
+    terminate(socket);
   };
   // Prepend the listener, so that it counts a chunk before `ws` completes a message with it.
   stream.prependListener("data", ({ byteLength }: Uint8Array) => {
@@ -50,20 +51,20 @@ export function limitInput(
     bytes += byteLength;
     chunks++;
     surplusBytes += byteLength;
-    lastChunkBytes = byteLength;
     handshakeBytesLeft -= byteLength;
     if (!addIncomplete(byteLength) || chunks > MAX_SMALL_CHUNKS + bytes / CHUNK_COST_BYTES) socket.terminate();
     else if (handshakeBytesLeft < 0) reject("too much was sent before the end of the handshake");
     else if (isTooBig) reject("too much was sent before the end of a message");
   });
   const subtract = ({ byteLength }: Uint8Array): void => {
-    surplusBytes = Math.max(0, surplusBytes - framedBytesOf(byteLength));
+    surplusBytes = Math.max(unparsedBytesOf(socket), surplusBytes - framedBytesOf(byteLength));
   };
   socket.on("ping", subtract).on("pong", subtract).once("close", reset);
   socket.on("message", (data: Uint8Array) => {
     reset();
     subtract(data);
-    if (surplusBytes > lastChunkBytes + FRAMING_BYTES) reject("the messages have too many fragments");
+    if (handshakeBytesLeft < 0) terminate(socket);
+    else if (surplusBytes > unparsedBytesOf(socket) + MAX_SURPLUS_BYTES) reject("the messages have too many fragments");
   });
   return (add = addIncomplete) => {
     reset();

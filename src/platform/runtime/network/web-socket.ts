@@ -38,6 +38,20 @@ function bytesOf(data: RawData): Uint8Array {
   return new Uint8Array(buffer, byteOffset, byteLength);
 }
 
+/** The parser of `ws`, which has no documented API. Tests of `acceptor.test.ts` fail if these fields change. */
+const parserOf = (socket: WebSocket): { _loop: boolean; readonly _bufferedBytes: number } | null =>
+  Reflect.get(socket, "_receiver");
+
+/** Returns the size of the input that follows the frame whose event is being emitted. */
+export const unparsedBytesOf = (socket: WebSocket): number => parserOf(socket)?._bufferedBytes ?? 0;
+
+/** Breaks the connection, and stops the parser, because the rest of its chunk can have 100,000 frames. */
+export function terminate(socket: WebSocket): void {
+  const parser = parserOf(socket);
+  if (parser !== null) parser._loop = false;
+  socket.terminate();
+}
+
 export function wrap(socket: WebSocket): Socket {
   socket.on("error", () => {}); // `close` follows. Without a listener, an error would end the process.
   let closing: Timer | undefined;
@@ -56,7 +70,7 @@ export function wrap(socket: WebSocket): Socket {
       closing = standardClock.setTimer(CLOSE_TIMEOUT_MS, () => socket.terminate());
       socket.close(code, shortened(reason));
     },
-    terminate: () => socket.terminate(),
+    terminate: () => terminate(socket),
   };
 }
 
@@ -73,7 +87,7 @@ export function attach(
     if (nowMs >= period.endMs) period = { endMs: nowMs + FRAME_PERIOD_MS, frames: 0 };
     if (++period.frames <= MAX_UNDELIVERED_FRAMES) return;
     failure = "too many pings, pongs or text messages";
-    socket.terminate();
+    terminate(socket);
   };
   socket.on("ping", countUndelivered).on("pong", countUndelivered);
   answerPings(socket);
