@@ -118,8 +118,7 @@ for (const place of ["its own port", "a shared server"]) {
       for (const isAuthenticated of [false, true]) {
         const end = await sendAround(isAuthenticated, flood);
         await end.events.when("the message or the close");
-        // `ws` still delivers the rest of the chunk in which a burst of pings ends the connection.
-        if (name !== "a burst of pings") assert.equal(typesOf(end), ["close"]);
+        assert.equal(typesOf(end), ["close"]);
         await closed(end);
       }
     });
@@ -234,6 +233,67 @@ test("invalid input that follows a request for TLS at once only closes its conne
   // The request fills one read of 64 KiB, so that the invalid input arrives with the next read.
   const request = upgradeTo("tls/1.3", "/node").padStart(64 * 1024, "\n");
   for (let i = 0; i < 20; i++) await send(listener.port, request + "x".repeat(100_000));
+});
+
+const withLength = (bytes: number, ...parts: Uint8Array[]): Buffer => {
+  const length = Buffer.alloc(bytes);
+  length.writeUIntBE(Buffer.concat(parts).length, 0, bytes);
+  return Buffer.concat([length, ...parts]);
+};
+const hex = (text: string): Buffer => Buffer.from(text, "hex");
+
+/** Returns a ClientHello of TLS 1.3 (RFC 8446, section 4.1.2), in records of at most `recordBytes`. */
+function clientHello({ authorities = 0, hasKeyShare = true, recordBytes = 16_000 }): Buffer {
+  const extension = (type: string, ...content: Uint8Array[]) => Buffer.concat([hex(type), withLength(2, ...content)]);
+  const extensions = [
+    extension("002b", hex("020304")), // supported_versions
+    extension("000a", hex("0002001d")), // supported_groups: X25519
+    extension("000d", hex("00020403")), // signature_algorithms
+    extension("0033", withLength(2, ...(hasKeyShare ? [extension("001d", Buffer.alloc(32, 9))] : []))),
+    ...(authorities > 0 ? [extension("002f", withLength(2, hex("00023000".repeat(authorities))))] : []),
+  ];
+  const body = [hex("0303"), Buffer.alloc(32), hex("00000213010100"), withLength(2, ...extensions)];
+  const message = Buffer.concat([hex("01"), withLength(3, ...body)]);
+  const starts = Array.from({ length: Math.ceil(message.length / recordBytes) }, (_, i) => i * recordBytes);
+  return Buffer.concat(starts.flatMap((at) => [hex("160301"), withLength(2, message.subarray(at, at + recordBytes))]));
+}
+
+for (const isUpgrade of [false, true]) {
+  test(`TLS ${isUpgrade ? "after an upgrade" : "on a port of its own"} answers only a short ClientHello that needs no second one`, async () => {
+    const listener = await (isUpgrade ? await share("/node") : network).listen({ ...LISTEN, security }, () => {});
+    afterTest(() => void listener.close());
+    const isAnswered = async (...segments: Uint8Array[]): Promise<boolean> => {
+      const socket = net.connect({ port: listener.port, host: "127.0.0.1", noDelay: true }).on("error", () => {});
+      if (isUpgrade) {
+        socket.write(upgradeTo("tls/1.3", "/node"));
+        await once(socket, "data");
+      }
+      const answer = new Promise<boolean>((resolve) => {
+        socket.once("data", (chunk) => resolve(chunk[0] === 0x16)).once("close", () => resolve(false));
+      });
+      for (const segment of segments)
+        await new Promise((resolve) => socket.write(segment, () => setImmediate(resolve)));
+      return answer.finally(() => socket.destroy());
+    };
+    const ordinary = clientHello({ authorities: 10 });
+    assert.ok(await isAnswered(ordinary.subarray(0, 3), ordinary.subarray(3, 50), ordinary.subarray(50)));
+    const costly = [{ authorities: 2_000 }, { authorities: 16_000, recordBytes: 999 }, { hasKeyShare: false }];
+    for (const options of costly) assert.not(await isAnswered(clientHello(options)), JSON.stringify(options));
+    // Two chunks of invalid input have ended a process of Deno.
+    for (let i = 0; i < 20; i++) assert.not(await isAnswered(Buffer.concat([hex("16"), Buffer.alloc(150_000)])));
+    for (let at = 5; at < ordinary.length; at += 3) await isAnswered(ordinary.with(at, 0xff));
+    assert.ok(await isAnswered(ordinary));
+  });
+}
+
+test("TLS accepts a client whose only key share is of X25519, P-256 or P-384", async () => {
+  const { port, close } = await network.listen({ ...LISTEN, security }, () => {});
+  afterTest(() => void close());
+  for (const ecdhCurve of ["X25519", "P-256:X25519", "P-384:X25519"]) {
+    const socket = tls.connect({ port, host: "127.0.0.1", rejectUnauthorized: false, ecdhCurve });
+    await once(socket, "secureConnect");
+    socket.destroy();
+  }
 });
 
 test("a server of Conclave does not parse the requests that follow a pipelined request", async () => {

@@ -10,6 +10,7 @@ import type { ServerCertificate } from "../../security/encryption.ts";
 import { TLS_DEFAULTS } from "../../security/own-fields.ts";
 import type { AcceptedSocket, ListenOptions } from "../environment.ts";
 import { warn } from "../process/warning.ts";
+import { getTlsGroups } from "./client-hello.ts";
 import { channelOf } from "./exposure.ts";
 import { findHostDenial } from "./host-header.ts";
 import { limitInput } from "./input-limits.ts";
@@ -127,7 +128,7 @@ export class Acceptor {
     }
     const context =
       this.#contexts.get(certificate) ??
-      createSecureContext({ ...TLS_DEFAULTS, ...certificate, minVersion: "TLSv1.3" });
+      createSecureContext({ ...TLS_DEFAULTS, ...certificate, minVersion: "TLSv1.3", ecdhCurve: getTlsGroups() });
     this.#contexts.set(certificate, context);
     this.strangers.remove(connection);
     upgraded.add(connection);

@@ -9,6 +9,7 @@ import { ownFields, TLS_DEFAULTS } from "../../security/own-fields.ts";
 import type { Security } from "../../security/security.ts";
 import { TokenAuthenticator } from "../../security/token-authenticator.ts";
 import type { Socket, SocketHandlers, SocketOptions } from "../environment.ts";
+import { getTlsGroups } from "./client-hello.ts";
 import { connectFailure, isUntrusted, mayBePlainText } from "./connect-failure.ts";
 import { requestTls } from "./tls-upgrade.ts";
 import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
@@ -143,7 +144,7 @@ function tlsOptions(
 ) {
   return {
     ...TLS_DEFAULTS,
-    ...(expectsNode(protection) ? { ca: [...(encryption?.authorities ?? [])] } : {}),
+    ...(expectsNode(protection) ? { ca: [...(encryption?.authorities ?? [])], ecdhCurve: getTlsGroups() } : {}),
     ...encryption?.clientCertificate,
     checkServerIdentity: (host: string, seen: PeerCertificate): Error | undefined => {
       const certificate = ownFields(seen);

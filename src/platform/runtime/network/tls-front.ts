@@ -5,9 +5,7 @@ import type { Socket } from "node:net";
 import { createServer as createTlsServer, type SecureContextOptions } from "node:tls";
 import type { Encryption } from "../../security/encryption.ts";
 import { TLS_DEFAULTS } from "../../security/own-fields.ts";
-
-/** The first byte of a TLS connection (RFC 8446, section 5.1). */
-const TLS_HANDSHAKE = 0x16;
+import { checkClientHello, getTlsGroups, HANDSHAKE_FAILURE, TLS_HANDSHAKE } from "./client-hello.ts";
 
 const TLS_REQUIRED =
   "This port requires TLS. Conclave's own programs use it if they have the secret of the cluster: CONCLAVE_SECRET.\n";
@@ -32,6 +30,7 @@ export function withTls(http: HttpServer, encryption: Encryption): (socket: Sock
     ...encryption.certificate,
     ...(requestsCertificates ? { ca: [...encryption.authorities] } : {}),
     minVersion: "TLSv1.3",
+    ecdhCurve: getTlsGroups(),
   });
   let context = contextOf();
   const tls = createTlsServer({ ...context, requestCert: requestsCertificates });
@@ -47,15 +46,19 @@ export function withTls(http: HttpServer, encryption: Encryption): (socket: Sock
     http.emit("connection", socket);
   });
   return (socket) => {
-    socket.once("readable", () => {
-      const start: Uint8Array | null = socket.read();
-      if (start === null) return;
-      socket.unshift(start);
-      if (start[0] === TLS_HANDSHAKE) {
+    let input = Buffer.alloc(0);
+    const onReadable = (): void => {
+      // Takes all input as one chunk, because TLS on Deno ends the process if a second chunk follows an invalid one.
+      input = Buffer.concat([input, socket.read(socket.readableLength) ?? new Uint8Array(0)]);
+      const start = input.length > 0 && input[0] !== TLS_HANDSHAKE ? "plain-text" : checkClientHello(input);
+      if (start === "incomplete") return;
+      socket.off("readable", onReadable).unshift(input);
+      if (start === "accepted") {
         renew();
         tls.emit("connection", socket);
-      } else if (allowsPlainText) http.emit("connection", socket);
-      else socket.end(UPGRADE_REQUIRED, () => socket.destroy());
-    });
+      } else if (start === "plain-text" && allowsPlainText) http.emit("connection", socket);
+      else socket.end(start === "rejected" ? HANDSHAKE_FAILURE : UPGRADE_REQUIRED, () => socket.destroy());
+    };
+    socket.on("readable", onReadable);
   };
 }

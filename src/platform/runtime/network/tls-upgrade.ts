@@ -8,6 +8,7 @@ import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
 import { type ConnectionOptions, connect, type SecureContext, TLSSocket } from "node:tls";
 import { standardClock } from "../clock.ts";
+import { checkClientHello } from "./client-hello.ts";
 import { http } from "./node-http.ts";
 
 /** The value of the header `Upgrade`. */
@@ -48,10 +49,19 @@ export function acceptTls(socket: Socket, secureContext: SecureContext): TLSSock
     for (const layer of [secure, stream, socket]) layer.destroy();
   };
   for (const layer of [secure, stream, socket]) layer.on("error", close).once("close", close);
+  /** The input so far; null once its ClientHello was accepted. */
+  let start: Buffer | null = Buffer.alloc(0);
+  const onData = (chunk: Buffer): void => {
+    const input = start === null ? chunk : Buffer.concat([start, chunk]);
+    const verdict = start === null ? "accepted" : checkClientHello(input);
+    start = verdict === "accepted" ? null : input;
+    if (verdict === "rejected") close();
+    else if (verdict === "accepted" && !stream.push(input)) socket.pause();
+  };
   // Let TLS start before it gets any input. Otherwise invalid input would end a process of Deno.
   socket.on("data", close).once("end", () => stream.push(null));
   standardClock.defer(() => {
-    socket.on("data", (chunk) => stream.push(chunk) || socket.pause()).off("data", close);
+    socket.on("data", onData).off("data", close);
     socket.write(`HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: ${TLS_PROTOCOL}\r\n\r\n`);
   });
   return secure;
