@@ -119,7 +119,7 @@ export class Watches {
   readonly #polls = new ShortLivedMap<number, Pick<PageRequest<unknown>, "from">>();
   /** The open watches, each with its iterator. The reference is weak, because a program might just drop an iterator. */
   readonly #open = new Map<Watch<unknown>, WeakRef<object>>();
-  /** The size of the `unread` pages of all open watches. */
+  /** The size of the `unread` pages of all open watches, as of the most recent read-ahead. */
   #unreadBytes = 0;
   /** Null unless a watch is open. */
   #readAheadTimer: Timer | null = null;

@@ -9,7 +9,7 @@ import { SECURITY_DEFAULTS, type Security } from "../../../src/platform/security
 /** Every run has the same secret, because a run must be repeatable. */
 const SECRET = parseSecret("conclave-secret-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
 
-/** Each process has its own list of revoked secrets. It needs no clock, because each revocation here lasts for ever. */
+/** Each process has its own list of revoked secrets. It needs no clock, because each revocation here is permanent. */
 export function createNodeSecurity(): Security {
   const revokedSecrets = new RevokedIds(() => 0);
   const authenticator = new SecretAuthenticator({ secrets: [SECRET], revokedSecrets });
