@@ -177,6 +177,21 @@ test.virtual.slow("a watch that is not read buffers at most one history, and the
   assert.is(await codeOf(watch.next()), "COMPACTED");
 });
 
+test.virtual.slow(
+  "watches that fill the buffers of a client do not end a watch with a few unread changes",
+  async () => {
+    await using cluster = await testCluster({ nodes: 1 });
+    const { client } = cluster;
+    const [small, ...large] = [client.watch("small/"), ...Array.from({ length: 40 }, () => client.watch("large"))];
+    await client.put("large", "x".repeat(900_000));
+    for (const key of ["small/1", "small/2"]) {
+      await client.put(key, "");
+      await cluster.advanceTime(2 * 60 * MINUTE);
+    }
+    assert.equal(await Promise.all([small, small, ...large.slice(-1)].map(nextKey)), ["small/1", "small/2", "large"]);
+  },
+);
+
 test(
   "a watch gets the changes that it has missed just before an outage of any length",
   withHosts(async (hosts) => {

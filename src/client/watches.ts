@@ -52,8 +52,11 @@ const START_TIMEOUT_MS = 5_000;
 
 /** Far shorter than the age at which the cluster drops a change. */
 const READ_AHEAD_INTERVAL_MS = 5 * 60_000;
-/** The bounds of the pages that are read ahead: for one watch the size of a history, and for all watches of a client. */
-const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024 } as const;
+/**
+ * The bounds of the pages that are read ahead: for one watch, for all watches of a client, and for one watch while all
+ * watches have reached their bound.
+ */
+const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024, whenFull: 64 * 1024 } as const;
 
 /** Encodes and decodes the queries of a watch, for the state machine that is watched. */
 export interface WatchSource<Change> {
@@ -118,7 +121,7 @@ export class Watches {
   /** The request of each open poll, by the id of the poll. */
   readonly #polls = new ShortLivedMap<number, Pick<PageRequest<unknown>, "from">>();
   /** The open watches, each with its iterator. The reference is weak, because a program might just drop an iterator. */
-  readonly #open = new Map<Watch<unknown>, WeakRef<object>>();
+  readonly #open = new ShortLivedMap<Watch<unknown>, WeakRef<object>>();
   /** The size of the `unread` pages of all open watches, as of the most recent read-ahead. */
   #unreadBytes = 0;
   /** Null unless a watch is open. */
@@ -206,12 +209,12 @@ export class Watches {
     this.#readAheadTimer = (clock.test ?? clock).setTimer(READ_AHEAD_INTERVAL_MS, () => {
       this.#readAheadTimer = null;
       this.#unreadBytes = 0;
-      for (const [watch, iterator] of this.#open) {
+      for (const [watch, iterator] of [...this.#open.entries()]) {
         if (iterator.deref() === undefined || watch.callerSignal?.aborted) this.#open.delete(watch);
         else this.#unreadBytes += unreadBytesOf(watch);
       }
       // The consumer gets the same error when it fetches that page itself.
-      for (const watch of this.#open.keys()) this.#readAhead(watch).catch(() => {});
+      for (const [watch] of this.#open.entries()) this.#readAhead(watch).catch(() => {});
       this.#planReadAhead();
     });
   }
@@ -220,8 +223,8 @@ export class Watches {
   async #readAhead(watch: Watch<unknown>): Promise<void> {
     for (let hasMore = watch.fetching === null; hasMore && !watch.isWaiting; ) {
       const bytes = unreadBytesOf(watch);
-      // A watch without changes has to move on, however much the other watches buffer.
-      if (bytes >= MAX_UNREAD_BYTES.watch || (bytes > 0 && this.#unreadBytes >= MAX_UNREAD_BYTES.all)) return;
+      const isFull = this.#unreadBytes >= MAX_UNREAD_BYTES.all;
+      if (bytes >= (isFull ? MAX_UNREAD_BYTES.whenFull : MAX_UNREAD_BYTES.watch)) return;
       hasMore = await this.#fetchNext(watch);
       this.#unreadBytes += unreadBytesOf(watch) - bytes;
     }
