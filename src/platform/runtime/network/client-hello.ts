@@ -4,6 +4,7 @@
  *
  * No later bytes can be checked, because Node reads them from the socket by itself. So a client must not get to send a
  * second ClientHello, as it would after a HelloRetryRequest: its first one needs a key share that this side accepts.
+ * Deno and Bun can still ask for a second one, but their TLS libraries do not have that cost.
  */
 
 import { createSecureContext } from "node:tls";
