@@ -83,6 +83,7 @@ function flood(ports: readonly number[], count: number): () => void {
   const sockets = new Set<net.Socket>();
   let isOver = false;
   const open = (i: number): void => {
+    if (isOver) return;
     const target = { port: ports[i % ports.length] ?? 0, host: "127.0.0.1" };
     const isSilent = i % 10 !== 0;
     const socket = isSilent ? net.connect(target) : tls.connect({ ...target, rejectUnauthorized: false });
