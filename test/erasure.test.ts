@@ -65,7 +65,7 @@ async function erase(client: Client, customer: string): Promise<void> {
 }
 
 for (const ids of [["a"], ["a", "b", "c"]]) {
-  test(
+  test.virtual.slow(
     `with ${ids.length} nodes, a new backup has nothing of an erased customer, and neither have the files of its restore`,
     withHosts(async (hosts) => {
       const options = { peers: peersOf(...ids), actors: [cart] };

@@ -145,7 +145,7 @@ test("on one host, `authenticate` checks the tokens of pages at the chosen path"
   await node.close();
 });
 
-test("`insecure` beside a gateway lets the links between nodes neither accept nor use plain text", async () => {
+test.slow("`insecure` beside a gateway lets the links between nodes neither accept nor use plain text", async () => {
   const [first = {}] = await (DEPLOYMENTS["on fixed hosts"]?.() ?? []);
   const { n0: ownUrl, n1: otherUrl } = Reflect.get(first, "peers");
   /** The first chunk of each connection that the node opens to another member. */

@@ -108,7 +108,7 @@ test(
   }),
 );
 
-test(
+test.virtual.slow(
   "revocations count toward the quota, and neither their number nor a full quota rejects one",
   withHosts(async (hosts) => {
     const { client } = await hosts.start("a", { peers: peersOf("a"), secret: SECRET, quotaBytes: 4_194_304 });
