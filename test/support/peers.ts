@@ -52,7 +52,12 @@ export const frameOf = ({
   correlation = 0,
   body = new Uint8Array(0),
   traffic = TrafficClass.call,
-}: FrameFields) => endFrame(beginFrame(kind, correlation).raw(body), traffic);
+  hasMore = false,
+}: FrameFields): Uint8Array => {
+  const encoded = endFrame(beginFrame(kind, correlation).raw(body), traffic);
+  if (hasMore) encoded[5] = traffic + 128;
+  return encoded;
+};
 export type FrameFields = Pick<Frame, "kind"> & Partial<Frame>;
 
 export const frame = (kind: number, ...body: readonly number[]): Uint8Array =>

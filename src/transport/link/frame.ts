@@ -3,8 +3,9 @@
  *
  *     0   u32  length of the body
  *     4   u8   kind
- *     5   u8   traffic class
- *     6   u32  correlation: the same in a question and its answer; 0 where there is none
+ *     5   u8   traffic class, plus 128 in a part of a frame that the next frame of this class continues
+ *     6   u32  correlation: the same in a question and its answer; 0 where there is none. In a part that is
+ *              continued, it is the length of the whole body
  *
  * This format is the same in every version of the protocol, because the handshake that chooses the version uses it.
  */
@@ -25,27 +26,26 @@ export const LinkKind = {
   accepted: 3,
   ping: 4,
   pong: 5,
-  /**
-   * These two kinds acknowledge bytes of a traffic class (`flow-control.ts`). Their correlation field holds the number
-   * of bytes.
-   */
-  receivedCalls: 6,
-  receivedBulk: 7,
+  /** Asks for an acknowledgement, see `flow-control.ts`. Its correlation says how urgent that is. */
+  mark: 6,
+  /** Its correlation is the number of marks that it acknowledges, and its body is the sender's clock as an f64. */
+  acknowledgement: 7,
   delegation: 8,
 } as const;
 export const FIRST_FREE_KIND = 16;
 
 /**
- * The priority of a frame when the other side reads slowly. Frames stay in order within a class, but not between
- * classes.
+ * Control frames are small, and are sent at once. All other frames are data, which `flow-control.ts` splits and paces
+ * with one window. Data waits in two queues, which take turns. Frames stay in order only within a class.
  *
- * - `raft` never waits: Raft messages, renewals of leases with their answers, and the link's own frames.
- * - `call`: requests and small answers.
- * - `bulk`: snapshots, backups and large answers.
- * - `bulkPart`: a part of a bulk frame that continues in the next frame.
+ * - `control`: heartbeats, votes, renewals of leases, and the link's own frames.
+ * - `call`: log entries, requests and small responses.
+ * - `bulk`: snapshots, backups, the messages of topics, and large responses.
  */
-export const TrafficClass = { raft: 0, call: 1, bulk: 2, bulkPart: 3 } as const;
+export const TrafficClass = { control: 0, call: 1, bulk: 2 } as const;
 export type TrafficClass = (typeof TrafficClass)[keyof typeof TrafficClass];
+
+const HAS_MORE = 128;
 
 /** A received frame. */
 export interface Frame {
@@ -54,6 +54,8 @@ export interface Frame {
   /** A view of the message, not a copy. */
   readonly body: Uint8Array;
   readonly traffic: TrafficClass;
+  /** True for a part of a frame, except the last part. */
+  readonly hasMore: boolean;
 }
 
 /** Thrown for a message that breaks the protocol. */
@@ -75,31 +77,28 @@ export function endFrame(writer: ByteWriter, traffic: TrafficClass): Uint8Array 
 }
 
 /** Writes the length of the body and the traffic class into the frame's header. */
-function complete(frame: Uint8Array, traffic: TrafficClass): Uint8Array {
+function complete(frame: Uint8Array, traffic: number): Uint8Array {
   const bodyBytes = frame.byteLength - HEADER_BYTES;
   for (let i = 0; i < 4; i++) frame[i] = bodyBytes >>> (8 * i);
   frame[5] = traffic;
   return frame;
 }
 
-/** Divides a long bulk frame into several, each with a part of its body. */
-export function splitFrame(frame: Uint8Array, maxPartBytes: number): Uint8Array[] {
-  if (frame.byteLength <= HEADER_BYTES + maxPartBytes) return [frame];
-  const header = frame.subarray(0, HEADER_BYTES);
-  const parts: Uint8Array[] = [];
-  for (let at = HEADER_BYTES; at < frame.byteLength; at += maxPartBytes) {
-    const isLast = at + maxPartBytes >= frame.byteLength;
-    const part = join([header, frame.subarray(at, at + maxPartBytes)]);
-    parts.push(complete(part, isLast ? TrafficClass.bulk : TrafficClass.bulkPart));
-  }
-  return parts;
+/** Returns a frame with at most `maxBytes` of another frame's body, from `offset` on. */
+export function partOf(frame: Uint8Array, offset: number, maxBytes: number): Uint8Array {
+  const start = HEADER_BYTES + offset;
+  const hasMore = start + maxBytes < frame.byteLength;
+  if (offset === 0 && !hasMore) return frame;
+  const header = hasMore ? beginFrame(frame[4] ?? 0, frame.byteLength - HEADER_BYTES).finish() : frame;
+  const part = join([header.subarray(0, HEADER_BYTES), frame.subarray(start, start + maxBytes)]);
+  return complete(part, trafficOf(frame) + (hasMore ? HAS_MORE : 0));
 }
 
 /** A frame of the link itself. */
 export const linkFrame = (kind: number, correlation = 0, body: Uint8Array = new Uint8Array(0)): Uint8Array =>
-  endFrame(beginFrame(kind, correlation).raw(body), TrafficClass.raft);
+  endFrame(beginFrame(kind, correlation).raw(body), TrafficClass.control);
 
-export const trafficOf = (frame: Uint8Array): number => frame[5] ?? TrafficClass.raft;
+export const trafficOf = (frame: Uint8Array): number => frame[5] ?? TrafficClass.control;
 
 /** Divides a message into its frames. @throws MalformedFrame */
 export function parseFrames(message: Uint8Array): Frame[] {
@@ -110,17 +109,19 @@ export function parseFrames(message: Uint8Array): Frame[] {
     if (reader.remaining < HEADER_BYTES) throw new MalformedFrame("the message ends within a header");
     const bodyBytes = reader.u32();
     const kind = reader.u8();
-    const traffic = reader.u8();
-    if (!isTrafficClass(traffic)) throw new MalformedFrame(`traffic class ${traffic} is unknown`);
+    const flags = reader.u8();
+    const hasMore = flags > HAS_MORE;
+    const traffic = hasMore ? flags - HAS_MORE : flags;
+    if (!isTrafficClass(traffic)) throw new MalformedFrame(`traffic class ${flags} is unknown`);
     const correlation = reader.u32();
     if (bodyBytes > reader.remaining) throw new MalformedFrame("a frame is longer than its message");
-    frames.push({ kind, correlation, body: reader.raw(bodyBytes), traffic });
+    frames.push({ kind, correlation, body: reader.raw(bodyBytes), traffic, hasMore });
   }
   if (frames.length === 0) throw new MalformedFrame("the message is empty");
   return frames;
 }
 
-const isTrafficClass = (value: number): value is TrafficClass => value <= TrafficClass.bulkPart;
+const isTrafficClass = (value: number): value is TrafficClass => value <= TrafficClass.bulk;
 
 /** Joins byte arrays: frames to a message, or the parts of a body. */
 export function join(parts: readonly Uint8Array[]): Uint8Array {

@@ -3,6 +3,7 @@
 export { CloseCode, type Closing, isRejection, type LinkRejection, reasonOf } from "./close.ts";
 export { describeRevocation } from "./delegation.ts";
 export { DEFAULT_BACKOFF, Dialer, type RedialDelays, type Routes } from "./dialer.ts";
+export { isTransferring, TRANSFER_GAP_MS } from "./flow-control.ts";
 export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, isKeepAlive, TrafficClass } from "./frame.ts";
 export {
   ANY_CLUSTER,

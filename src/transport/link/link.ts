@@ -18,7 +18,6 @@
  * `accepted` to the client then contains the hello of the node.
  */
 
-import { ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import { runSoon } from "../../platform/runtime/clock.ts";
 import type { AcceptedSocket, Clock, Network, Socket, Timer } from "../../platform/runtime/environment.ts";
@@ -46,7 +45,6 @@ import {
   MAX_FRAMES,
   MalformedFrame,
   parseFrames,
-  splitFrame,
   TrafficClass,
   trafficOf,
 } from "./frame.ts";
@@ -101,10 +99,7 @@ type HandshakeMessage = "hello" | "proof" | "delegation" | "accepted";
 
 /** The largest message of a handshake. It can contain a token. */
 export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_SECRET_LENGTH + 1024;
-/**
- * Frames of one turn of the event loop are joined to messages of up to this size. A longer frame is a message of its
- * own.
- */
+/** Frames of one turn of the event loop are joined to messages of up to this size. Longer frames are split. */
 const MAX_JOINED_BYTES = 64 * 1024;
 
 /**
@@ -142,13 +137,7 @@ export class Link {
   /** Frames that leave at the end of this turn of the event loop. */
   #batch: Uint8Array[] = [];
   #batchBytes = 0;
-  readonly #calls = new FlowControl(TrafficClass.call, (frame) => this.#post(frame));
-  readonly #bulk = new FlowControl(TrafficClass.bulk, (frame) => this.#post(frame));
-  /**
-   * The received parts of an incomplete bulk frame. They are copied, because a view would keep the whole message of
-   * each part in memory.
-   */
-  #parts: ByteWriter | null = null;
+  readonly #data: FlowControl;
   #closing: Closing | null = null;
   #lastReceivedMs: number;
   /** When a ping was sent; null if none was sent after the most recent message arrived. */
@@ -161,6 +150,14 @@ export class Link {
     this.isDialer = isDialer;
     this.#state = isDialer ? "connecting" : "hello";
     this.#lastReceivedMs = owner.clock.nowMs();
+    this.#data = new FlowControl({
+      clock: owner.clock,
+      maxFrameBytes: owner.limits.maxMessageBytes,
+      maxPartBytes: MAX_JOINED_BYTES - 2 * HEADER_BYTES,
+      send: (frame) => this.#post(frame),
+      flush: () => this.#flush(),
+      onIncomplete: (bytes) => void this.#usage?.addIncomplete(bytes),
+    });
     this.#timer = this.#openWithin(timeoutMs);
     this.#socket = open(this);
   }
@@ -246,7 +243,12 @@ export class Link {
 
   /** How many bytes wait in this process to be sent. */
   get bufferedBytes(): number {
-    return this.#batchBytes + this.#calls.waitingBytes + this.#bulk.waitingBytes + this.#socket.bufferedBytes;
+    return this.#batchBytes + this.#data.waitingBytes + this.#socket.bufferedBytes;
+  }
+
+  /** The progress of the link's data, and its round trip. */
+  get flow(): Readonly<Pick<FlowControl, "progressMs" | "transferMs" | "roundTripMs">> {
+    return this.#data;
   }
 
   /**
@@ -257,10 +259,8 @@ export class Link {
   send(frame: Uint8Array): boolean {
     const { maxMessageBytes, maxSendBufferBytes } = this.#owner.limits;
     if (this.#state !== "open" || frame.byteLength > maxMessageBytes) return false;
-    const traffic = trafficOf(frame);
-    if (traffic === TrafficClass.raft) this.#post(frame);
-    else if (traffic === TrafficClass.call) this.#calls.push(frame);
-    else for (const part of splitFrame(frame, MAX_JOINED_BYTES)) this.#bulk.push(part);
+    if (trafficOf(frame) === TrafficClass.control) this.#post(frame);
+    else this.#data.push(frame);
     this.#usage?.handleSent();
     if (this.bufferedBytes > maxSendBufferBytes)
       this.#shut(CloseCode.sendBufferFull, "the other side reads too slowly");
@@ -269,8 +269,7 @@ export class Link {
 
   /** Sends everything that waits, then closes. */
   close(code: number, reason: string): void {
-    this.#calls.drain();
-    this.#bulk.drain();
+    this.#data.drain();
     this.#flush();
     this.#shut(code, reason);
   }
@@ -331,7 +330,11 @@ export class Link {
       if (this.#usage?.handleReceived(message.byteLength, 1)) this.#socket.terminate();
       return;
     }
-    this.#lastReceivedMs = this.#owner.clock.nowMs();
+    const nowMs = this.#owner.clock.nowMs();
+    // Both of these handshake messages respond to a message that this side has sent after the previous one arrived.
+    const askedMs = this.#state === "proof" || this.#state === "accepted" ? this.#lastReceivedMs : this.#pingSentMs;
+    if (askedMs !== null) this.#data.addRoundTrip(nowMs - askedMs);
+    this.#lastReceivedMs = nowMs;
     this.#pingSentMs = null;
     try {
       if (this.#state !== "open" && this.#state !== "closing") this.#continueHandshake(message);
@@ -535,57 +538,43 @@ export class Link {
       return;
     }
     const forOwner: Frame[] = [];
-    let isPinged = false;
+    let [isPinged, isMarked] = [false, false];
     for (const frame of frames) {
-      this.#acknowledge(frame);
       switch (frame.kind) {
         case LinkKind.ping:
           isPinged = true;
           break;
         case LinkKind.pong:
           break;
-        case LinkKind.receivedCalls:
-          this.#calls.acknowledge(frame.correlation);
+        case LinkKind.mark:
+          if (this.#data.receiveMark(frame)) isMarked = true;
           break;
-        case LinkKind.receivedBulk:
-          this.#bulk.acknowledge(frame.correlation);
+        case LinkKind.acknowledgement:
+          this.#data.receiveAcknowledgement(frame);
           break;
         default: {
           if (frame.kind < FIRST_FREE_KIND) throw new MalformedFrame(`a frame of kind ${frame.kind} is not expected`);
-          const whole = this.#assemble(frame);
+          const whole = this.#data.receive(frame);
           if (whole !== null) forOwner.push(whole);
         }
       }
     }
-    // Send no pong to an end user while data is buffered, because pongs would pile up if the peer never reads. The
-    // buffered data is a sign of life too.
-    if (isPinged && (this.#usage === null || this.#socket.bufferedBytes === 0)) this.#post(linkFrame(LinkKind.pong));
+    // Does not respond to an end user while data is buffered, because the responses would pile up if the peer never
+    // reads. The buffered data is a sign of life too, and the next frame takes the acknowledgement along.
+    if ((isPinged || isMarked) && (this.#usage === null || this.#socket.bufferedBytes === 0)) {
+      this.#acknowledge();
+      if (isPinged) this.#post(linkFrame(LinkKind.pong));
+    }
     if (forOwner.length > 0) this.#owner.onFrames(this, forOwner);
   }
 
-  #acknowledge({ traffic, body }: Frame): void {
-    if (traffic === TrafficClass.raft) return;
-    const isCall = traffic === TrafficClass.call;
-    const bytes = (isCall ? this.#calls : this.#bulk).receive(HEADER_BYTES + body.byteLength);
-    if (bytes > 0) this.#post(linkFrame(isCall ? LinkKind.receivedCalls : LinkKind.receivedBulk, bytes));
-  }
-
-  /** Joins the parts of a bulk frame. Returns null until the last part is there. */
-  #assemble(frame: Frame): Frame | null {
-    const isPart = frame.traffic === TrafficClass.bulkPart;
-    if (!isPart && (frame.traffic !== TrafficClass.bulk || this.#parts === null)) return frame;
-    if (this.#usage !== null) throw new MalformedFrame("a client has sent a frame in parts");
-    this.#parts ??= new ByteWriter();
-    if (this.#parts.length + frame.body.byteLength > this.#owner.limits.maxMessageBytes)
-      throw new MalformedFrame("a frame in parts is too large");
-    this.#parts.raw(frame.body);
-    if (isPart) return null;
-    const body = this.#parts.finish();
-    this.#parts = null;
-    return { ...frame, body };
+  #acknowledge(): void {
+    const acknowledgement = this.#data.takeAcknowledgement();
+    if (acknowledgement !== null) this.#post(acknowledgement);
   }
 
   #post(frame: Uint8Array): void {
+    this.#acknowledge();
     const maxBytes = Math.min(MAX_JOINED_BYTES, this.#owner.limits.maxMessageBytes);
     if (this.#batchBytes + frame.byteLength > maxBytes || this.#batch.length === MAX_FRAMES) this.#flush();
     if (this.#batch.push(frame) === 1) runSoon(() => this.#flush());
@@ -648,7 +637,7 @@ export class Link {
     this.#timer.cancel();
     this.#expiryTimer?.cancel();
     this.#batch = [];
-    this.#parts = null;
+    this.#data.clear();
     this.#owner.onClose(
       this,
       this.#closing ?? { code: isUnproven ? CloseCode.wrongSecret : code, reason, byUs: false },

@@ -27,6 +27,10 @@ export interface ActorRef<M, A> {
 }
 
 export interface AskOptions {
+  /**
+   * The time for which the other process may be silent. It does not include a round trip of the link, and starts again
+   * while the link transfers data, because the request or its response might be among that data.
+   */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
   /** Called with a function that aborts this `ask`. That is much cheaper than creating a signal for each question. */
@@ -46,6 +50,8 @@ export interface Peer {
   readonly remoteAddress: string | null;
   /** How many bytes wait in this process to be sent over the link. It grows if the other side reads slowly. */
   readonly bufferedBytes: number;
+  /** The most recent time at which a slow transfer of data over the link made progress, in either direction. */
+  readonly transferMs: number;
   /** Sends a message that `encodeTell` has encoded. Returns false if it certainly does not arrive. */
   send(encoded: Uint8Array): boolean;
   /** An actor in that process, reached over this link only. */

@@ -5,6 +5,7 @@ import { onAbort } from "../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import { ShortLivedMap } from "../../platform/runtime/collections/short-lived.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import { Link, TRANSFER_GAP_MS } from "../link/index.ts";
 import type { AskOptions } from "./actor.ts";
 import { Endpoint } from "./endpoint.ts";
 import { type Codec, decodeError } from "./protocol.ts";
@@ -34,7 +35,6 @@ interface QuestionOptions<A> {
  * has an effect.
  */
 class Question<A> implements Settle<A> {
-  readonly deadlineMs: number;
   carrier: object | null = null;
   /** The encoded question, while it waits at an endpoint for a link. */
   frame: Uint8Array | null = null;
@@ -43,9 +43,18 @@ class Question<A> implements Settle<A> {
   readonly #options: QuestionOptions<A>;
 
   constructor(open: Questions, options: QuestionOptions<A>) {
-    this.deadlineMs = options.deadlineMs;
     this.#open = open;
     this.#options = options;
+  }
+
+  /** See `AskOptions.timeoutMs`. */
+  get deadlineMs(): number {
+    const { carrier } = this;
+    const { deadlineMs, timeoutMs } = this.#options;
+    if (!(carrier instanceof Link) || deadlineMs === Number.POSITIVE_INFINITY) return deadlineMs;
+    const { progressMs, transferMs, roundTripMs } = carrier.flow;
+    const silentSinceMs = Math.max(progressMs, transferMs + TRANSFER_GAP_MS);
+    return Math.max(deadlineMs, silentSinceMs + timeoutMs) + Math.min(roundTripMs, MAX_ROUND_TRIP_MS);
   }
 
   ok(answer: A): void {
@@ -97,6 +106,9 @@ type Questions = ShortLivedMap<number, Omit<Question<never>, "ok">>;
 
 /** Questions whose deadlines are closer together than this expire together. */
 const EXPIRY_INTERVAL_MS = 5;
+
+/** A longer round trip is rather a sign of a blocked event loop, which says nothing about the next round trip. */
+const MAX_ROUND_TRIP_MS = 1_000;
 
 const MAX_CORRELATION = 0xffff_ffff;
 

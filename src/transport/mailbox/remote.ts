@@ -25,7 +25,8 @@ export const Kind = {
   error: FIRST_FREE_KIND + 3,
 } as const;
 
-/** Longer answers are sent as bulk data. */
+/** The largest responses of each traffic class. A response has the class of its request, unless it is larger. */
+const MAX_CONTROL_BYTES = 4 * 1024;
 const MAX_CALL_BYTES = 64 * 1024;
 
 /** The means to send frames and questions to another process. */
@@ -94,6 +95,10 @@ export class LinkPeer implements Peer {
     return this.#link.bufferedBytes;
   }
 
+  get transferMs(): number {
+    return this.#link.flow.transferMs;
+  }
+
   send(encoded: Uint8Array): boolean {
     return this.#link.send(encoded);
   }
@@ -152,7 +157,8 @@ const errorFrame = ({ correlation }: Question, error: ConclaveError): ByteWriter
 
 /** @param traffic by default, the size of the answer determines it */
 function sendAnswer(link: Link, question: Question, writer: ByteWriter, traffic?: TrafficClass): void {
-  const small = question.traffic === TrafficClass.raft ? TrafficClass.raft : TrafficClass.call;
+  const isControl = question.traffic === TrafficClass.control && writer.length <= MAX_CONTROL_BYTES;
+  const small = isControl ? TrafficClass.control : TrafficClass.call;
   const bySize = writer.length > MAX_CALL_BYTES ? TrafficClass.bulk : small;
   if (link.send(endFrame(writer, traffic ?? bySize)) || !link.isOpen) return;
   const error = new ConclaveError("ANSWER_TOO_LARGE", "The answer is larger than the largest message of the link.");

@@ -63,9 +63,15 @@ const checkMemory = (
   });
 
 /** A ping that makes a message large. */
-const padding = frameOf({ kind: LinkKind.ping, body: new Uint8Array(4 * MIB), traffic: TrafficClass.raft });
+const padding = frameOf({ kind: LinkKind.ping, body: new Uint8Array(4 * MIB), traffic: TrafficClass.control });
 const part = (bytes: number) =>
-  frameOf({ kind: Kind.tell, traffic: TrafficClass.bulkPart, body: new Uint8Array(bytes) });
+  frameOf({
+    kind: Kind.tell,
+    traffic: TrafficClass.bulk,
+    hasMore: true,
+    correlation: MIB,
+    body: new Uint8Array(bytes),
+  });
 
 const tests: Readonly<Record<string, () => Promise<void>>> = {
   "a frame in millions of empty parts takes no memory": async () => {

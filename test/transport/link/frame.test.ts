@@ -7,7 +7,7 @@ import {
   MAX_FRAMES,
   MalformedFrame,
   parseFrames,
-  splitFrame,
+  partOf,
   TrafficClass,
 } from "../../../src/transport/link/frame.ts";
 import { frame, frameOf } from "../../support/peers.ts";
@@ -21,6 +21,7 @@ const frames = fc.array(
     correlation: fc.nat(0xffff_ffff),
     body: fc.uint8Array({ maxLength: 300 }),
     traffic: fc.constantFrom(...Object.values(TrafficClass)),
+    hasMore: fc.constant(false),
   }),
   { minLength: 1, maxLength: 20 },
 );
@@ -68,12 +69,14 @@ test("the parts of a split frame are small, and together have its body", () => {
   void fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), fc.integer({ min: 1, max: 100 }), (body, maxPartBytes) => {
       const whole = frameOf({ kind: 18, correlation: 7, body, traffic: TrafficClass.bulk });
-      const parts = splitFrame(whole, maxPartBytes).flatMap(parseFrames);
-      assert.ok(parts.every((part) => part.kind === 18 && part.correlation === 7 && part.body.length <= maxPartBytes));
+      const offsets = Array.from({ length: Math.ceil(body.length / maxPartBytes) || 1 }, (_, i) => i * maxPartBytes);
+      const parts = offsets.flatMap((offset) => parseFrames(partOf(whole, offset, maxPartBytes)));
+      assert.ok(parts.every((part) => part.kind === 18 && part.body.length <= maxPartBytes));
       assert.equal(Array.from(join(parts.map((part) => part.body))), Array.from(body));
+      assert.ok(parts.every(({ traffic }) => traffic === TrafficClass.bulk));
       const last = parts.pop();
-      assert.is(last?.traffic, TrafficClass.bulk);
-      assert.ok(parts.every(({ traffic }) => traffic === TrafficClass.bulkPart));
+      assert.equal([last?.hasMore, last?.correlation], [false, 7]);
+      assert.ok(parts.every(({ hasMore, correlation }) => hasMore && correlation === body.length));
     }),
   );
 });

@@ -520,12 +520,12 @@ for (const [name, traffic] of Object.entries({ bulk: TrafficClass.bulk, call: Tr
   test(`a heartbeat overtakes ${name} data that the other side has not received`, async () => {
     const { hand, link } = await openByHand(linkEnd("left", BIG));
     for (let i = 0; i < 10; i++) link.send(frameOf({ kind: MESSAGE, body: new Uint8Array(1_000_000), traffic }));
-    link.send(frameOf({ kind: MESSAGE + 1, traffic: TrafficClass.raft }));
+    link.send(frameOf({ kind: MESSAGE + 1, traffic: TrafficClass.control }));
     await turns(1);
     const sent = hand.last.sent.flatMap(parseFrames);
     assert.is(sent.at(-1)?.kind, MESSAGE + 1, "the heartbeat was sent last");
     const bytesBefore = sent.reduce((sum, { body }) => sum + body.byteLength, 0);
-    assert.ok(bytesBefore < (traffic === TrafficClass.bulk ? 600_000 : 5_500_000), `${bytesBefore} bytes before it`);
+    assert.ok(bytesBefore < 20_000, `${bytesBefore} bytes before it`);
     assert.ok(link.bufferedBytes > 10_000_000 - bytesBefore, "the rest waits in the link");
   });
 }
@@ -551,9 +551,24 @@ test("a bulk frame whose parts exceed the largest frame closes the link with 100
   const right = linkEnd("right");
   await withRawPeer(right, async (peer) => {
     await shakeHands(peer, helloOf("left"));
-    const part = frameOf({ kind: MESSAGE, body: new Uint8Array(12_000), traffic: TrafficClass.bulkPart });
+    const part = frameOf({
+      kind: MESSAGE,
+      body: new Uint8Array(12_000),
+      traffic: TrafficClass.bulk,
+      hasMore: true,
+      correlation: 13_000,
+    });
     for (let i = 0; i < 2; i++) peer.socket.send(part);
     await isClosedWith(right, CloseCode.protocolError, /in parts is too large/);
+  });
+});
+
+test("a frame in parts that is shorter than its first part says closes the link with 1002", async () => {
+  const right = linkEnd("right");
+  await withRawPeer(right, async (peer) => {
+    await shakeHands(peer, helloOf("left"));
+    peer.socket.send(join([frameOf({ kind: MESSAGE, hasMore: true, correlation: 13_000 }), frame(MESSAGE)]));
+    await isClosedWith(right, CloseCode.protocolError, /shorter than announced/);
   });
 });
 
