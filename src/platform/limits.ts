@@ -144,8 +144,7 @@ export const DEFAULT_LIMIT_SETTINGS: LimitSettings = {
  */
 export const deriveLimits = (settings: LimitSettings): Limits => ({
   ...settings,
-  // The buffer must hold two messages. It must also hold the entries in flight to a follower several times, because the
-  // leader might send them again.
+  // The buffer must hold two messages, and also the entries in flight to a follower.
   maxSendBufferBytes: Math.max(64 * MiB, 2 * settings.maxMessageBytes),
   maxMailboxSize: 65_536,
   maxSessionWindow: 2 * MAX_CLIENT_WINDOW,

@@ -116,22 +116,20 @@ function replicateTo(raft: Raft, effects: Effects, follower: Progress): void {
   }
 }
 
-function sendAppendEntries(raft: Raft, effects: Effects, follower: Progress, entries: readonly Entry[]): void {
+function createAppendEntries(raft: Raft, follower: Progress, entries: readonly Entry[]): AppendEntries {
   const prevLogIndex = logIndex(follower.nextIndex - 1);
   const prevLogTerm = raft.log.termAt(prevLogIndex);
   if (prevLogTerm === null)
     throw new RangeError(`next index ${follower.nextIndex} of ${follower.id} is not in the log`);
-  const message: AppendEntries = {
-    type: "append-entries",
-    term: raft.term,
-    prevLogIndex,
-    prevLogTerm,
-    leaderCommit: raft.commitIndex,
-    entries,
-  };
+  const { term, commitIndex: leaderCommit } = raft;
+  return { type: "append-entries", term, prevLogIndex, prevLogTerm, leaderCommit, entries };
+}
+
+function sendAppendEntries(raft: Raft, effects: Effects, follower: Progress, entries: readonly Entry[]): void {
+  const message = createAppendEntries(raft, follower, entries);
   effects.messages.push({ to: follower.id, message });
   const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
-  const lastIndex = logIndex(prevLogIndex + entries.length);
+  const lastIndex = logIndex(message.prevLogIndex + entries.length);
   follower.inFlight.push({ lastIndex, bytes, sentMs: raft.nowMs });
   follower.inFlightBytes += bytes;
   // A probe does not advance `nextIndex`: the follower may reject it.
@@ -220,14 +218,17 @@ export function startProbing(follower: Progress): void {
 }
 
 /**
- * Probes followers that have not acknowledged an AppendEntries within an election timeout. The message may be lost, but
- * more often the follower has it and its disk is slow, so the probe carries no entries.
+ * Probes followers that have not acknowledged an AppendEntries within an election timeout. The message might be lost,
+ * but more often the link or the disk is slow. The probe therefore carries no entries, and the messages before it stay
+ * in flight. It arrives after them, so the follower rejects it only if one of them is lost.
  */
 export function probeSilentFollowers(raft: Raft, effects: Effects, leader: Leader): void {
   for (const follower of leader.followers.values()) {
     const oldest = follower.inFlight[0];
     if (oldest === undefined || raft.nowMs - oldest.sentMs < raft.config.electionTimeoutMaxMs) continue;
-    startProbing(follower);
-    if (follower.nextIndex > raft.log.base.index) sendAppendEntries(raft, effects, follower, []);
+    oldest.sentMs = raft.nowMs;
+    follower.canKeepUp = false;
+    if (follower.nextIndex <= raft.log.base.index) startProbing(follower);
+    else effects.messages.push({ to: follower.id, message: createAppendEntries(raft, follower, []) });
   }
 }

@@ -18,8 +18,8 @@ export interface Progress {
    * - `snapshot`: the next entry is compacted, so the follower has to fetch a snapshot.
    */
   mode: "probe" | "replicate" | "snapshot";
-  /** Unacknowledged AppendEntries, oldest first. */
-  inFlight: { readonly lastIndex: LogIndex; readonly bytes: number; readonly sentMs: number }[];
+  /** Unacknowledged AppendEntries, oldest first. `sentMs` is the time of the message, or of the latest probe for it. */
+  inFlight: { readonly lastIndex: LogIndex; readonly bytes: number; sentMs: number }[];
   inFlightBytes: number;
   /** The next entries are being read from the disk. */
   isReadingDisk: boolean;

@@ -8,9 +8,9 @@ import { decodeHello } from "../../src/transport/link/hello.ts";
 export class CloggedNetwork {
   /** The name of the peer that reads nothing; null if all peers read. */
   cloggedPeer: string | null = null;
-  /** The size of the messages to it, now and at most. */
+  /** The size of the messages to it. */
   heldBytes = 0;
-  maxHeldBytes = 0;
+  readonly #held: (() => void)[] = [];
 
   readonly network: Network = {
     ...realEnvironment.network,
@@ -23,8 +23,9 @@ export class CloggedNetwork {
     const getHeldBytes = (): number => (isClogged() ? this.heldBytes : 0);
     return {
       send: (message) => {
-        if (isClogged()) this.#hold(message.byteLength);
-        else socket.send(message);
+        if (!isClogged()) return socket.send(message);
+        this.heldBytes += message.byteLength;
+        this.#held.push(() => socket.send(message));
       },
       isTrusted: false,
       certificate: undefined,
@@ -47,8 +48,10 @@ export class CloggedNetwork {
     };
   }
 
-  #hold(bytes: number): void {
-    this.heldBytes += bytes;
-    this.maxHeldBytes = Math.max(this.maxHeldBytes, this.heldBytes);
+  /** Lets the peer read again. */
+  release(): void {
+    this.cloggedPeer = null;
+    this.heldBytes = 0;
+    for (const send of this.#held.splice(0)) send();
   }
 }

@@ -87,28 +87,29 @@ test("a follower that does not read keeps its link, and the data that waits for 
     clogged.cloggedPeer = "n2";
     const next = await commit(session, 2_048 * KiB, 1);
     await waitForProbes(nodes, session, next);
-    assert.ok(clogged.maxHeldBytes > WINDOW_BYTES, `only ${clogged.maxHeldBytes} bytes were held`);
-    const mostBytes = WINDOW_BYTES + 2 * LIMITS.maxAppendBytes; // Probes contain no entries.
-    assert.ok(clogged.maxHeldBytes < mostBytes, `${clogged.maxHeldBytes} bytes were held`);
+    assert.ok(clogged.heldBytes > 0 && clogged.heldBytes < 64 * KiB, `${clogged.heldBytes} bytes were held`);
     assert.ok(raft.log.cacheBytes <= LIMITS.maxLogCacheBytes, `${raft.log.cacheBytes} bytes in the log`);
     assert.is(cluster.node("n1").status().links["n2"], true, "the link was not closed");
     assert.is(cluster.node("n1").status().term, 1);
   }));
 
-test.virtual.slow("a follower that reads again receives the missing entries", () =>
+test.virtual.slow("a follower that reads again receives each missing entry once", () =>
   withLeader(async (nodes) => {
     const { clogged, n2, raft, node, commit } = nodes;
     const session = await openSession(node);
     clogged.cloggedPeer = "n2";
     const next = await commit(session, 1_024 * KiB, 1);
     await waitForProbes(nodes, session, next);
-    // The held messages are dropped. The leader has to send them again.
-    clogged.cloggedPeer = null;
-    clogged.heldBytes = 0;
+    const from = n2.received.all.length;
+    clogged.release();
     const last = raft.log.lastIndex;
     await n2.received.when("the last entry", (message) => {
       return message.type === "append-entries" && message.entries.some(({ index }) => index === last);
     });
+    const indexes = n2.received.all
+      .slice(from)
+      .flatMap((message) => (message.type === "append-entries" ? message.entries.map(({ index }) => index) : []));
+    assert.is(new Set(indexes).size, indexes.length, "an entry was sent twice");
   }),
 );
 
