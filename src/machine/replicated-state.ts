@@ -252,6 +252,7 @@ export class ReplicatedState {
         return { type: "sessions-expired", count: idle.length };
       }
       case "tick":
+        if (decoded.renewsAllLeases) this.#leases.renewAll();
         return this.#fireDue();
       case "end-processes": {
         const processes = new Set(decoded.ids);

@@ -4,10 +4,10 @@
  */
 
 import type { Message, OutgoingMessage } from "../raft/index.ts";
-import type { Peer } from "../transport/mailbox/index.ts";
 import { encodeMessage } from "../transport/protocol/raft-codec.ts";
 import type { NodeContext } from "./context.ts";
 import type { RoundTrips } from "./monitoring/round-trips.ts";
+import type { ProvisionalRenewals } from "./requests/provisional-renewals.ts";
 
 interface EncodedMessage {
   readonly message: Message;
@@ -17,11 +17,17 @@ interface EncodedMessage {
 export class RaftSender {
   readonly #context: NodeContext;
   readonly #roundTrips: Pick<RoundTrips, "handleSent">;
+  readonly #provisional: Pick<ProvisionalRenewals, "position">;
   /** The messages that wait, each with the `seq` of the write that has to be durable first. */
   readonly #held: { readonly seq: number; readonly messages: readonly OutgoingMessage[] }[] = [];
   #durableSeq = 0;
 
-  constructor(context: NodeContext, roundTrips: Pick<RoundTrips, "handleSent">) {
+  constructor(
+    context: NodeContext,
+    roundTrips: Pick<RoundTrips, "handleSent">,
+    provisional: Pick<ProvisionalRenewals, "position">,
+  ) {
+    this.#provisional = provisional;
     this.#context = context;
     this.#roundTrips = roundTrips;
   }
@@ -32,7 +38,7 @@ export class RaftSender {
     const appends: EncodedMessage[] = [];
     for (const { to, message } of messages) {
       const peer = peers.get(to);
-      if (peer === null || this.#isClogged(peer, message)) continue;
+      if (peer === null) continue;
       recorder.recordSent(to, message);
       if (message.type === "heartbeat") this.#roundTrips.handleSent(to, message);
       let encoded = appends.find((one) => isSameAppend(one.message, message));
@@ -40,7 +46,9 @@ export class RaftSender {
         encoded = { message, packed: encodeMessage(message) };
         if (message.type === "append-entries") appends.push(encoded);
       }
-      peers.send(peer, { type: "raft", packed: encoded.packed });
+      const { packed } = encoded;
+      const provisional = message.type === "request-vote-response" ? this.#provisional.position : null;
+      peers.send(peer, provisional === null ? { type: "raft", packed } : { type: "vote", packed, provisional });
     }
   }
 
@@ -66,16 +74,6 @@ export class RaftSender {
       else submit({ type: "message", from: outgoing.to, message: outgoing.message });
     }
     this.send(others);
-  }
-
-  /**
-   * Whether an AppendEntries is dropped because the send buffer of the link is full. The core repeats entries that are
-   * not acknowledged in time. If a follower reads slowly, these repetitions would fill the buffer until the link
-   * breaks. Dropping is safe, because the core repeats the entries again later.
-   */
-  #isClogged(peer: Peer, message: Message): boolean {
-    const { maxAppendBytesInFlight } = this.#context.raft.config;
-    return message.type === "append-entries" && peer.bufferedBytes >= 2 * maxAppendBytesInFlight;
   }
 }
 

@@ -5,10 +5,11 @@
  */
 
 import { Alarm } from "../platform/runtime/async/alarm.ts";
-import type { Downtime } from "../transport/protocol/entry.ts";
+import type { Tick } from "../transport/protocol/entry.ts";
 import type { NodeContext } from "./context.ts";
 import type { LeaderClocks } from "./leader-clocks.ts";
 import type { Proposals } from "./requests/proposals.ts";
+import type { ProvisionalRenewals } from "./requests/provisional-renewals.ts";
 
 /**
  * The shortest time between two ticks. Close deadlines share a tick, and many due deadlines leave time for other work.
@@ -22,13 +23,20 @@ export class Ticker {
   readonly #context: NodeContext;
   readonly #proposals: Pick<Proposals, "propose">;
   readonly #leaderClocks: LeaderClocks;
+  readonly #provisional: Pick<ProvisionalRenewals, "areLost">;
   readonly #alarm: Alarm;
   #isPending = false;
   #tickedMs = Number.NEGATIVE_INFINITY;
   /** When this node became leader after all nodes had restarted; null if some node kept running. */
   #resumedMs: number | null = null;
 
-  constructor(context: NodeContext, proposals: Pick<Proposals, "propose">, leaderClocks: LeaderClocks) {
+  constructor(
+    context: NodeContext,
+    proposals: Pick<Proposals, "propose">,
+    leaderClocks: LeaderClocks,
+    provisional: ProvisionalRenewals,
+  ) {
+    this.#provisional = provisional;
     this.#context = context;
     this.#proposals = proposals;
     this.#leaderClocks = leaderClocks;
@@ -46,7 +54,7 @@ export class Ticker {
     if (replicated.time.term !== term) this.#linkClocks(role.noopIndex);
     else if (replicated.deadlines.size > 0) {
       const atMs = Math.max(this.#getNextMs(), this.#tickedMs + MIN_INTERVAL_MS);
-      if (atMs <= clock.nowMs()) this.#tick([]);
+      if (atMs <= clock.nowMs()) this.#tick({ readings: [] });
       else this.#alarm.setFor(atMs);
     }
   }
@@ -58,9 +66,10 @@ export class Ticker {
     const { clock, raft, replicated, downtime } = this.#context;
     const { term } = raft;
     const { readings } = this.#leaderClocks;
-    if (readings.length === 0 && replicated.deadlines.size === 0 && downtime === undefined) return;
+    const { areLost } = this.#provisional;
+    if (readings.length === 0 && replicated.deadlines.size === 0 && downtime === undefined && !areLost) return;
     this.#resumedMs = readings.every((reading) => reading.term === term) && noopIndex > 1 ? clock.nowMs() : null;
-    this.#tick(readings, downtime);
+    this.#tick({ readings, downtime, ...(areLost && { renewsAllLeases: true }) });
   }
 
   /** Returns the time of this node's clock at which the next tick is needed. */
@@ -76,12 +85,12 @@ export class Ticker {
     return time.clockMs + Math.min(firstDueInMs, Math.max(FIRST_PROGRESS_MS, time.clockMs - this.#resumedMs));
   }
 
-  #tick(readings: LeaderClocks["readings"], downtime?: Downtime): void {
+  #tick(tick: Omit<Tick, "type">): void {
     const end = (): void => {
       this.#isPending = false;
     };
     this.#isPending = true;
     this.#tickedMs = this.#context.clock.nowMs();
-    this.#proposals.propose({ type: "tick", readings, downtime }, { ok: end, fail: end });
+    this.#proposals.propose({ type: "tick", ...tick }, { ok: end, fail: end });
   }
 }

@@ -23,7 +23,13 @@ import {
   replaceFile,
   toDiskError,
 } from "./files.ts";
-import { NOTHING_OBSERVED, type ObservedMember, readObservation, writeObservation } from "./observed-members.ts";
+import {
+  NOTHING_OBSERVED,
+  type Observation,
+  type ObservedMember,
+  readObservation,
+  writeObservation,
+} from "./observed-members.ts";
 import { snapshotIndexes } from "./snapshot-store.ts";
 import { type SegmentRecord, segmentNumbers } from "./wal-format.ts";
 
@@ -289,9 +295,23 @@ export class IdentityFile implements SegmentRecord {
   }
 
   /** Stores the watermarks of the other members durably. @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
-  async storeObserved(members: readonly ObservedMember[]): Promise<void> {
+  storeObserved(members: readonly ObservedMember[]): Promise<void> {
+    return this.#observe({ members });
+  }
+
+  /** See `server/requests/provisional-renewals.ts`. */
+  get provisional(): Observation["provisional"] {
+    return this.#observation.provisional;
+  }
+
+  /** @throws ConclaveError `DISK_FULL`, `DISK_FAILED` */
+  storeProvisional(provisional: Observation["provisional"]): Promise<void> {
+    return this.#observe({ provisional });
+  }
+
+  async #observe(change: Partial<Observation>): Promise<void> {
     await this.#write(async () => {
-      const observation = { sequence: this.#observation.sequence + 1, members };
+      const observation = { ...this.#observation, ...change, sequence: this.#observation.sequence + 1 };
       await writeObservation({ disk: this.#disk, folder: this.#folder, salt: this.salt }, observation);
       this.#observation = observation;
     });

@@ -1,6 +1,7 @@
 /**
  * Stores the watermarks of the other members (see `server/membership/watermarks.ts`) in `observed-0.json` and
- * `observed-1.json`.
+ * `observed-1.json`. These files also have the position of provisional renewals, which a leader has announced (see
+ * `server/requests/provisional-renewals.ts`).
  *
  * The watermarks change every second, so the two files are overwritten in turns, instead of being replaced by a rename.
  * That needs only one flush, and no file vanishes while the data directory is being copied. If a crash damages one
@@ -23,19 +24,25 @@ const memberSchema = v.strictObject({
  */
 export type ObservedMember = v.InferOutput<typeof memberSchema>;
 
-const contentSchema = v.strictObject({ sequence: v.number(), members: v.array(memberSchema), checksum: v.number() });
+const contentSchema = v.strictObject({
+  sequence: v.number(),
+  members: v.array(memberSchema),
+  provisional: v.nullable(v.strictObject({ term: v.number(), index: v.number() })),
+  checksum: v.number(),
+});
 
 export interface Observation {
   /** The number of writes so far. */
   readonly sequence: number;
   readonly members: readonly ObservedMember[];
+  readonly provisional: { readonly term: number; readonly index: number } | null;
 }
 
-export const NOTHING_OBSERVED: Observation = { sequence: 0, members: [] };
+export const NOTHING_OBSERVED: Observation = { sequence: 0, members: [], provisional: null };
 
 const nameOf = (sequence: number): string => `observed-${sequence % 2}.json`;
-const checksumOf = ({ sequence, members }: Observation, salt: number): number =>
-  crc32(JSON.stringify([sequence, members]), salt);
+const checksumOf = ({ sequence, members, provisional }: Observation, salt: number): number =>
+  crc32(JSON.stringify([sequence, members, provisional?.term, provisional?.index]), salt);
 
 /** Returns the newest intact content that was written with this salt. @throws ConclaveError `DISK_FAILED` */
 export async function readObservation({ disk, folder, salt }: DataFolder): Promise<Observation> {

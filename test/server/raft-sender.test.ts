@@ -14,7 +14,7 @@ function setUp() {
   const peers = new Map(connect(context, "n2", "n3").map((peer) => [peer.hello.name, peer]));
   const sent = (name: string): Uint8Array[] =>
     peers.get(name)?.messages.flatMap((message) => (message.type === "raft" ? [message.packed] : [])) ?? [];
-  return { context, raftSender: new RaftSender(context, new RoundTrips(context)), sent };
+  return { context, raftSender: new RaftSender(context, new RoundTrips(context), { position: null }), sent };
 }
 
 const entry = (index: number): Entry => ({

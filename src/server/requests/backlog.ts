@@ -20,7 +20,7 @@ export interface BacklogOptions {
 }
 
 /** The connection on which a request came; null if it is the node's own. */
-export type Origin = Pick<Peer, "usage" | "identity"> | null;
+export type Origin = Pick<Peer, "usage" | "identity" | "send"> | null;
 
 interface Request {
   readonly link: Origin;
@@ -80,13 +80,21 @@ export class Backlog {
     return this.#requests.size >= maxCount || this.#bytes >= maxBytes;
   }
 
+  /** Yields the connection of each request that has waited since this time, or for longer. */
+  *linksSince(timeMs: number): Generator<Origin> {
+    for (const { link, sinceMs } of this.#requests) {
+      if (sinceMs > timeMs) return;
+      yield link;
+    }
+  }
+
   /**
    * Checks that there is room for one more request. Its size is not checked, so it can take the total over `maxBytes`.
    *
    * @throws ConclaveError `BUSY` with the time after which to retry
    */
   check(link: Origin): void {
-    const { clock, name, maxCount, maxBytes, maxLinkCount, maxLinkBytes, maxWaitMs } = this.#options;
+    const { name, maxCount, maxBytes, maxLinkCount, maxLinkBytes, maxWaitMs } = this.#options;
     if (this.isFull) throw this.#busy(`Too many ${name} wait on this node.`);
     const freeCount = maxCount - this.#requests.size;
     const freeBytes = maxBytes - this.#bytes;
@@ -95,12 +103,19 @@ export class Backlog {
     if (count >= Math.min(maxLinkCount, freeCount) || bytes >= Math.min(maxLinkBytes, freeBytes)) {
       throw this.#busy(`Too many ${name} of this connection wait.`);
     }
-    if (maxWaitMs === Number.POSITIVE_INFINITY) return;
-    if (count === 0 && this.#requests.size < SHORT_BACKLOG_SIZE) return;
-    const nowMs = clock.nowMs();
-    if (this.#oldestMs(nowMs) >= maxWaitMs || bytes >= this.#drainRate.roomBytes(nowMs)) {
+    if (this.isTooSlowFor(link)) {
       throw this.#busy(`Too many ${name} wait on this node to be processed within ${maxWaitMs} ms.`);
     }
+  }
+
+  /** Whether another request of this connection would probably wait for longer than `maxWaitMs`. */
+  isTooSlowFor(link: Origin): boolean {
+    const { clock, maxWaitMs } = this.#options;
+    if (maxWaitMs === Number.POSITIVE_INFINITY) return false;
+    const { count, bytes } = (link && this.#usageByLink.get(link)) ?? NONE;
+    if (count === 0 && this.#requests.size < SHORT_BACKLOG_SIZE) return false;
+    const nowMs = clock.nowMs();
+    return this.#oldestMs(nowMs) >= maxWaitMs || bytes >= this.#drainRate.roomBytes(nowMs);
   }
 
   add(link: Origin, bytes: number): BacklogItem {

@@ -1,9 +1,11 @@
 /**
- * Proposes the batches of commands that clients send. A shared storage can delay a batch, see `SharedStorage.prepare`.
- * The later batches of that connection then wait too, because the commands of a session are applied in order.
+ * Proposes the batches of commands that clients send. A shared storage can delay a batch (`SharedStorage.prepare`), and
+ * so can slow links (`Admission.mustDelay`). The later batches of that connection then wait too, because the commands of
+ * a session are applied in order.
  */
 
 import type { ConclaveError } from "../../platform/errors.ts";
+import { sleep } from "../../platform/runtime/async/abort.ts";
 import type { Answer } from "../../transport/mailbox/index.ts";
 import { type CommandBatch, encodeBatch, withPrincipal } from "../../transport/protocol/entry.ts";
 import type { NodeAnswer } from "../../transport/protocol/node.ts";
@@ -12,9 +14,11 @@ import type { Admission } from "./admission.ts";
 import type { Origin } from "./backlog.ts";
 import type { Proposals } from "./proposals.ts";
 
+const DELAY_MS = 50;
+
 export class Batches {
   readonly #context: NodeContext;
-  readonly #admission: Pick<Admission, "checkCommand" | "delayedCommands">;
+  readonly #admission: Pick<Admission, "checkCommand" | "mustDelay" | "delayedCommands">;
   readonly #proposals: Pick<Proposals, "propose">;
   /** By connection: resolves when its last delayed batch has been proposed or rejected. */
   readonly #delayed = new Map<Origin, Promise<void>>();
@@ -29,7 +33,7 @@ export class Batches {
   propose(batch: CommandBatch, bytes: Uint8Array, answer: Answer<NodeAnswer>, link: Origin): void {
     const prepare = this.#context.shared?.prepare(batch.commands);
     const earlier = this.#delayed.get(link);
-    if (prepare === undefined && earlier === undefined) {
+    if (prepare === undefined && earlier === undefined && !this.#admission.mustDelay(link)) {
       this.#proposals.propose(withPrincipal(bytes, link?.identity), answer, link);
       return;
     }
@@ -40,6 +44,7 @@ export class Batches {
     const done: Promise<void> = Promise.allSettled([prepared, earlier])
       .then(async () => {
         const commands = await prepared;
+        while (this.#admission.mustDelay(link)) await sleep(this.#context.clock, DELAY_MS);
         this.#admission.checkCommand(link);
         const encoded = commands === batch.commands ? bytes : encodeBatch({ ...batch, commands });
         this.#proposals.propose(withPrincipal(encoded, link?.identity), answer, link);

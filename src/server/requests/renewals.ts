@@ -1,7 +1,8 @@
 /**
  * Renews leases, on the leader. A late renewal could cost a client its lock, so renewals wait for other commands as
  * little as possible. They have a limit of their own. They are answered as soon as their entry is committed, even if
- * many earlier entries still have to be applied. The renewals of many clients share one entry.
+ * many earlier entries still have to be applied. If slow links delay the commit, they are answered even before it: see
+ * `provisional-renewals.ts`. The renewals of many clients share one entry.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";
@@ -13,6 +14,7 @@ import type { StallDetector } from "../monitoring/stall-detector.ts";
 import type { Admission } from "./admission.ts";
 import type { BacklogItem, Origin } from "./backlog.ts";
 import type { Proposals } from "./proposals.ts";
+import type { ProvisionalRenewals } from "./provisional-renewals.ts";
 
 const MAX_RENEWALS_PER_ENTRY = 1_000;
 /**
@@ -30,12 +32,23 @@ interface Renewal {
   readonly item: BacklogItem;
 }
 
+/** A proposed entry with renewals that are not answered yet. */
+interface PendingEntry {
+  readonly proposedMs: number;
+  /** Answers the renewals whose leases certainly live until this entry renews them. */
+  confirm(): void;
+}
+
 export class Renewals {
   readonly #context: NodeContext;
   readonly #admission: Admission;
   readonly #proposals: Pick<Proposals, "propose">;
   readonly #stalls: Pick<StallDetector, "lagMs">;
+  readonly #provisional: Pick<ProvisionalRenewals, "announce">;
   readonly #alarm: Alarm;
+  /** Oldest first. */
+  readonly #pending = new Set<PendingEntry>();
+  #isAnnouncing = false;
   #waiting: Renewal[] = [];
   #proposedMs = Number.NEGATIVE_INFINITY;
   /**
@@ -49,7 +62,9 @@ export class Renewals {
     admission: Admission,
     proposals: Pick<Proposals, "propose">,
     stalls: Pick<StallDetector, "lagMs">,
+    provisional: Pick<ProvisionalRenewals, "announce">,
   ) {
+    this.#provisional = provisional;
     this.#stalls = stalls;
     this.#context = context;
     this.#admission = admission;
@@ -70,6 +85,15 @@ export class Renewals {
     else this.#alarm.setFor(dueMs);
   }
 
+  /** Answers all proposed renewals before their commit, if one of them waits since `sinceMs`. Call it after a step. */
+  async confirmProvisionally(sinceMs: number): Promise<void> {
+    const entries = [...this.#pending];
+    if (this.#isAnnouncing || !entries.some(({ proposedMs }) => proposedMs <= sinceMs)) return;
+    this.#isAnnouncing = true;
+    if (await this.#provisional.announce()) for (const entry of entries) entry.confirm();
+    this.#isAnnouncing = false;
+  }
+
   #propose(): void {
     const { clock, replicated } = this.#context;
     const renewals = this.#waiting;
@@ -77,14 +101,18 @@ export class Renewals {
     this.#alarm.cancel();
     const beforeMs = Math.floor(clock.nowMs());
     const answerEarly = (): void => {
+      if (!this.#pending.delete(entry)) return;
       for (const { id, answer } of renewals) {
         if (afterMs > this.#aliveUntilMs(id)) continue;
         this.#renewedMs.set(id, beforeMs);
         answer.ok({ type: "done" });
       }
     };
+    const entry = { proposedMs: beforeMs, confirm: answerEarly };
+    this.#pending.add(entry);
     // Also answers the renewals that `answerEarly` has answered. That is harmless: only the first answer has an effect.
     const answerRest = (error: ConclaveError | null): void => {
+      this.#pending.delete(entry);
       for (const { id, answer, item } of renewals) {
         this.#admission.renewals.complete(item);
         if (this.#renewedMs.get(id) === beforeMs) this.#renewedMs.delete(id);

@@ -47,6 +47,7 @@ export const TOPICS_TOKEN_ACCESS: TokenAccess<TopicRequest> = {
         // Names without a slash are not actors. The processes of a program use them among themselves.
         return topic.includes("/") ? findMissingName(token, "subscribeToActor", topic) : NOT_FOR_TOKENS;
       case "call":
+      case "signal":
         return findMissingName(token, "callActor", topic);
       case "subscribe-answers":
       case "unsubscribe":

@@ -27,6 +27,7 @@ import {
   type Forwarded,
   isSending,
   MAX_MEMBER_BYTES,
+  MAX_SIGNAL_BYTES,
   type MessageKind,
   NO_VALUE,
   subscriberProtocol,
@@ -217,10 +218,12 @@ export class Topics {
       case "broadcast":
         return yield* this.#publish("broadcast", name, value);
       case "call":
+      case "signal":
+        if (type === "signal") checkSize("value", value.byteLength, MAX_SIGNAL_BYTES);
         if (!ACTOR_NAME.test(name)) throw invalidArgument("The name of an actor is its type, a slash, and its id.");
-        return yield* this.#forward(id, name, value, peer);
+        return yield* this.#forward(type, id, name, value, peer);
       case "ask-executor":
-        return yield* this.#forward(id, null, NO_VALUE, peer);
+        return yield* this.#forward("call", id, null, NO_VALUE, peer);
       case "answer": {
         const caller = this.#byAddress.get(name);
         return Number(caller !== undefined && this.#send(caller, encode("answer", ANSWERS, "", value)));
@@ -266,9 +269,16 @@ export class Topics {
    * Sends a call to an executor, the process that runs the virtual actor. The leader adds the caller's identity and the
    * address for the answer, because the executor can't trust the caller to state them. @throws ConclaveError `BUSY`
    */
-  *#forward(executor: string, name: string | null, body: Uint8Array, peer: Peer): Work<number> {
+  *#forward(
+    type: "call" | "signal",
+    executor: string,
+    name: string | null,
+    body: Uint8Array,
+    peer: Peer,
+  ): Work<number> {
     const { identity } = peer;
-    const [receiver] = this.#topics.get(idOf("call", executor))?.subscribers ?? [];
+    const topic = this.#topics.get(idOf("call", executor));
+    const [receiver] = topic?.subscribers ?? [];
     // Rejects an end user before the executor's buffer is full. Otherwise the executor would count as slow, and would
     // get no calls from other clients either.
     if (identity.token !== null && receiver !== undefined && receiver.peer.bufferedBytes > this.#maxBufferedBytes / 2) {
@@ -284,7 +294,7 @@ export class Topics {
       quotaBytes: this.#options.replicated.quotaBytes,
       body,
     };
-    return yield* this.#publish("call", executor, encodeValue(call));
+    return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(type, executor, "", encodeValue(call)));
   }
 
   /** Like `#subscribe`. Also tells the client which user it is, because it can't read the tokens of other issuers. */

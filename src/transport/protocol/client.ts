@@ -2,6 +2,7 @@
 
 import * as v from "valibot";
 import type { Rights } from "../../platform/security/rights.ts";
+import { TrafficClass } from "../link/index.ts";
 import { NO_ANSWER, type Protocol, variants } from "../mailbox/index.ts";
 import { leaderViewSchema } from "./leader.ts";
 
@@ -11,6 +12,8 @@ const messageSchema = v.variant("type", [
   v.object({ type: v.literal("leader"), view: leaderViewSchema }),
   /** The ids of open polls, each with a revision before which the poll has no changes. The polls stay open. */
   v.object({ type: v.literal("progress"), polls: v.array(v.tuple([count, count])) }),
+  /** From the leader: requests of this client wait for entries that are still crossing slow links to the followers. */
+  v.object({ type: v.literal("replicating") }),
 ]);
 
 export type ClientMessage = v.InferOutput<typeof messageSchema>;
@@ -19,7 +22,7 @@ export type ClientMessage = v.InferOutput<typeof messageSchema>;
  * The right that each message to a client requires. Only a node or a directory is allowed to name the leader, because
  * the client connects to the URL in that message.
  */
-const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node", progress: "node" };
+const CLIENT_RIGHTS: Rights<ClientMessage> = { leader: "node", progress: "node", replicating: "node" };
 
 const message = variants(messageSchema, CLIENT_RIGHTS);
 
@@ -28,4 +31,6 @@ export const clientProtocol: Protocol<ClientMessage, never> = {
   message,
   rightOf: message.rightOf,
   answer: NO_ANSWER,
+  // `progress` has to follow the responses to earlier polls.
+  trafficOf: ({ type }) => (type === "progress" ? TrafficClass.call : TrafficClass.control),
 };

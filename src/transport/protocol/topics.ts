@@ -22,6 +22,8 @@ export const TOPICS_ACTOR = "topics";
  */
 export const MAX_MEMBER_BYTES = 1024;
 
+export const MAX_SIGNAL_BYTES = 1024;
+
 interface TopicMessage<Type extends string> {
   readonly type: Type;
   readonly topic: string;
@@ -46,6 +48,8 @@ export const TOPIC_RIGHTS = {
   leave: "write",
   /** Sends a call of an actor to an executor (a process that runs virtual actors), as a `Forwarded`. */
   call: "write",
+  /** Like `call`, for a message of at most `MAX_SIGNAL_BYTES` that does not wait behind data, such as a keep-alive. */
+  signal: "write",
   /** Asks the executor in `id` for the status of its actors. */
   "ask-executor": "read",
   /** Sends the answer of an executor to `Forwarded.replyTo`. */
@@ -78,9 +82,10 @@ export type MessageKind = keyof typeof SUBSCRIPTIONS;
 /** The topic of the answers that a client gets. */
 export const ANSWERS = "answers";
 
+const SENDING_TYPES: readonly string[] = ["publish", "call", "signal", "ask-executor", "answer", "broadcast"];
+
 /** Whether a request sends a message, and so must not be repeated. All other requests are safe to repeat. */
-export const isSending = (type: TopicRequestType): boolean =>
-  type === "publish" || type === "call" || type === "ask-executor" || type === "answer" || type === "broadcast";
+export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.includes(type);
 
 /**
  * The value of a `call` as its executor gets it. The leader writes all fields except `body`, so the executor can trust
@@ -108,13 +113,14 @@ export type UserNotice = Pick<Forwarded, "user">;
 /**
  * The notifications to a client. Besides the kinds of messages, these are:
  *
+ * - `signal`: a message of the kind `call`, which the request `signal` has sent.
  * - `joined`, `left`: a member of the topic has joined or left.
  * - `messages-dropped`: some messages were not sent, because the client reads too slowly.
  * - `stepped-down`: the sender is no longer the leader, and has dropped all subscriptions.
  */
 const NOTIFICATION_TYPES = [
   ...(Object.keys(SUBSCRIPTIONS) as MessageKind[]),
-  ...(["joined", "left", "messages-dropped", "stepped-down"] as const),
+  ...(["signal", "joined", "left", "messages-dropped", "stepped-down"] as const),
 ];
 export type TopicNotification = TopicMessage<(typeof NOTIFICATION_TYPES)[number]>;
 
@@ -156,16 +162,17 @@ export const topicsProtocol: Protocol<TopicRequest, number> = {
   message: codecOf(REQUEST_TYPES),
   answer,
   answerTraffic: TrafficClass.bulk,
+  trafficOf: ({ type }) => (type === "signal" ? TrafficClass.control : TrafficClass.call),
   rightOf: ([kind = -1]) => TOPIC_RIGHTS[typeOf(REQUEST_TYPES, kind)],
 };
 
 /**
- * For the actor on clients. All notifications are bulk data, so that the answers to commands and queries do not wait
- * for them.
+ * For the actor on clients. Notifications are bulk data, so that the responses to commands and queries do not wait for
+ * them.
  */
 export const subscriberProtocol: Protocol<TopicNotification, never> = {
   message: codecOf(NOTIFICATION_TYPES),
   answer: NO_ANSWER,
   rightOf: () => "node",
-  trafficOf: () => TrafficClass.bulk,
+  trafficOf: ({ type }) => (type === "signal" ? TrafficClass.control : TrafficClass.bulk),
 };

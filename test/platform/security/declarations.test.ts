@@ -157,6 +157,7 @@ const TOKEN_RULES: Readonly<Record<string, Rule>> = {
   "the leader: subscribe": ["its name", "topics"],
   "the leader: subscribe-broadcasts": ["its name", "actors.read"],
   "the leader: call": ["its name", "actors.write"],
+  "the leader: signal": ["its name", "actors.write"],
   "keys: get": ["its name", "keys"],
   "keys: list": ["its prefix", "keys"],
   "keys: changes": ["its prefix", "keys"],

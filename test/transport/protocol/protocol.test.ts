@@ -42,6 +42,8 @@ const change = fc.oneof(
 
 const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMessage> } = {
   raft: fc.record({ type: literal("raft"), packed: withKind(FIRST_RAFT_KIND) }),
+  vote: fc.record({ type: literal("vote"), packed: bytes, provisional: fc.record({ term: count, index: count }) }),
+  provisional: fc.record({ type: literal("provisional"), position: fc.record({ term: count, index: count }) }),
   commands: fc.record({ type: literal("commands"), batch: withKind(1) }),
   queries: fc.record({
     type: literal("queries"),
