@@ -9,12 +9,26 @@ import { abortedError, closedError } from "./errors.ts";
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 
+const IS_OWN = Symbol("is own");
+/**
+ * The options of a request that Conclave makes by itself, and repeats after a timeout. Such a request does not time out
+ * while data is being sent, even if the client has a `timeoutMs`.
+ */
+export const OWN_REQUEST: object = { [IS_OWN]: true };
+
+const IS_URGENT = Symbol("is urgent");
+/** The options of a command that may overtake the client's earlier commands, such as the extension of a running job. */
+export const URGENT_COMMAND: object = { ...OWN_REQUEST, [IS_URGENT]: true };
+export const isUrgent = (options: object): boolean => IS_URGENT in options;
+
 export interface CallStart<T> {
   readonly startMs: number;
   readonly deadlineMs: number;
   readonly timeoutMs: number;
   /** True if neither the call nor its client has a `timeoutMs`. Only then can `Calls.postpone` move the deadline. */
   readonly hasDefaultTimeout: boolean;
+  /** True if the timeout starts again with each `transferMs`. */
+  readonly waitsForData: boolean;
   readonly resolve: (value: T) => void;
   readonly reject: (error: Error) => void;
   /** Called once, when the call ends. */
@@ -42,6 +56,16 @@ export abstract class OpenCall<T> {
 
   get hasEnded(): boolean {
     return this.#hasEnded;
+  }
+
+  /** The most recent time at which a slow transfer of data that this call might wait for made progress. */
+  get transferMs(): number {
+    return Number.NEGATIVE_INFINITY;
+  }
+
+  /** The deadline as far as `transferMs` has moved it. */
+  get transferDeadlineMs(): number {
+    return this.#start.waitsForData ? this.transferMs + this.timeoutMs : Number.NEGATIVE_INFINITY;
   }
 
   /** Only the first `resolve` or `reject` has an effect. */
@@ -130,7 +154,9 @@ export class Calls {
       const startMs = environment.clock.nowMs();
       const deadlineMs = startMs + timeoutMs;
       const hasDefaultTimeout = chosenMs === undefined;
-      const call = create({ startMs, deadlineMs, timeoutMs, hasDefaultTimeout, resolve, reject, onEnd: this.#onEnd });
+      const waitsForData = hasDefaultTimeout || IS_OWN in options;
+      const onEnd = this.#onEnd;
+      const call = create({ startMs, deadlineMs, timeoutMs, hasDefaultTimeout, waitsForData, resolve, reject, onEnd });
       call.openEntry = this.#open.add(call);
       if (signal !== undefined) this.#listen(call, signal);
       this.#alarm.setFor(deadlineMs);
@@ -171,7 +197,8 @@ export class Calls {
     const nowMs = this.#options.environment.clock.nowMs();
     let nextMs = Number.POSITIVE_INFINITY;
     for (const call of [...this.#open]) {
-      const deadlineMs = call.hasDefaultTimeout ? Math.max(call.deadlineMs, this.#postponedToMs) : call.deadlineMs;
+      const postponedToMs = call.hasDefaultTimeout ? this.#postponedToMs : Number.NEGATIVE_INFINITY;
+      const deadlineMs = Math.max(call.deadlineMs, postponedToMs, call.transferDeadlineMs);
       if (deadlineMs <= nowMs) call.cancel("expired");
       else nextMs = Math.min(nextMs, deadlineMs);
     }

@@ -16,6 +16,7 @@ import { type ActorContext, ActorSystem, type Behaviour, type Peer } from "../tr
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 import { describeCall } from "../transport/protocol/target.ts";
+import { isUrgent } from "./call.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
@@ -60,6 +61,8 @@ const PING_AFTER_MS = 1_500;
  * tick, so that none is dropped.
  */
 const MAX_MAILBOX_SIZE = 1_000_000;
+/** An urgent command keeps its place among the other commands unless more than this waits to be sent before it. */
+const MAX_BYTES_AHEAD = 64 * 1024;
 
 export class ClientActor implements StateMachineClient {
   /** The client's environment. Its signal `closed` is aborted when this client is closed. */
@@ -74,6 +77,9 @@ export class ClientActor implements StateMachineClient {
   readonly #leaderTracker: LeaderTracker;
   readonly #requests: Requests;
   readonly #commands: Commands;
+  /** A second session, for urgent commands that would wait behind data. It is created on first use. */
+  #urgentCommands: Commands | null = null;
+  readonly #createUrgentCommands: () => Commands;
   readonly #queries: Queries;
   readonly #watches: Watches;
   readonly #machines = new WeakMap<object, unknown>();
@@ -130,8 +136,9 @@ export class ClientActor implements StateMachineClient {
       onConnected: (leader) => {
         if (isSuccessor(leader.clusterId, this.#clusterId)) this.leases.loseAll("the cluster was restored or forced");
         this.#clusterId = leader.clusterId;
-        const { session } = this.#commands;
-        if (session !== null) leader.node.tell({ type: "keep-session", ...session });
+        for (const session of [this.#commands.session, this.#urgentCommands?.session]) {
+          if (session != null) leader.node.tell({ type: "keep-session", ...session });
+        }
         this.#requests.handleLeaderChange(leader);
         this.topics.leaderFound();
       },
@@ -149,6 +156,7 @@ export class ClientActor implements StateMachineClient {
     this.#requests = new Requests(base);
     const shared = { ...base, requests: this.#requests, lastSeen: this.lastSeen };
     this.#commands = new Commands(shared);
+    this.#createUrgentCommands = () => new Commands({ ...shared, isUrgent: true });
     this.leases = new Leases(environment, clusterLeases(this.#commands, this.#requests), options.ttlMs);
     this.#queries = new Queries(shared);
     this.#watches = new Watches({ ...shared, queries: this.#queries, commands: this.#commands });
@@ -194,6 +202,10 @@ export class ClientActor implements StateMachineClient {
     options: CommandOptions,
     trace: CommandTrace | null,
   ): Promise<T> {
+    if (isUrgent(options) && this.#leaderTracker.bufferedBytes > MAX_BYTES_AHEAD) {
+      this.#urgentCommands ??= this.#createUrgentCommands();
+      return this.#urgentCommands.submit(command, decode, options, trace);
+    }
     if (options.lease === undefined) return this.#commands.submit(command, decode, options, trace);
     return submitWithLease(this.leases, options.lease, command, decode, (leased, decodeLeased) =>
       this.#commands.submit(leased, decodeLeased, options, trace),
@@ -230,6 +242,7 @@ export class ClientActor implements StateMachineClient {
 
   #handleMessage(message: ClientMessage, from: Peer | null): void {
     if (message.type === "leader") this.#leaderTracker.update(message.view, from);
+    else if (message.type === "replicating") this.#leaderTracker.handleReplicating();
     else for (const [id, nextRevision] of message.polls) this.#watches.handleProgress(id, nextRevision);
   }
 

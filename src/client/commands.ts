@@ -90,6 +90,8 @@ export interface CommandsOptions extends CallsOptions {
   readonly environment: ClientEnvironment;
   readonly requests: Requests;
   readonly lastSeen: LastSeenIndex;
+  /** See the message `commands`. */
+  readonly isUrgent?: true;
 }
 
 export class Commands {
@@ -174,7 +176,7 @@ export class Commands {
   }
 
   async #send(attempt: Attempt, session: number, batch: readonly Command[]): Promise<void> {
-    const { lastSeen } = this.#options;
+    const { lastSeen, isUrgent } = this.#options;
     const seenBefore = lastSeen.index;
     for (const { trace } of batch) if (trace !== null) trace.attempts++;
     const bytes = encodeBatch({
@@ -187,7 +189,7 @@ export class Commands {
       ...traceparentsOf(batch),
     });
     try {
-      const answer = await attempt.ask({ type: "commands", batch: bytes });
+      const answer = await attempt.ask({ type: "commands", batch: bytes, ...(isUrgent && { isUrgent }) });
       const outcomes = decodeOutcomes(answer.outcomes);
       if (outcomes.length !== batch.length) throw invalidResponse();
       for (const { trace } of batch) if (trace !== null) trace.index = answer.index;

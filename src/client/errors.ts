@@ -10,6 +10,7 @@ import {
   messageOf,
   QUOTA_REMEDY,
 } from "../platform/errors.ts";
+import { isTransferring } from "../transport/link/index.ts";
 import { CUSTOM_MACHINE } from "../transport/protocol/machine-calls.ts";
 import { describeOwner, type QuotaOwner } from "../transport/protocol/outcome.ts";
 
@@ -29,6 +30,12 @@ export const closedError = (): ConclaveError => new ConclaveError("CLOSED", "The
 
 export const timeoutError = (timeoutMs: number): ConclaveError =>
   new ConclaveError("TIMEOUT", `The cluster did not answer within ${timeoutMs} ms.`);
+
+/** Returns the sentences for an error after a deadline if data was still being sent, and otherwise null. */
+export const describeTransfer = (transferMs: number, nowMs: number): string | null =>
+  isTransferring(transferMs, nowMs)
+    ? "Data was still being sent over a slow link. Raise `timeoutMs`, or send less data at once."
+    : null;
 
 export const unknownOutcome = (why: string, cause?: unknown): ConclaveError =>
   new ConclaveError("UNKNOWN_OUTCOME", `The request may or may not have taken effect: ${why}`, { cause });

@@ -87,6 +87,8 @@ const IDLE_LINK_MS = 10_000;
 const ASK_OPTIONS = { timeoutMs: 2_000 };
 
 export class LeaderTracker {
+  /** The time at which the leader most recently reported that requests wait for slow links to its followers. */
+  replicatingMs = Number.NEGATIVE_INFINITY;
   readonly #options: LeaderTrackerOptions;
   readonly #search: Search;
   readonly #links = new Map<string, KeptLink>();
@@ -164,6 +166,20 @@ export class LeaderTracker {
   node(url: string): NodeRef {
     if (url === this.#leader?.url) return this.#leader.node;
     return this.#options.context.ref(`${url}/${NODE_ACTOR}`, nodeProtocol);
+  }
+
+  /** See `Peer.transferMs`. By default, for the link to the leader. */
+  getTransferMs(url = this.#leader?.url ?? ""): number {
+    return this.#links.get(url)?.peer?.transferMs ?? Number.NEGATIVE_INFINITY;
+  }
+
+  /** The bytes that wait in this process to be sent to the leader. */
+  get bufferedBytes(): number {
+    return this.#links.get(this.#leader?.url ?? "")?.peer?.bufferedBytes ?? 0;
+  }
+
+  handleReplicating(): void {
+    this.replicatingMs = this.#options.environment.clock.nowMs();
   }
 
   /** Sends a message to a node if a link to it is open. For cleanup messages, which are not worth opening a link. */

@@ -54,11 +54,18 @@ export function noLeaderError(
     const remedy = "Check the network between these addresses and the leader.";
     return new ConclaveError("TIMEOUT", `${problem} ${tried} ${remedy}`, { details: { attempts } });
   }
-  const remedy = all.some(({ linkedTo }) => linkedTo !== null)
+  const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${findRemedy(all)}`}`;
+  return new ConclaveError("NO_LEADER", message, { details: { attempts } });
+}
+
+/** Does not advise starting nodes if all of them run. A client that knows only one source can't tell that. */
+function findRemedy(all: readonly Source[]): string {
+  const nodes = all.filter(({ isDirectory }) => !isDirectory);
+  if (nodes.length > 1 && nodes.every(({ linkedTo }) => linkedTo !== null))
+    return "These nodes run. Check the network to them and between them, and what they report.";
+  return all.some(({ linkedTo }) => linkedTo !== null)
     ? "A leader needs a majority of the nodes, and a new cluster needs all of them. Start the nodes that are down."
     : "Check these URLs, and that the nodes run.";
-  const message = `No leader was found within ${timeoutMs} ms. ${explanation ?? `${tried} ${remedy}`}`;
-  return new ConclaveError("NO_LEADER", message, { details: { attempts } });
 }
 
 /** Whether the sources have rejected the client's secret, and waiting can't change that. */

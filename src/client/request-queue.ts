@@ -16,7 +16,7 @@ import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { AskOptions } from "../transport/mailbox/index.ts";
 import { ANSWER_TYPES, type AnswerTo, type NodeRequest } from "../transport/protocol/node.ts";
 import { type CallStart, OpenCall } from "./call.ts";
-import { invalidResponse, timeoutError, toConclaveError, unknownOutcome } from "./errors.ts";
+import { describeTransfer, invalidResponse, timeoutError, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { ConnectedLeader, LeaderTracker, NodeRef } from "./leader-tracker.ts";
 
 /** The node that gets a request. With `any`, the nodes are tried one after the other, beginning with the leader. */
@@ -29,16 +29,17 @@ export interface RequestKind {
   readonly isWrite: boolean;
 }
 
-/** An attempt counts as lost if it has no answer after this time. */
-const ATTEMPT_MS = 60_000;
-/** Replaces `ATTEMPT_MS` if the request can go to any node, or if there is another URL to try. */
+/**
+ * If a request can go to any node, or if there is another URL to try, its attempt ends after this time of silence (see
+ * `AskOptions.timeoutMs`). Other attempts have no timeout: they end with their link, or with a change of the leader.
+ */
 const NODE_ATTEMPT_MS = 500;
 
 /** A call that is sent to a node. Only its `RequestQueue` changes its fields. */
 export class Request<T = never> extends OpenCall<T> {
   readonly kind: RequestKind;
   readonly byteLength: number;
-  queue: Pick<RequestQueue<Request>, "expiryError" | "remove"> | null = null;
+  queue: Pick<RequestQueue<Request>, "expiryError" | "remove" | "transferMs"> | null = null;
   entry: ListNode<Request> | null = null;
   /** The attempt in which the request is currently being sent, or null. */
   attempt: Attempt | null = null;
@@ -59,6 +60,10 @@ export class Request<T = never> extends OpenCall<T> {
    */
   get mayHaveEffect(): boolean {
     return this.isUncertain || (this.kind.isWrite && this.attempt?.hasEffect === true);
+  }
+
+  override get transferMs(): number {
+    return this.queue?.transferMs ?? super.transferMs;
   }
 
   /** Ends the request with an error. The error becomes `UNKNOWN_OUTCOME` if the request might have taken effect. */
@@ -130,8 +135,6 @@ export interface RouteOptions {
   readonly asksAllNodes?: boolean;
   /** After this many failures, a request ends with the most recent error. */
   readonly maxFailures?: number;
-  /** Overrides `ATTEMPT_MS`, for a request whose long work would start over with each attempt. */
-  readonly attemptMs?: number;
 }
 
 export interface QueueOptions<R> extends RouteOptions {
@@ -198,6 +201,13 @@ export class RequestQueue<R extends Request> {
   /** The time at which the oldest request to the leader has started; infinite if there is none. */
   get openSinceMs(): number {
     return (this.#options.to === "leader" ? this.#requests.first?.startMs : null) ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** See `OpenCall.transferMs`. Repetitions after a rejection do not count, because they could go on without an end. */
+  get transferMs(): number {
+    const { leaderTracker } = this.#context;
+    if (!this.#lastErrors.every(isNodeFault)) return leaderTracker.replicatingMs;
+    return Math.max(leaderTracker.replicatingMs, leaderTracker.getTransferMs(this.#attempts.first?.url));
   }
 
   add(request: R): R {
@@ -288,7 +298,7 @@ export class RequestQueue<R extends Request> {
       this.#endRound();
       return;
     }
-    const timeoutMs = to === "any" || other !== undefined ? NODE_ATTEMPT_MS : (this.#options.attemptMs ?? ATTEMPT_MS);
+    const timeoutMs = to === "any" || other !== undefined ? NODE_ATTEMPT_MS : Number.POSITIVE_INFINITY;
     for (let batch = this.#nextBatch(); batch.length > 0; batch = this.#nextBatch()) this.#start(url, timeoutMs, batch);
   }
 
@@ -409,13 +419,14 @@ export class RequestQueue<R extends Request> {
    * Returns the error for a request whose deadline has passed: the most recent meaningful rejection, or else a timeout.
    */
   expiryError(timeoutMs: number): ConclaveError {
+    const { leaderTracker, environment } = this.#context;
     const { to } = this.#options;
     const rejection = [...this.#lastErrors, ...this.#round.values()].findLast(
       (error) => !isNodeFault(error) || !isRetryable(error),
     );
-    if (rejection !== undefined) return this.#context.leaderTracker.explainRejection(rejection);
-    return typeof to === "object" && "url" in to
-      ? timeoutError(timeoutMs)
-      : this.#context.leaderTracker.timeoutError(timeoutMs);
+    if (rejection !== undefined) return leaderTracker.explainRejection(rejection);
+    const transfer = describeTransfer(this.transferMs, environment.clock.nowMs());
+    if (transfer !== null) return new ConclaveError("TIMEOUT", `${timeoutError(timeoutMs).message} ${transfer}`);
+    return typeof to === "object" && "url" in to ? timeoutError(timeoutMs) : leaderTracker.timeoutError(timeoutMs);
   }
 }

@@ -42,6 +42,8 @@ export class TopicRequests {
   readonly #options: TopicRequestsOptions;
   readonly #calls: Calls;
   readonly #queue: RequestQueue<OpenRequest>;
+  /** Signals have a queue of their own, so that they do not wait for the window of the other requests. */
+  readonly #signals: RequestQueue<OpenRequest>;
   #actor: { readonly url: string; readonly ref: ActorRef<TopicRequest, number> } | null = null;
   /** The highest number of subscribed clients that a leader has reported. */
   #clients = 0;
@@ -49,11 +51,14 @@ export class TopicRequests {
   constructor(options: TopicRequestsOptions) {
     this.#options = options;
     this.#calls = new Calls(options);
-    this.#queue = options.requests.createQueue({
-      to: "leader",
-      maxWindow: MAX_CLIENT_WINDOW,
-      send: (attempt, batch) => this.#send(attempt, batch),
-    });
+    const createQueue = () =>
+      options.requests.createQueue<OpenRequest>({
+        to: "leader",
+        maxWindow: MAX_CLIENT_WINDOW,
+        send: (attempt, batch) => this.#send(attempt, batch),
+      });
+    this.#queue = createQueue();
+    this.#signals = createQueue();
   }
 
   /** The period over which subscribed clients spread their connections to a new leader. It grows with their number. */
@@ -64,7 +69,8 @@ export class TopicRequests {
   /** Returns the answer of the leader, see `topicsProtocol`. */
   ask(request: RequestFields, options: OpenOptions<Request>): Promise<number> {
     const message = { id: "", value: NO_VALUE, ...request };
-    return this.#calls.open(options, (start: CallStart<number>) => this.#queue.add(new OpenRequest(start, message)));
+    const queue = request.type === "signal" ? this.#signals : this.#queue;
+    return this.#calls.open(options, (start: CallStart<number>) => queue.add(new OpenRequest(start, message)));
   }
 
   /** Repeats a subscription or join at a new leader. Retries until a leader has accepted it. */

@@ -98,6 +98,11 @@ export class Topics {
     });
   }
 
+  /** See `Peer.transferMs`, for the link to the leader. */
+  get transferMs(): number {
+    return this.#options.leaderTracker.getTransferMs();
+  }
+
   /** See `Client.publish`. */
   publish(topic: string, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     return this.send({ type: "publish", topic }, message, options);
@@ -201,10 +206,12 @@ export class Topics {
     switch (type) {
       case "message":
       case "call":
+      case "signal":
       case "answer":
       case "broadcast": {
-        const listeners = this.#listeners.get(idOf({ kind: type, topic }))?.all;
-        if (listeners === undefined) this.#requests.tell("unsubscribe", topic, type);
+        const kind = type === "signal" ? "call" : type;
+        const listeners = this.#listeners.get(idOf({ kind, topic }))?.all;
+        if (listeners === undefined) this.#requests.tell("unsubscribe", topic, kind);
         for (const { onMessage } of [...(listeners ?? [])]) deliver(onMessage, () => decodeUntrusted(value));
         return;
       }

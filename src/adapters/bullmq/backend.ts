@@ -14,6 +14,7 @@ import type {
   RetryJobOpts,
   StreamReadRaw,
 } from "bullmq";
+import { URGENT_COMMAND } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
 import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
 import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
@@ -387,7 +388,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     const held = known?.label === token ? known : await this.#findHeld(id, token);
     if (held === undefined || token === ANY_TOKEN) return 0;
     const request = { ...held.attempt, durationMs: toLockMs(duration) };
-    return Number((await this.link.insist((machine) => machine.extend(request))) === "extended");
+    return Number((await this.link.insist((machine) => machine.extend(request, URGENT_COMMAND))) === "extended");
   }
 
   /**

@@ -1,5 +1,6 @@
 /** Follows the changes of queues, for subscribers of both APIs, for calls that wait for a job, and for workers. */
 
+import { OWN_REQUEST } from "../../client/call.ts";
 import type { ClientOf, Emission } from "../../client/machine-client.ts";
 import { hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -108,7 +109,7 @@ async function addResults(
   const addResult = async (transition: Transition): Promise<Transition> => {
     const [type, id, serial, name, from, to, attempt] = transition;
     // A retry, and a later job with the same id, have another serial number, so this never reads their results.
-    const query = () => machine().job({ queue: change.queue, id, serial, isBrief: true }, { signal });
+    const query = () => machine().job({ queue: change.queue, id, serial, isBrief: true }, { ...OWN_REQUEST, signal });
     const read = () => waitForPayloads(environment, query, { signal });
     const value = (await retryUntilAvailable(environment, read, signal).catch(() => null))?.job?.result;
     return value === undefined ? transition : [type, id, serial, name, from, to, attempt, { value }];

@@ -1,5 +1,6 @@
 /** Reads the results of a job's children, for `job.getChildren` and `job.getChildrenValues`. */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { hasCode } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
@@ -42,11 +43,13 @@ export async function fetchChildren(
 ): Promise<SentChild[] | null> {
   const children: SentChild[] = [];
   const query = () =>
-    machine.children({ ...parent, first: children.length, withResults: true }, { signal }).catch((error: unknown) => {
-      const delayMs = payloadDelayOf(error);
-      if (delayMs !== null) onUnavailable(delayMs);
-      throw error;
-    });
+    machine
+      .children({ ...parent, first: children.length, withResults: true }, { ...OWN_REQUEST, signal })
+      .catch((error: unknown) => {
+        const delayMs = payloadDelayOf(error);
+        if (delayMs !== null) onUnavailable(delayMs);
+        throw error;
+      });
   const read = () => waitForPayloads(environment, query, { signal });
   try {
     for (;;) {

@@ -2,6 +2,7 @@
  * Batches the completions of a worker. Jobs that end in the same tick share one command for their acknowledgements.
  */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import { runSoon } from "../../../platform/runtime/clock.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
@@ -49,7 +50,8 @@ export class Completions {
   }
 
   #ackEach(all: readonly OpenAck[]): void {
-    for (const { ack, job, resolve } of all) resolve(this.#client.machine().ack(ack, { signal: job.ended }));
+    for (const { ack, job, resolve } of all)
+      resolve(this.#client.machine().ack(ack, { ...OWN_REQUEST, signal: job.ended }));
   }
 
   #ackAll(all: readonly OpenAck[]): void {
@@ -57,7 +59,7 @@ export class Completions {
     const resolveAll = (answers: readonly boolean[]): void => {
       for (const [i, { resolve }] of all.entries()) resolve(answers[i] === true);
     };
-    const acked = this.#client.machine().ackBulk({ queue: this.#queue, acks });
+    const acked = this.#client.machine().ackBulk({ queue: this.#queue, acks }, OWN_REQUEST);
     // If the batch fails, sends each acknowledgement again by itself, so that each job gets its own result or error.
     // Repeating an acknowledgement is safe.
     acked.then(resolveAll, () => this.#ackEach(all));

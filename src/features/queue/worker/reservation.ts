@@ -1,5 +1,6 @@
 /** The time for which a client has a job: from the cluster's answer until the attempt ends, or the job is lost. */
 
+import { URGENT_COMMAND } from "../../../client/call.ts";
 import { released, safeTtlMs } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
@@ -106,7 +107,7 @@ export class Reservation {
     const delayMs = Math.max(0, this.remainingMs - timeoutMs * EXTENSION_AT_REMAINING);
     this.#extensionTimer = environment.clock.setTimer(delayMs, () => {
       const signal = this.ended;
-      retryUntilAvailable(environment, () => this.extend({ signal, timeoutMs }), signal).then(
+      retryUntilAvailable(environment, () => this.extend({ ...URGENT_COMMAND, signal, timeoutMs }), signal).then(
         () => this.keep(),
         () => {}, // The reservation has ended, or ends at its expiry.
       );

@@ -1,5 +1,6 @@
 /** Sends the commands with which one consumer gets its jobs. Conclave's workers and those of BullMQ both use it. */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { ConclaveError, hasCode } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
@@ -46,7 +47,7 @@ export class TakeRequests {
     const request = { ...terms, queue: this.#queue, consumer: this.id, first: this.#received, count };
     this.#unanswered = count;
     try {
-      const answer = await translateRejections(this.#client.machine().take(request, options));
+      const answer = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));
       this.#unanswered = answer.jobs.length;
       return answer;
     } catch (error) {
