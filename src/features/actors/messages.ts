@@ -18,6 +18,8 @@ import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { CallAttempt } from "./machine/saved-calls.ts";
 
 export interface Messenger {
+  /** See `Topics.transferMs`. */
+  readonly transferMs?: number;
   /** See `Topics.send`. */
   send(route: Route, message: unknown, options?: CallOptions & { onOpen?(sending: Sending): void }): Promise<number>;
   /** See `Topics.listen`. */
@@ -200,6 +202,12 @@ export interface AnswerMessage {
   readonly answer: ActorAnswer;
 }
 
+/**
+ * Tells an executor that the caller still waits for an attempt. If the executor does not have that attempt, it responds
+ * with `MOVED`. That response follows a response that is still on its way, so it matters only after a loss.
+ */
+export type KeepAlive = Omit<AnswerMessage, "answer">;
+
 /** The present work of an actor. */
 export interface AwakeActorStatus {
   readonly name: string;
@@ -231,10 +239,9 @@ export interface StatusAnswer {
 
 export const DEFAULT_TIMEOUT_MS = 30_000;
 
-/** Messages may be lost, so a call without an answer is sent again after this time. */
-export const REPEAT_MS = 1_000;
-/** A call is repeated at least this often, so that its executor knows that the caller still waits. */
-export const MAX_REPEAT_MS = 10 * REPEAT_MS;
+/** The time after which a call without a response gets its first `KeepAlive`. The later intervals are longer. */
+export const KEEP_ALIVE_MS = 1_000;
+export const MAX_KEEP_ALIVE_MS = 5 * KEEP_ALIVE_MS;
 
 /** An executor broadcasts this value after a broadcast might have been lost, so that subscribers get `onGap`. */
 export const GAP = null;

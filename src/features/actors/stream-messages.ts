@@ -1,7 +1,8 @@
 /**
  * The messages of streams. The executor, which is the process that runs the actor, answers the call of a streaming
  * method with `STREAM`, before the method's code runs. The caller then asks that executor for items, and the executor
- * sends them as they are produced. Both sides count the items, so that lost items are sent again.
+ * sends them as they are produced. Both sides count the items. If the caller sees a gap, it starts a new *round*, in
+ * which the executor sends the missing items again.
  */
 
 import * as v from "valibot";
@@ -16,18 +17,22 @@ export const STREAM: ActorAnswer = { type: "done", result: new Uint8Array(), isS
 export const WINDOW_ITEMS = 256;
 export const WINDOW_BYTES = 128 * 1024;
 
-/** The caller sends this request whenever it has consumed a part of the window, and also once a second. */
+/** The caller sends this request whenever it has consumed a part of the window, and as a `probe` once a second. */
 export interface StreamRequest {
   /** The id of the call. */
   readonly stream: string;
-  /** `repeat` asks for all items after `received` again. `close` ends the stream. */
-  readonly action: "continue" | "repeat" | "close";
+  /** `probe` asks for the position of the next item, which shows whether the latest items are lost. */
+  readonly action: "continue" | "probe" | "close";
+  /** A new round asks for all items after `received` again. */
+  readonly round: number;
   readonly received: number;
   readonly consumed: number;
 }
 
 export interface StreamItems {
   readonly stream: string;
+  /** The round in which the executor has sent this message. */
+  readonly round: number;
   /** The position of the first of these items in the stream, from 0. */
   readonly start: number;
   /** The encoded items. */
@@ -38,13 +43,20 @@ export interface StreamItems {
 
 export const requestSchema = v.object({
   stream: text(128),
-  action: v.picklist(["continue", "repeat", "close"]),
+  action: v.picklist(["continue", "probe", "close"]),
+  round: COUNT,
   received: COUNT,
   consumed: COUNT,
 });
 const REQUEST_FIELDS = Object.keys(requestSchema.entries);
 
-const itemsSchema = v.object({ stream: v.string(), start: COUNT, items: v.array(BYTES), end: v.nullable(ANSWER) });
+const itemsSchema = v.object({
+  stream: v.string(),
+  round: COUNT,
+  start: COUNT,
+  items: v.array(BYTES),
+  end: v.nullable(ANSWER),
+});
 
 /** Returns null if the body is not a valid request. */
 export function readStreamRequest({ body }: Forwarded): StreamRequest | null {

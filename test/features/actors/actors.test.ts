@@ -542,7 +542,8 @@ test("a call that changes nothing runs once, even if its answer is lost", () =>
     const send: Messenger["send"] = async (route, message) =>
       route.type === "answer" && ++answers === 1 ? 1 : client.messenger.send(route, message);
     await withExecutor(client, mail, send, () => client.actor(mail, "a").send());
-    assert.equal([runs, answers], [1, 2]);
+    // The second message is the response to a keep-alive, which shows the loss.
+    assert.equal([runs, answers], [1, 3]);
   }));
 
 test("subscribers of an actor learn that messages may be missing after its process has crashed", async () => {

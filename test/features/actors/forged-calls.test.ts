@@ -58,7 +58,7 @@ const CALL: Required<CallMessage> = {
   ...{ method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
   expectedUser: undefined,
 };
-const READ: Required<StreamRequest> = { stream: "a.1", action: "repeat", received: 0, consumed: 0 };
+const READ: Required<StreamRequest> = { stream: "a.1", action: "probe", round: 1, received: 0, consumed: 0 };
 
 interface Scene {
   readonly server: Client;

@@ -1,10 +1,10 @@
 /**
  * The caller's side of calls. Each call is sent to the process that owns the actor, and is sent again if the owner
- * changes.
+ * changes, or if a `KeepAlive` shows that the call or its response is lost.
  */
 
 import { type CallStart, Calls } from "../../../client/call.ts";
-import { abortedError, closedError, toConclaveError } from "../../../client/errors.ts";
+import { abortedError, closedError, describeTransfer, toConclaveError } from "../../../client/errors.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { nameCaller, nameCallerIfAwaited } from "../../../platform/caller.ts";
@@ -32,9 +32,10 @@ import {
   idOf,
   isAnswerMessage,
   isUserNotice,
-  MAX_REPEAT_MS,
+  KEEP_ALIVE_MS,
+  type KeepAlive,
+  MAX_KEEP_ALIVE_MS,
   type Messenger,
-  REPEAT_MS,
   type Sending,
 } from "../messages.ts";
 import type { Placement } from "../placement.ts";
@@ -66,7 +67,7 @@ interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method">
  * it began. See `saved-calls.ts`.
  */
 const LONG_MS = GENERATION_MS / 2;
-/** The minimum delay of the timer that repeats calls, so that one timer serves many calls. */
+/** The minimum delay of the timer for repetitions and keep-alives, so that one timer serves many calls. */
 const CHECK_MS = 25;
 const MAX_CALLS = 100_000;
 
@@ -107,7 +108,7 @@ export class ActorCalls implements CallOwner {
     this.#options = options;
     this.#expectation = environment.security?.authenticator.canChange === true ? {} : null;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
-    this.#alarm = new Alarm(environment.clock, () => this.#repeatDue());
+    this.#alarm = new Alarm(environment.clock, () => this.#sendDue());
     this.#conversations = new Conversations(environment, machine);
     this.#missingExecutors = new MissingExecutors(options, (type) => this.#waitsForOtherExecutor(type));
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
@@ -202,6 +203,11 @@ export class ActorCalls implements CallOwner {
     return [...this.#open.values()].some((call) => !call.hasEnded && splitName(call.fields.name)[0] === type);
   }
 
+  describeTransfer(): string | null {
+    const { messenger, environment } = this.#options;
+    return describeTransfer(messenger.transferMs ?? Number.NEGATIVE_INFINITY, environment.clock.nowMs());
+  }
+
   timeoutError({ fields: { name }, timeoutMs }: Call): ConclaveError {
     const [type] = splitName(name);
     const { placement, getExecutor } = this.#options;
@@ -212,7 +218,8 @@ export class ActorCalls implements CallOwner {
     if (placement.find(name)?.owner != null) message = `"${name}" could not be reached, within ${time}.`;
     else if (error !== undefined || getExecutor()?.runs(type) === true)
       message = `The cluster has not said which process runs "${name}", within ${time}.`;
-    return new ConclaveError("TIMEOUT", message);
+    const transfer = this.describeTransfer();
+    return new ConclaveError("TIMEOUT", transfer === null ? message : `${message} ${transfer}`);
   }
 
   /** Sends a call, and then the later calls of its sequence that have waited for it to be sent. */
@@ -235,7 +242,7 @@ export class ActorCalls implements CallOwner {
     call.withdraw?.();
     call.token = null;
     call.deadExecutor = null;
-    call.repeatMs = Number.POSITIVE_INFINITY;
+    call.dueMs = Number.POSITIVE_INFINITY;
     call.isHeldBack = false;
     if (owner === null && !call.hasEnded) this.#missingExecutors.check(fields.name);
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
@@ -255,7 +262,6 @@ export class ActorCalls implements CallOwner {
     const attempt = ++call.attempt;
     call.token = token;
     call.executor = owner;
-    this.#repeatAt(call, nowMs + Math.min(REPEAT_MS * attempt, MAX_REPEAT_MS));
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
     const timeoutMs = call.deadlineMs - nowMs;
@@ -263,6 +269,7 @@ export class ActorCalls implements CallOwner {
     if (isLocal) {
       call.sent++;
       this.#markReceived(call, token);
+      this.#keepAliveLater(call, attempt, 1);
       const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
       void executor.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
     } else void this.#sendToExecutor(call, owner, message);
@@ -340,6 +347,7 @@ export class ActorCalls implements CallOwner {
       const route = { type: "call", topic: call.fields.name, id: executor } as const;
       if ((await this.#options.messenger.send(route, message, options)) > 0) {
         this.#markReceived(call, message.token);
+        this.#keepAliveLater(call, message.attempt, 1);
         return this.#received(executor);
       }
       markUnsent();
@@ -424,7 +432,7 @@ export class ActorCalls implements CallOwner {
     const { name, method } = call.fields;
     const local = getExecutor()?.id === executor ? getExecutor()?.streams : null;
     const send = (request: StreamRequest): Promise<unknown> | undefined => {
-      if (!local) return messenger.send({ type: "call", topic: name, id: executor }, request);
+      if (!local) return messenger.send({ type: "signal", topic: name, id: executor }, request);
       return void local.read({ name, user: null }, request, (items) => void this.#readers.get(id)?.receive(items));
     };
     const reader = new StreamReader({
@@ -471,18 +479,46 @@ export class ActorCalls implements CallOwner {
     const { environment } = this.#options;
     call.backoff ??= new Backoff(environment);
     call.backoff.fail(null);
-    this.#repeatAt(call, environment.clock.nowMs() + call.backoff.remainingMs);
+    call.keepAlive = null;
+    this.#setDue(call, environment.clock.nowMs() + call.backoff.remainingMs);
   }
 
-  #repeatAt(call: Call, atMs: number): void {
-    call.repeatMs = atMs;
+  /** Has no effect if the attempt is outdated, or if the call is about to be sent again. */
+  #keepAliveLater(call: Call, attempt: number, number: number): void {
+    if (call.attempt !== attempt || call.isReleased || call.isWaiting || Number.isFinite(call.dueMs)) return;
+    call.keepAlive = number;
+    this.#setDue(call, this.#options.environment.clock.nowMs() + Math.min(KEEP_ALIVE_MS * number, MAX_KEEP_ALIVE_MS));
+  }
+
+  /** Plans the next keep-alive only when the leader has this one, so that they do not pile up on a slow link. */
+  async #sendKeepAlive(call: Call, number: number): Promise<void> {
+    const { messenger, getExecutor } = this.#options;
+    const { id, attempt, executor, fields } = call;
+    call.dueMs = Number.POSITIVE_INFINITY;
+    if (!call.canBeSent) return;
+    if (getExecutor()?.id === executor) getExecutor()?.keepAlive(id);
+    else {
+      const message: KeepAlive = { call: id, attempt };
+      const count = await messenger
+        .send({ type: "call", topic: fields.name, id: executor }, message)
+        .catch(toConclaveError);
+      if (call.attempt !== attempt || call.isReleased) return;
+      if (count === 0) return this.#notReceived(call, executor);
+      if (count instanceof ConclaveError && !isRetryable(count)) return call.cancel(count);
+    }
+    this.#keepAliveLater(call, attempt, number + 1);
+  }
+
+  #setDue(call: Call, atMs: number): void {
+    call.dueMs = atMs;
     this.#alarm.setFor(Math.max(atMs, this.#options.environment.clock.nowMs() + CHECK_MS));
   }
 
-  #repeatDue(): void {
+  #sendDue(): void {
     const nowMs = this.#options.environment.clock.nowMs();
     for (const call of [...this.#open.values()]) {
-      if (call.repeatMs > nowMs) this.#repeatAt(call, call.repeatMs);
+      if (call.dueMs > nowMs) this.#setDue(call, call.dueMs);
+      else if (call.keepAlive !== null) void this.#sendKeepAlive(call, call.keepAlive);
       else if (nowMs < call.deadlineMs || call.hasEnded) this.#send(call);
     }
   }

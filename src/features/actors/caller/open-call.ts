@@ -29,6 +29,8 @@ export interface SequenceLink {
 export interface CallOwner {
   /** The error of a call that has not reached an actor before its deadline. */
   timeoutError(call: Call): ConclaveError;
+  /** See `describeTransfer`. */
+  describeTransfer(): string | null;
   sendCancel(call: Call): void;
   remove(call: Call): void;
 }
@@ -56,8 +58,10 @@ export class Call extends OpenCall<unknown> {
   token: number | null = null;
   /** The id of the executor to which the latest attempt was sent. */
   executor = "";
-  /** The time at which the call is sent again. */
-  repeatMs = Number.POSITIVE_INFINITY;
+  /** The time at which the call is sent again, or at which its `KeepAlive` is sent. */
+  dueMs = Number.POSITIVE_INFINITY;
+  /** The number of the next `KeepAlive` of the latest attempt, from 1; null if the call has to be sent again. */
+  keepAlive: number | null = null;
   /** Delays the attempts while the owner does not accept the call. It is reset when the owner or the leader changes. */
   backoff: Backoff | null = null;
   /** The id of the executor if the leader could not deliver the latest attempt to it; otherwise null. */
@@ -101,7 +105,7 @@ export class Call extends OpenCall<unknown> {
     this.isHeldBack = true;
     this.token = null;
     this.deadExecutor = null;
-    this.repeatMs = Number.POSITIVE_INFINITY;
+    this.dueMs = Number.POSITIVE_INFINITY;
   }
 
   /**
@@ -133,8 +137,11 @@ export class Call extends OpenCall<unknown> {
     }
     const hasGivenUp = (reason === "expired" || reason.code === "ABORTED") && !this.#isLost;
     if (hasGivenUp) this.fields = { ...this.fields, kind: "cancel", args: new Uint8Array() };
-    if (reason === "expired") this.rejectAsUnknown(`there was no answer within ${Math.round(this.timeoutMs)} ms`);
-    else this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
+    if (reason !== "expired") this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
+    else {
+      const why = `there was no answer within ${Math.round(this.timeoutMs)} ms`;
+      this.rejectAsUnknown(why, undefined, this.#owner.describeTransfer());
+    }
   }
 
   /**
@@ -157,10 +164,10 @@ export class Call extends OpenCall<unknown> {
     this.release();
   }
 
-  rejectAsUnknown(why: string, cause?: unknown): void {
+  rejectAsUnknown(why: string, cause?: unknown, advice: string | null = null): void {
     const { name, method } = this.fields;
     const message = `${name}.${method} was sent, but ${why}. It may take effect or not.`;
-    this.reject(new ConclaveError("UNKNOWN_OUTCOME", message, { cause }));
+    this.reject(new ConclaveError("UNKNOWN_OUTCOME", advice === null ? message : `${message} ${advice}`, { cause }));
   }
 
   release(): void {

@@ -11,7 +11,7 @@ import { isRetryable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
-import { errorOfAnswer, REPEAT_MS } from "../messages.ts";
+import { errorOfAnswer, KEEP_ALIVE_MS } from "../messages.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 
 export interface StreamReaderOptions {
@@ -52,7 +52,8 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
   #received = 0;
   /** The share of the window that was consumed since the previous `StreamRequest`. */
   #unreported = 0;
-  #repeatsAtMs = 0;
+  #round = 0;
+  #probesAtMs = 0;
   /** True once no further items will arrive. */
   #isClosed = false;
   /** Thrown once, after the final item. */
@@ -92,14 +93,15 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
     this.#close(error);
   }
 
-  /** Asks for all items that have not arrived. That also tells the executor that this caller is alive. */
+  /** Asks for all items that have not arrived, because they are lost. */
   repeat(): void {
-    this.#repeatsAtMs = this.#options.clock.nowMs() + REPEAT_MS;
-    this.#alarm.setFor(this.#repeatsAtMs);
-    this.#send("repeat");
+    this.#round++;
+    this.#probe();
   }
 
-  receive({ start, items, end }: StreamItems): void {
+  receive({ round, start, items, end }: StreamItems): void {
+    // A gap in an earlier round needs no new request, because the missing items are on their way again.
+    if (start > this.#received && round === this.#round) this.repeat();
     if (start > this.#received || start + items.length < this.#received) return;
     for (const item of items.slice(this.#received - start)) this.#items.push(item);
     this.#received = start + items.length;
@@ -135,11 +137,18 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
     if (this.#unreported >= REPORTED_SHARE && !this.#isClosed) this.#send("continue");
   }
 
+  /** Also tells the executor that this caller is alive. */
+  #probe(): void {
+    this.#probesAtMs = this.#options.clock.nowMs() + KEEP_ALIVE_MS;
+    this.#alarm.setFor(this.#probesAtMs);
+    this.#send("probe");
+  }
+
   #send(action: StreamRequest["action"]): void {
     const { id: stream, send } = this.#options;
     const received = this.#received;
     this.#unreported = 0;
-    send({ stream, action, received, consumed: received - this.#items.length })?.catch((error) => {
+    send({ stream, action, round: this.#round, received, consumed: received - this.#items.length })?.catch((error) => {
       if (!isRetryable(error)) this.#close(toConclaveError(error));
     });
   }
@@ -154,8 +163,8 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
       this.#close(new ConclaveError("UNKNOWN_OUTCOME", `${message} If it needs more time, raise \`timeoutMs\`.`));
     } else {
       this.#alarm.setFor(deadlineMs);
-      if (nowMs >= this.#repeatsAtMs) this.repeat();
-      else this.#alarm.setFor(this.#repeatsAtMs);
+      if (nowMs >= this.#probesAtMs) this.#probe();
+      else this.#alarm.setFor(this.#probesAtMs);
     }
   }
 

@@ -9,6 +9,7 @@
  * behaves the same whether or not its actor was just loaded.
  */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
 import { copyOfPlain } from "../../../platform/codec/plain-value.ts";
@@ -366,7 +367,7 @@ export class ActorStore {
     const backoff = new Backoff(environment);
     for (let unknown: unknown = null; ; ) {
       try {
-        this.#revision = await machine().save(request);
+        this.#revision = await machine().save(request, OWN_REQUEST);
         this.#savedBytes = actor === null ? null : state;
         this.savedRows = rows;
         this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });

@@ -34,7 +34,7 @@ interface OpenAttempt {
   starting: Promise<void> | null;
   /** Whether the call was already open at the previous sweep. */
   isOld: boolean;
-  /** The number of sweeps since the most recent attempt of the call arrived. */
+  /** The number of sweeps since the most recent attempt or keep-alive of the call arrived. */
   silentSweeps: number;
 }
 
@@ -43,7 +43,7 @@ interface OpenAttempt {
  * callers.
  */
 const SWEEP_MS = GENERATION_MS / 8;
-/** A call is cancelled if its caller has not repeated it for this many sweeps, which is about a minute. */
+/** A call is cancelled if its caller has been silent for this many sweeps, which is about a minute. */
 const MAX_SILENT_SWEEPS = 4;
 
 /** The maximum size of `#repeated`. */
@@ -80,6 +80,12 @@ export class Attempts {
     // which start at attempt 2, and calls that a user with an access token has caused.
     if (call.timer === null && !isCausedByUser(call)) this.#rememberRepeated(call);
     return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
+  }
+
+  /** Notes that the caller of a call still waits. */
+  keepAlive(id: string): void {
+    const open = this.#running.get(id);
+    if (open !== undefined) open.silentSweeps = 0;
   }
 
   stop(): void {

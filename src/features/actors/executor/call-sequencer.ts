@@ -14,7 +14,7 @@ import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
-import { type ActorAnswer, type ActorCall, attemptOf, idOf, REPEAT_MS, SEQUENCE_WINDOW } from "../messages.ts";
+import { type ActorAnswer, type ActorCall, attemptOf, idOf, SEQUENCE_WINDOW } from "../messages.ts";
 
 interface UnsavedAnswer {
   readonly position: number;
@@ -29,6 +29,10 @@ interface UnsavedAnswer {
  */
 export const MAX_OVERTAKEN_BYTES = 1_024;
 const MAX_MESSAGE_LENGTH = 200;
+const SWEEP_MS = 1_000;
+/** An idle sequence is kept for this many sweeps. Beyond `MAX_KEPT_SEQUENCES`, the oldest are kept for only one. */
+const MAX_IDLE_SWEEPS = 30;
+const MAX_KEPT_SEQUENCES = 10_000;
 const NONE: readonly OvertakenCall[] = [];
 
 /** An unbroken sequence of calls from one caller that one awake actor has accepted. */
@@ -41,8 +45,8 @@ export class AcceptedCalls {
    * True if the actor has dropped one of the calls, or too many answers are unsaved. The later calls must then not run.
    */
   isBroken = false;
-  /** True if no call was answered since the previous sweep. */
-  isIdle = false;
+  /** The number of sweeps since a call was answered. */
+  idleSweeps = 0;
   readonly #unsaved: UnsavedAnswer[] = [];
   /** The calls up to this position have run. */
   #ranPosition = 0;
@@ -61,7 +65,7 @@ export class AcceptedCalls {
     this.open++;
     return (answer) => {
       this.open--;
-      this.isIdle = false;
+      this.idleSweeps = 0;
       if (answer.type === "moved") this.isBroken = true;
       else if ((call.place?.[0] ?? 0) > this.#ranPosition) this.#addUnsaved(call, answer);
       resolve(answer);
@@ -125,19 +129,20 @@ export class CallSequencer {
   }
 
   /**
-   * Forgets idle sequences. A sequence is kept for a moment after all its calls are answered, because the caller might
-   * send another call of the sequence before the final answer reaches it.
+   * Forgets idle sequences. A sequence is kept after all its calls are answered, because its next call might still be
+   * crossing a slow link, and would have to be sent again.
    */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();
-    if (nowMs - this.#sweptMs < REPEAT_MS) return;
+    if (nowMs - this.#sweptMs < SWEEP_MS) return;
     this.#sweptMs = nowMs;
     // A malicious user might never acknowledge an answer.
     const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedAnswers);
     for (const [id, accepted] of this.#accepted) {
-      if (!unsaved.hasRoom(accepted.user) || (accepted.isIdle && accepted.open === 0)) this.#accepted.delete(id);
+      const maxSweeps = this.#accepted.size > MAX_KEPT_SEQUENCES ? 1 : MAX_IDLE_SWEEPS;
+      const isIdle = accepted.idleSweeps++ >= maxSweeps && accepted.open === 0;
+      if (isIdle || !unsaved.hasRoom(accepted.user)) this.#accepted.delete(id);
       else unsaved.add(accepted.user, accepted.unsavedCount);
-      accepted.isIdle = true;
     }
   }
 }

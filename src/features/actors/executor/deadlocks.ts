@@ -17,7 +17,7 @@ import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { COUNT } from "../../shared/arguments.ts";
-import { type ActorCall, idOf, REPEAT_MS } from "../messages.ts";
+import { type ActorCall, idOf, KEEP_ALIVE_MS } from "../messages.ts";
 import type { CallingMethod } from "./calling-method.ts";
 
 export interface Probe {
@@ -131,7 +131,7 @@ export class DeadlockDetector {
     const own = this.#marksOf(method);
     const probe = { origin: own.id, round: ++own.rounds, path: [titleOf(method.call)] };
     for (const [id, name] of method.openCalls) this.#owner.sendProbe(name, { ...probe, first: id, last: id });
-    this.#probeSoon(Math.min(FIRST_PROBE_MS * 2 ** own.rounds, REPEAT_MS));
+    this.#probeSoon(Math.min(FIRST_PROBE_MS * 2 ** own.rounds, KEEP_ALIVE_MS));
   }
 
   #marksOf(method: CallingMethod): Marks {

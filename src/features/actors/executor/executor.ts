@@ -3,6 +3,7 @@
  * `machine.ts`.
  */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import type { LeaseHandle } from "../../../client/lease.ts";
 import type { Leases } from "../../../client/leases.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
@@ -11,6 +12,7 @@ import { hasCode, messageOf } from "../../../platform/errors.ts";
 import { Backoff, isRetryable, retryUntilAvailable } from "../../../platform/retry.ts";
 import { onAbort, sleep } from "../../../platform/runtime/async/abort.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import type { Forwarded, UserNotice } from "../../../transport/protocol/topics.ts";
@@ -18,6 +20,7 @@ import { translateRejections } from "../../shared/rejections.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
+import { conversationOf } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
   type ActorAnswer,
@@ -25,10 +28,11 @@ import {
   type AnswerMessage,
   GAP,
   idOf,
+  KEEP_ALIVE_MS,
+  type KeepAlive,
   MAX_BUSIEST,
   type Messenger,
   MOVED,
-  REPEAT_MS,
   type StatusAnswer,
   sortByWork,
 } from "../messages.ts";
@@ -39,7 +43,7 @@ import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
 import { CallSequencer } from "./call-sequencer.ts";
 import { type Probe, readProbe } from "./deadlocks.ts";
 import { DueCalls } from "./due-calls.ts";
-import { RemoteCalls, readCall } from "./remote-calls.ts";
+import { RemoteCalls, readCall, readKeepAlive } from "./remote-calls.ts";
 import { Revocations } from "./revocations.ts";
 import { type RunningSlot, RunningSlots } from "./running-slots.ts";
 import { warnOfConversion } from "./saved-state.ts";
@@ -56,6 +60,8 @@ export interface ActorExecutorOptions extends Pick<AwakeActorOptions, "getActor"
   readonly ttlMs?: number | undefined;
   machine(): ClientOf<typeof actors>;
 }
+
+const keyOf = (replyTo: string, { call, attempt }: KeepAlive): string => `${replyTo} ${attempt} ${call}`;
 
 /** Runs the actors of this process. Registers the process as an executor again whenever it has lost its lease. */
 export class ActorExecutor {
@@ -87,6 +93,11 @@ export class ActorExecutor {
   /** Runs a method of an actor. Never rejects. */
   handle(call: ActorCall): Promise<ActorAnswer> {
     return this.#registration?.handle(call) ?? Promise.resolve(MOVED);
+  }
+
+  /** Notes that a caller in this process still waits for its call. */
+  keepAlive(id: string): void {
+    this.#registration?.keepAlive(id);
   }
 
   /** Passes a deadlock probe to an actor, if the actor is awake. */
@@ -166,6 +177,8 @@ class ExecutorRegistration {
   readonly #dueCalls: DueCalls;
   /** The actors whose subscribers will soon get `GAP`. */
   readonly #gaps = new Set<string>();
+  /** The attempts from other processes whose response is not sent yet, by `keyOf`. */
+  readonly #unanswered = new SeededMap<true>();
   #hasJoined = false;
 
   constructor(options: ActorExecutorOptions) {
@@ -274,6 +287,11 @@ class ExecutorRegistration {
     return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
   }
 
+  keepAlive(id: string): void {
+    this.#attempts.keepAlive(id);
+    this.streams.keepAlive(id);
+  }
+
   receiveProbe(name: string, probe: Probe | null): void {
     if (probe !== null) this.#findAwake(name)?.deadlocks.receive(probe);
   }
@@ -285,11 +303,17 @@ class ExecutorRegistration {
   async #receive(forwarded: Forwarded): Promise<void> {
     const { name, caller, user, secretIds, replyTo } = forwarded;
     const send = (message: AnswerMessage | StatusAnswer | StreamItems | UserNotice): Promise<number> =>
-      this.#options.messenger.send({ type: "answer", topic: replyTo }, message);
+      this.#options.messenger.send({ type: "answer", topic: replyTo }, message, OWN_REQUEST);
     if (name === null) return void send(this.#status).catch(() => {});
     const message = readCall(forwarded);
     const request = message === null ? readStreamRequest(forwarded) : null;
     if (request !== null) return this.streams.read(forwarded, request, send);
+    const keepAlive = message === null ? readKeepAlive(forwarded) : null;
+    if (keepAlive !== null) {
+      this.keepAlive(user === null ? keepAlive.call : conversationOf(user, keepAlive.call));
+      if (!this.#unanswered.has(keyOf(replyTo, keepAlive))) send({ ...keepAlive, answer: MOVED }).catch(() => {});
+      return;
+    }
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
     const { expectedUser = user } = message;
     if (user !== expectedUser) return void send({ user }).catch(() => {});
@@ -302,7 +326,10 @@ class ExecutorRegistration {
   }
 
   async #answer(call: ActorCall, forwarded: Forwarded, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
+    const key = keyOf(forwarded.replyTo, { call: idOf(call), attempt: call.attempt });
+    this.#unanswered.set(key, true);
     const answer = await this.#remoteCalls.handle(call, forwarded);
+    this.#unanswered.delete(key);
     try {
       if ((await reply(answer)) === 0) await this.#waitForRepetition(answer);
     } catch (error) {
@@ -319,7 +346,7 @@ class ExecutorRegistration {
    * process knows an answer that was not saved.
    */
   async #waitForRepetition(answer: ActorAnswer): Promise<void> {
-    if (isUnsaved(answer)) await sleep(this.#options.environment.clock, REPEAT_MS, this.#lease.signal);
+    if (isUnsaved(answer)) await sleep(this.#options.environment.clock, KEEP_ALIVE_MS, this.#lease.signal);
   }
 
   /** Returns an actor, and loads it first if it is not in memory. */
@@ -359,7 +386,7 @@ class ExecutorRegistration {
   async #broadcast(name: string, message: Uint8Array | typeof GAP, earlier?: Backoff): Promise<void> {
     const { environment, messenger } = this.#options;
     try {
-      await messenger.send({ type: "broadcast", topic: name }, message);
+      await messenger.send({ type: "broadcast", topic: name }, message, OWN_REQUEST);
     } catch (error) {
       if (!isRetryable(error) || this.#gaps.has(name)) return;
       this.#gaps.add(name);

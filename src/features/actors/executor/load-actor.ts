@@ -1,5 +1,6 @@
 /** Loads a saved actor into its executor. The rows take several queries, which all have to read the same save. */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
@@ -35,7 +36,7 @@ export interface LoadedActor {
  */
 export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
   const { environment, name, machine, lease: signal } = options;
-  const load = () => machine().load({ name }, { signal });
+  const load = () => machine().load({ name }, { ...OWN_REQUEST, signal });
   for (;;) {
     const { actor, revision } = await retryUntilAvailable(environment, load, signal);
     // Comes first, so that an actor that this process can't read does not load its rows again for each call.
@@ -51,7 +52,7 @@ async function loadRows(options: LoadOptions, { saveId, rowCount }: SavedActor):
   const loadFrom = (start: string) =>
     retryUntilAvailable(
       environment,
-      () => machine().pages({ name, start, maxBytes: MAX_LOADED_BYTES }, { signal }),
+      () => machine().pages({ name, start, maxBytes: MAX_LOADED_BYTES }, { ...OWN_REQUEST, signal }),
       signal,
     );
   const pages: Uint8Array[] = [];

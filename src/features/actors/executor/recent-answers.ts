@@ -7,7 +7,7 @@
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
-import { type ActorAnswer, type ActorCall, MAX_REPEAT_MS } from "../messages.ts";
+import { type ActorAnswer, type ActorCall, MAX_KEEP_ALIVE_MS } from "../messages.ts";
 
 interface RecentAnswer {
   readonly answer: ActorAnswer;
@@ -21,7 +21,7 @@ interface RecentAnswer {
  * How long an answer is kept. It covers the longest delay before a caller repeats a call, plus a pause of either
  * process.
  */
-const KEPT_MS = 2 * MAX_REPEAT_MS;
+const KEPT_MS = 4 * MAX_KEEP_ALIVE_MS;
 const MAX_BYTES = 16 * 1024 * 1024;
 /** About the memory that an answer takes without its result. */
 const ANSWER_BYTES = 500;

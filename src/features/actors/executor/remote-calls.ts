@@ -26,6 +26,7 @@ import {
   failed,
   InvalidCall,
   idOf,
+  type KeepAlive,
   MOVED,
 } from "../messages.ts";
 import { MAX_OVERTAKEN_BYTES } from "./call-sequencer.ts";
@@ -60,6 +61,18 @@ const CALL_FIELDS = Object.keys({ ...callSchema.entries, ...TIMER_FIELDS });
 export function readCall({ body }: Forwarded): CallMessage | null {
   try {
     return v.parse(callSchema, decodeFromUser(body, CALL_FIELDS), { abortEarly: true });
+  } catch {
+    return null;
+  }
+}
+
+export const keepAliveSchema = v.object({ call: text(128), attempt: COUNT });
+const KEEP_ALIVE_FIELDS = Object.keys(keepAliveSchema.entries);
+
+/** Returns null if the body is not a valid `KeepAlive`. */
+export function readKeepAlive({ body }: Forwarded): KeepAlive | null {
+  try {
+    return v.parse(keepAliveSchema, decodeFromUser(body, KEEP_ALIVE_FIELDS), { abortEarly: true });
   } catch {
     return null;
   }

@@ -14,7 +14,7 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
 import { isKeptSlot, keptSlotOf, MAX_KEPT, type OwnedSlot, splitName } from "../machine/state.ts";
-import { REPEAT_MS } from "../messages.ts";
+import { KEEP_ALIVE_MS } from "../messages.ts";
 import type { Placement } from "../placement.ts";
 import type { AwakeActor } from "./awake-actor.ts";
 
@@ -175,7 +175,7 @@ export class RunningSlots {
 
   #waitForReplies(slots: readonly RunningSlot[]): Promise<void> {
     const replies = slots.flatMap((slot) => [...slot.replies.keys()]);
-    return waitAtMost(this.#options.environment, REPEAT_MS, Promise.all(replies));
+    return waitAtMost(this.#options.environment, KEEP_ALIVE_MS, Promise.all(replies));
   }
 
   async #release(drained: readonly OwnedSlot[]): Promise<void> {

@@ -12,7 +12,7 @@ import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limit
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import type { Turns } from "../../shared/turns.ts";
 import { conversationOf } from "../machine/saved-calls.ts";
-import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, MOVED, REPEAT_MS } from "../messages.ts";
+import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, KEEP_ALIVE_MS, MOVED } from "../messages.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
@@ -37,7 +37,7 @@ const ITEMS_FACTOR = 1.5;
 /** The largest encoded item. It has to fit into one message together with up to `WINDOW_BYTES` of other items. */
 const MAX_ITEM_BYTES = 512 * 1024;
 /** A stream ends if its caller sends nothing for this time. */
-const SILENT_MS = 10 * REPEAT_MS;
+const SILENT_MS = 10 * KEEP_ALIVE_MS;
 
 export class Streams {
   readonly #options: StreamsOptions;
@@ -89,7 +89,14 @@ export class Streams {
     if (stream?.run.call.name === name && stream.read(request, send)) return;
     if (request.action === "close") return;
     // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.
-    send({ stream: request.stream, start: request.received, items: [], end: MOVED })?.catch(() => {});
+    send({ stream: request.stream, round: request.round, start: request.received, items: [], end: MOVED })?.catch(
+      () => {},
+    );
+  }
+
+  /** Notes that a caller still waits for the response to its call, after which it will read the stream. */
+  keepAlive(id: string): void {
+    this.#open.get(id)?.keepAlive();
   }
 
   stop(): void {
@@ -118,6 +125,7 @@ export class Stream {
   #consumed = 0;
   #received = 0;
   #sent = 0;
+  #round = 0;
   #end: ActorAnswer | null = null;
   #willSend = false;
   #onRead: (() => void) | null = null;
@@ -224,20 +232,25 @@ export class Stream {
    * Handles a request of the caller. Returns false if the caller closes the stream, or asks for items that are already
    * deleted.
    */
-  read({ stream: id, action, received, consumed }: StreamRequest, send: SendItems): boolean {
+  read({ stream: id, action, round, received, consumed }: StreamRequest, send: SendItems): boolean {
     if (action === "close") this.leave();
     if (action === "close" || received < this.#received) return false;
     this.#reader = { id, send };
-    this.#heardAtMs = this.#clock.nowMs();
+    this.keepAlive();
     this.#received += this.#items.splice(0, received - this.#received).length;
     const freed = this.#sizes.splice(0, Math.max(0, Math.min(consumed, this.#received) - this.#consumed));
     this.#consumed += freed.length;
     for (const bytes of freed) this.#addBytes(-bytes);
-    const canRepeat = action === "repeat" && (this.run.call.usage?.waitMs ?? 0) <= 0;
+    const canRepeat = round > this.#round && (this.run.call.usage?.waitMs ?? 0) <= 0;
+    if (canRepeat) this.#round = round;
     this.#sent = canRepeat ? this.#received : Math.max(this.#sent, this.#received);
-    if (canRepeat) this.#sendSoon();
+    if (canRepeat || action === "probe") this.#sendSoon();
     if (freed.length > 0 || !this.#isFull) this.#onRead?.();
     return true;
+  }
+
+  keepAlive(): void {
+    this.#heardAtMs = this.#clock.nowMs();
   }
 
   /**
@@ -305,7 +318,9 @@ export class Stream {
    * gone.
    */
   #fail(end: ActorAnswer, items: readonly Uint8Array[] = this.#items): void {
-    this.#reader?.send({ stream: this.#reader.id, start: this.#received, items, end })?.catch(() => {});
+    this.#reader
+      ?.send({ stream: this.#reader.id, round: this.#round, start: this.#received, items, end })
+      ?.catch(() => {});
     this.leave();
   }
 
@@ -319,10 +334,11 @@ export class Stream {
     this.#willSend = false;
     const start = this.#sent;
     const items = this.#items.slice(start - this.#received);
-    if (this.#reader === null || this.hasLeft || (items.length === 0 && this.#end === null)) return;
+    // While items are unconfirmed, even a message without items is sent, because its `start` shows their loss.
+    if (this.#reader === null || this.hasLeft || (this.#items.length === 0 && this.#end === null)) return;
     this.#sent += items.length;
     for (const { byteLength } of items) this.run.call.usage?.addBytes(byteLength);
-    this.#reader.send({ stream: this.#reader.id, start, items, end: this.#end })?.catch((error) => {
+    this.#reader.send({ stream: this.#reader.id, round: this.#round, start, items, end: this.#end })?.catch((error) => {
       if (hasCode(error, "TOO_LARGE")) this.#fail(failed(new InvalidCall(error.code, error.message)), []);
     });
   }
