@@ -21,8 +21,10 @@ export type Query = (text: string, values?: unknown[]) => Promise<readonly Row[]
  */
 const MIN_TIMEOUT_MS = 3_000;
 const MAX_TIMEOUT_MS = 60_000;
-/** The timeout of a statement is extended by the time that sending its bytes takes at this rate. */
-const MIN_BYTES_PER_MS = 200;
+/** The timeout of a statement is extended by the time that sending its bytes takes at this rate, 0.4 Mbit/s. */
+const MIN_BYTES_PER_MS = 50;
+/** A response counts as arriving while it has at least this rate. */
+const MIN_ARRIVING_BYTES_PER_MS = 5;
 /** If the database fails for this long, a starting process gives up, and a running process warns. */
 const MAX_FAILING_MS = 5_000;
 
@@ -180,7 +182,8 @@ export class Connection {
       const before = client.connection?.stream?.bytesRead ?? 0;
       const check = (): void => {
         if (isCancelled) return;
-        if ((client.connection?.stream?.bytesRead ?? 0) > before + (MIN_BYTES_PER_MS * timeoutMs) / 10) timer = start();
+        if ((client.connection?.stream?.bytesRead ?? 0) > before + MIN_ARRIVING_BYTES_PER_MS * timeoutMs)
+          timer = start();
         else this.#giveUp(new Timeout("it does not answer"));
       };
       // Defers the check, because after a block of the event loop the answer might have arrived without being read yet.
