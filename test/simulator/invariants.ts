@@ -85,11 +85,13 @@ export const INVARIANTS = {
   "watch-exact": "A watch yields every change of its keys, once and in order.",
   "calls-answered": "Every call ends with a result or an error.",
   "calls-succeed": "Soon after a client can reach a majority, its calls succeed.",
+  "data-sent-once": "A large value crosses a healthy connection once.",
   "deadline-kept": "A call ends within its timeout.",
 
   // Locks, leases, queues and timers
   "mutual-exclusion":
     "A client whose signal has not fired still holds its lock, lease or job, unless its clock is slower than is allowed.",
+  "leases-kept": "A slow link costs no client its lease.",
   "permit-limit": "A lock or semaphore never has more holders than permits.",
   "fencing-tokens":
     "Each grant has a higher fencing token than the grants before it, so that a store can reject earlier holders.",

@@ -26,6 +26,7 @@ import {
 import { ClusterRecovery } from "./recovery.ts";
 import { simulateReplicas } from "./replicas/simulation.ts";
 import { RunLog } from "./run-log.ts";
+import { simulateSlowLinks } from "./slow-links/simulation.ts";
 import type { SimulationOptions, SimulationResult } from "./types.ts";
 import type { Workload } from "./workload.ts";
 import { featuresWorkload } from "./workloads/features.ts";
@@ -57,8 +58,9 @@ export async function simulate(options: SimulationOptions): Promise<SimulationRe
   }
   await loadCroner();
   const { profile = "adversarial" } = options;
-  if (profile !== "replicas") return new Simulation(options, profile).run();
-  if (options.workload !== undefined) throw invalidArgument('The profile "replicas" has a workload of its own.');
+  if (profile !== "replicas" && profile !== "slow-links") return new Simulation(options, profile).run();
+  if (options.workload !== undefined) throw invalidArgument(`The profile "${profile}" has a workload of its own.`);
+  if (profile === "slow-links") return simulateSlowLinks(options);
   return simulateReplicas(options, options.events ?? DEFAULT_EVENTS);
 }
 

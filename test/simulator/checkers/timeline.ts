@@ -49,6 +49,7 @@ export class Timeline {
   readonly #receivedMs = new Map<number, number>();
   /** The highest `minUptimeMs` of the renewals of each lease, committed or not. */
   readonly #renewals = new Map<string, number>();
+  #allRenewedMs = 0;
   readonly #startMs = new WeakMap<Raft, number>();
   /**
    * For each node and term, the index of the most recent command that the node has received from the leader of that
@@ -73,7 +74,7 @@ export class Timeline {
    * Returns the `minUptimeMs` of a lease's most recent renewal, even if it was never committed; 0 without a renewal.
    */
   renewedAt(lease: string): number {
-    return this.#renewals.get(lease) ?? 0;
+    return Math.max(this.#renewals.get(lease) ?? 0, this.#allRenewedMs);
   }
 
   nodeStarted(raft: Raft): void {
@@ -111,6 +112,7 @@ export class Timeline {
     };
     this.#byEntry.set(`${index}/${term}`, moment);
     this.#byStamp.set(`${index}/${times.timeMs}`, moment);
+    if (decoded.type === "tick" && decoded.renewsAllLeases) this.#allRenewedMs = moment.minUptimeMs;
     if (decoded.type !== "renew-leases") return;
     for (const id of decoded.ids) this.#renewals.set(id, Math.max(this.renewedAt(id), moment.minUptimeMs));
   }

@@ -3,7 +3,7 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { invalidArgument } from "../../../src/platform/errors.ts";
 import { integer } from "../../../src/tools/cli/processes/command.ts";
-import { type FaultKind, PROFILES, type Profile } from "../faults/profiles.ts";
+import { FAULT_PROFILES, type FaultKind, PROFILES, type Profile } from "../faults/profiles.ts";
 import type { RunOptions } from "./report.ts";
 
 /** Seeds have 32 bits. A series of seeds wraps around from the highest seed to 0. */
@@ -13,8 +13,8 @@ const MAX_COUNT = 1e9;
 const MIN_NODES = 3;
 const MAX_NODES = 9;
 const MINUTES_DEFAULT = 1;
-/** The profile `replicas` runs in every second round, because one of its seeds takes as long as three other seeds. */
-const PROFILES_IN_TURN = [...PROFILES, ...PROFILES.filter((profile) => profile !== "replicas")];
+/** `replicas` and `slow-links` run in every second round, because one of their seeds takes as long as three others. */
+const PROFILES_IN_TURN = [...PROFILES, ...PROFILES.filter((profile) => profile in FAULT_PROFILES)];
 
 export const define = (command: Command) =>
   command

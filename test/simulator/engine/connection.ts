@@ -29,8 +29,30 @@ export interface BrokenProxy {
   readonly closeCode: number;
 }
 
+/** About the bytes that WebSocket, TLS, TCP and IP add to a message. */
+const OVERHEAD_BYTES = 80;
+
+/** An uplink or downlink that several routes share. It has one queue without a limit, and a token bucket. */
+export class Bottleneck {
+  readonly #bytesPerMs: number;
+  readonly #burstMs: number;
+  #freeAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(bytesPerMs: number, burstBytes: number) {
+    this.#bytesPerMs = bytesPerMs;
+    this.#burstMs = burstBytes / bytesPerMs;
+  }
+
+  /** Queues a message, and returns the time at which its last byte has passed. */
+  pass(bytes: number, nowMs: number): number {
+    this.#freeAtMs = Math.max(this.#freeAtMs, nowMs - this.#burstMs) + (bytes + OVERHEAD_BYTES) / this.#bytesPerMs;
+    return this.#freeAtMs;
+  }
+}
+
 /** One direction between two hosts. */
 export interface Route {
+  bottleneck?: Bottleneck;
   readonly latencyMs: number;
   /** The active faults that slow the route down. The slowest fault determines the speed. */
   readonly slowdowns: Set<LinkSpeed>;
@@ -172,7 +194,9 @@ class Stream {
 
   /** Queues bytes behind the bytes that already wait. Returns the time at which the last byte leaves the sender. */
   #transmit(bytes: number): number {
-    this.#lastSentMs = Math.max(this.#lastSentMs, this.#scheduler.nowMs) + transmissionMs(this.#route, bytes);
+    const { nowMs } = this.#scheduler;
+    const sentMs = Math.max(this.#lastSentMs, nowMs) + transmissionMs(this.#route, bytes);
+    this.#lastSentMs = Math.max(sentMs, this.#route.bottleneck?.pass(bytes, nowMs) ?? 0);
     return this.#lastSentMs;
   }
 }

@@ -14,8 +14,10 @@
  *   by mistake.
  * - `replicas`: nodes that use `discover` are deployed, scaled and lost. Their programs are simpler than the
  *   workloads of the other profiles.
+ * - `slow-links`: links have 0.5 to 5 Mbit/s for the whole run, and clients send large values. It has a workload of
+ *   its own too.
  */
-export type Profile = "calm" | "faulty" | "partitioned" | "diverging" | "adversarial" | "bootstrapped" | "replicas";
+export type Profile = FixedProfile | "replicas" | "slow-links";
 
 /** The names of all profiles. */
 export const PROFILES: readonly Profile[] = [
@@ -26,6 +28,7 @@ export const PROFILES: readonly Profile[] = [
   "adversarial",
   "bootstrapped",
   "replicas",
+  "slow-links",
 ];
 
 /** The faults, each with what happens. */
@@ -106,8 +109,8 @@ export const LONE_NODE_FAULTS: readonly FaultKind[] = [
 /** Formats a duration in the description of a fault. */
 export const formatMs = (ms: number): string => `${ms.toFixed(0)} ms`;
 
-/** The profiles whose nodes are configured with their peers, and do not use `discover`. */
-export type FixedProfile = Exclude<Profile, "replicas">;
+/** The profiles that run any workload, on nodes that are configured with their peers. */
+export type FixedProfile = "calm" | "faulty" | "partitioned" | "diverging" | "adversarial" | "bootstrapped";
 
 export interface FaultProfile {
   /** The average time between two faults. */

@@ -314,8 +314,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/remote-calls.ts",
-        find: "v.object({",
-        replace: "v.object({\n  caller: v.optional(v.string()),",
+        find: "callSchema = v.object({",
+        replace: "callSchema = v.object({\n  caller: v.optional(v.string()),",
       },
       {
         file: "features/actors/executor/executor.ts",

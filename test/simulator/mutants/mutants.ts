@@ -28,6 +28,7 @@ import { REPLICATION_MUTANTS } from "./replication-mutants.ts";
 import { RESTORE_MUTANTS } from "./restore-mutants.ts";
 import { ROW_MUTANTS } from "./row-mutants.ts";
 import { SESSION_MUTANTS } from "./session-mutants.ts";
+import { SLOW_LINK_MUTANTS } from "./slow-link-mutants.ts";
 import { SNAPSHOT_MUTANTS } from "./snapshot-mutants.ts";
 import { STORAGE_MUTANTS } from "./storage-mutants.ts";
 import { TRANSACTION_MUTANTS } from "./transaction-mutants.ts";
@@ -67,6 +68,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ROW_MUTANTS,
   ...ACCESS_MUTANTS,
   ...GATEWAY_MUTANTS,
+  ...SLOW_LINK_MUTANTS,
 ];
 
 /** The mutants that the simulator has to detect. The others run only if they are named. */
