@@ -25,10 +25,10 @@ export class HostCluster {
   readonly #clients: Client[] = [];
 
   /** Configures the nodes n1, n2 and so on, but starts nothing. */
-  constructor(size: number) {
+  constructor(size: number, settings: object = SHORT_TIMEOUTS) {
     this.ids = Array.from({ length: size }, (_, i) => `n${i + 1}`);
     const nodes = this.ids.map((id) => ({ id, url: urlOf(id), host: "0.0.0.0" }));
-    writeFileSync(this.#configFile, JSON.stringify({ cluster: "test", nodes, ...SHORT_TIMEOUTS }));
+    writeFileSync(this.#configFile, JSON.stringify({ cluster: "test", nodes, ...settings }));
   }
 
   /** Returns the host of a node, which is created if it does not exist. */

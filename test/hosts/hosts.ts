@@ -138,6 +138,12 @@ export class Host implements Card {
     ip(this.namespace, routes);
   }
 
+  /** Limits the uplink of the host with a token bucket, as a router does. It drops the packets that wait for 400 ms. */
+  limitUplink(mbit: number): void {
+    const bucket = ["tbf", "rate", `${mbit}mbit`, "burst", "8kb", "latency", "400ms"];
+    execFileSync("tc", ["-n", this.namespace, "qdisc", "replace", "dev", this.device, "root", ...bucket]);
+  }
+
   /** Returns a command that runs in the network of the host, and shares the process ids of the test. */
   enter([file, args]: Command): Command {
     return ["ip", ["netns", "exec", this.namespace, file, ...args]];
