@@ -159,6 +159,8 @@ export function handleAppendEntriesAccepted(
   while (follower.inFlight[0] !== undefined && follower.inFlight[0].lastIndex <= matchIndex) {
     follower.inFlightBytes -= follower.inFlight.shift()?.bytes ?? 0;
   }
+  // A probe that is still in flight is lost, or its entries are sent again now, so it must not take up the window.
+  if (follower.mode === "probe") Object.assign(follower, { inFlight: [], inFlightBytes: 0 });
   if (matchIndex > follower.matchIndex) follower.matchIndex = matchIndex;
   if (follower.nextIndex <= matchIndex) follower.nextIndex = logIndex(matchIndex + 1);
   // Leaves the mode `snapshot` only if the log still has the follower's next entry. The response may be an old one.

@@ -39,6 +39,17 @@ test("as long as the leader does not know where the logs match, it sends one App
   assert.is(first(appendsTo(a, "b")).entries.length, 5);
 });
 
+test("a lost AppendEntries that has filled the window is sent again after the follower accepts an empty probe", () => {
+  const a = leaderA({ maxAppendBytesInFlight: 10 });
+  a.step({ type: "link-lost", peer: "b" });
+  a.propose("0123456789");
+  a.step({ type: "link-up", peer: "b" });
+  assert.is(first(appendsTo(a, "b")).entries.length, 1);
+
+  a.receive("b", appendEntriesAccepted(1, 1));
+  assert.is(first(appendsTo(a, "b")).entries.length, 1);
+});
+
 test("at most `maxAppendsInFlight` AppendEntries are in flight to a follower", () => {
   const a = leaderA({ maxAppendsInFlight: 3 });
   a.outgoing = [];

@@ -247,4 +247,11 @@ test("what a node has observed changes without renaming a file, and a crash leav
   }
 });
 
+test("the position of provisional renewals survives a write of the watermarks, and a crash", async () => {
+  const disk = new MemoryDisk([FOLDER]);
+  const identity = await open(disk);
+  await Promise.all([identity.storeProvisional({ term: 2, index: 7 }), identity.storeObserved([])]);
+  assert.equal((await open(disk.crash())).provisional, { term: 2, index: 7 });
+});
+
 test.run();

@@ -26,7 +26,9 @@ export class ProvisionalRenewals {
   get areLost(): boolean {
     const { raft, replicated } = this.#context;
     if (this.position === null || this.position.term < replicated.time.term) return false;
-    return raft.log.lastIndexUpToTerm(term(this.position.term)) < this.position.index;
+    const last = raft.log.lastIndexUpToTerm(term(this.position.term));
+    // Also checks the term, because the position might have replaced that of an earlier term, whose renewals are lost.
+    return last < this.position.index || raft.log.termAt(last) !== this.position.term;
   }
 
   add(position: EntryPosition): void {

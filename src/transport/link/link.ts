@@ -142,6 +142,8 @@ export class Link {
   #lastReceivedMs: number;
   /** When a ping was sent; null if none was sent after the most recent message arrived. */
   #pingSentMs: number | null = null;
+  /** When the oldest ping without a pong was sent. */
+  #pongDueSinceMs: number | null = null;
   #timer: Timer;
   #expiryTimer: Timer | null = null;
 
@@ -331,9 +333,10 @@ export class Link {
       return;
     }
     const nowMs = this.#owner.clock.nowMs();
-    // Both of these handshake messages respond to a message that this side has sent after the previous one arrived.
-    const askedMs = this.#state === "proof" || this.#state === "accepted" ? this.#lastReceivedMs : this.#pingSentMs;
-    if (askedMs !== null) this.#data.addRoundTrip(nowMs - askedMs);
+    // These two messages respond to what this side has sent after the previous message. A gateway's proof does not show
+    // the round trip to its client.
+    const isResponse = this.#state === "accepted" || (this.#state === "proof" && !this.#claimed?.isDelegated);
+    if (isResponse) this.#data.addRoundTrip(nowMs - this.#lastReceivedMs);
     this.#lastReceivedMs = nowMs;
     this.#pingSentMs = null;
     try {
@@ -545,6 +548,8 @@ export class Link {
           isPinged = true;
           break;
         case LinkKind.pong:
+          if (this.#pongDueSinceMs !== null) this.#data.addRoundTrip(this.#lastReceivedMs - this.#pongDueSinceMs);
+          this.#pongDueSinceMs = null;
           break;
         case LinkKind.mark:
           if (this.#data.receiveMark(frame)) isMarked = true;
@@ -596,6 +601,7 @@ export class Link {
     const silentMs = nowMs - this.#lastReceivedMs;
     if (silentMs >= limits.pingAfterMs && this.#pingSentMs === null) {
       this.#pingSentMs = nowMs;
+      this.#pongDueSinceMs ??= nowMs;
       this.#post(linkFrame(LinkKind.ping));
     }
     // Measure from the ping instead of from the most recent message. After a stall of the event loop, the ping is late,

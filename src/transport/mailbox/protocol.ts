@@ -22,8 +22,8 @@ export interface Codec<T> {
 export interface Protocol<M, A> {
   readonly message: Codec<M>;
   readonly answer: Codec<A>;
-  /** The traffic class of answers. By default, it depends on their size. */
-  readonly answerTraffic?: TrafficClass;
+  /** Returns the traffic class of the response to a message. By default, it depends on the size of the response. */
+  answerTrafficOf?(encoded: Uint8Array): TrafficClass;
   /**
    * Returns the right that the sender of a message must have. It reads only the type of the message, so that a
    * forbidden message is never decoded.

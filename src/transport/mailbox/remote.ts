@@ -131,7 +131,13 @@ export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message:
 type Question = Pick<Frame, "correlation" | "traffic">;
 
 /** Returns the `Answer` for a question. It replies over the link that has carried the question. */
-export function answerOver<M, A>(link: Link, { correlation, traffic }: Question, protocol: Protocol<M, A>): Answer<A> {
+export function answerOver<M, A>(
+  link: Link,
+  { correlation, traffic }: Question,
+  protocol: Protocol<M, A>,
+  content: Uint8Array,
+): Answer<A> {
+  const answerTraffic = protocol.answerTrafficOf?.(content);
   let isOpen = true;
   return {
     ok: (answer) => {
@@ -139,7 +145,7 @@ export function answerOver<M, A>(link: Link, { correlation, traffic }: Question,
       const writer = beginFrame(Kind.answer, correlation);
       protocol.answer.write(writer, answer);
       isOpen = false;
-      sendAnswer(link, { correlation, traffic }, writer, protocol.answerTraffic);
+      sendAnswer(link, { correlation, traffic }, writer, answerTraffic);
     },
     fail: (error) => {
       if (isOpen) sendError(link, { correlation, traffic }, error);

@@ -297,7 +297,7 @@ export class ActorSystem {
     };
     return {
       remote: (content, sender, link, frame) => {
-        const answer = frame.kind === Kind.ask ? answerOver(link, frame, protocol) : null;
+        const answer = frame.kind === Kind.ask ? answerOver(link, frame, protocol, content) : null;
         try {
           const { identity, usage } = sender.peer;
           const right = protocol.rightOf(content);

@@ -156,23 +156,24 @@ const answer: Codec<number> = {
 
 /**
  * For the actor on nodes. Answers have the same traffic class as notifications, so that both arrive in the order in
- * which they were sent.
+ * which they were sent. The responses to calls need no such order, and the caller's keep-alives wait for them.
  */
 export const topicsProtocol: Protocol<TopicRequest, number> = {
   message: codecOf(REQUEST_TYPES),
   answer,
-  answerTraffic: TrafficClass.bulk,
+  answerTrafficOf: ([kind = -1]) =>
+    REQUEST_TYPES[kind] === "call" || REQUEST_TYPES[kind] === "signal" ? TrafficClass.call : TrafficClass.bulk,
   trafficOf: ({ type }) => (type === "signal" ? TrafficClass.control : TrafficClass.call),
   rightOf: ([kind = -1]) => TOPIC_RIGHTS[typeOf(REQUEST_TYPES, kind)],
 };
 
 /**
  * For the actor on clients. Notifications are bulk data, so that the responses to commands and queries do not wait for
- * them.
+ * them. Signals overtake other notifications, but are paced too, because end users can send them.
  */
 export const subscriberProtocol: Protocol<TopicNotification, never> = {
   message: codecOf(NOTIFICATION_TYPES),
   answer: NO_ANSWER,
   rightOf: () => "node",
-  trafficOf: ({ type }) => (type === "signal" ? TrafficClass.control : TrafficClass.bulk),
+  trafficOf: ({ type }) => (type === "signal" ? TrafficClass.call : TrafficClass.bulk),
 };

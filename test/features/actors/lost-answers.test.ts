@@ -59,4 +59,27 @@ test("a process that closes waits for the caller of a failed method to ask again
   assert.equal([await charging.catch(({ code }) => code), runs], ["DECLINED", 1]);
 });
 
+test("a call that the leader could not deliver is sent again, even if the call that tests its executor has ended", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const echo = defineActor({ name: "echo", state: () => ({}), methods: { say: () => "hello" } });
+  await cluster.connect({ actors: [echo] });
+  const client = await cluster.connect();
+  let isReachable = false;
+  const send: Messenger["send"] = async (...args) => (isReachable ? client.messenger.send(...args) : 0);
+  const caller = new Actors({
+    environment: await createClientEnvironment({}),
+    messenger: { send, listen: (...args) => client.messenger.listen(...args) },
+    definitions: [],
+    zone: null,
+    leases: client.leases,
+    machine: () => client.machine(actors),
+  });
+  const first = caller.get(echo, "a", { timeoutMs: 500 }).say();
+  const second = caller.get(echo, "b", {}).say();
+  await first.catch(() => {});
+  isReachable = true;
+  assert.is(await second, "hello");
+  await caller.close();
+});
+
 test.run();

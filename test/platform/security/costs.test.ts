@@ -9,10 +9,12 @@ import type { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
 import { join, LinkKind, linkFrame, MAX_FRAMES } from "../../../src/transport/link/frame.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
+import { Kind } from "../../../src/transport/mailbox/remote.ts";
 import { encodeBatch, encodeList, withPrincipal } from "../../../src/transport/protocol/entry.ts";
 import { encodeCall } from "../../../src/transport/protocol/machine-calls.ts";
 import { NODE_ACTOR, type NodeMessage, nodeProtocol } from "../../../src/transport/protocol/node.ts";
-import { ask, outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { frameOf } from "../../support/peers.ts";
+import { outcomeOf, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -141,19 +143,14 @@ test.virtual("a user who ignores that it has to wait loses its connection, and g
   }),
 );
 
-test.virtual("a user can't make a node collect a message in parts", () =>
+test.virtual("the messages that users have begun to send in parts count toward the buffers of all users", () =>
   withSecureCluster(1, async ({ start, open }) => {
     await start("n1");
-    const closeCodeOf = async (secret: string): Promise<number | undefined> => {
-      const { socket, end } = await open(secret, "n1");
-      socket.send(ask(NODE_ACTOR, new Uint8Array(10), 1).with(5, 3));
-      await sleep(100);
-      return end.events.all.flatMap((event) => (event.type === "close" ? [event.closing.code] : []))[0];
-    };
-    assert.equal(
-      [await closeCodeOf(EVE), await closeCodeOf(secretFor({ right: "read" }))],
-      [CloseCode.protocolError, undefined],
-    );
+    const links = await Promise.all(Array.from({ length: 10 }, (_, i) => open(tokenFor(`${i}`, {}), "n1")));
+    for (const { socket } of links) socket.send(frameOf({ kind: Kind.ask, hasMore: true, correlation: 8_000_000 }));
+    await sleep(100);
+    const closed = links.filter(({ end }) => end.events.all.some(({ type }) => type === "close"));
+    assert.ok(closed.length >= 2 && closed.length < links.length, `${closed.length} links were closed`);
   }),
 );
 

@@ -380,9 +380,14 @@ export class ActorCalls implements CallOwner {
     if (call.isWaiting || holdBack(call)) return;
     call.deadExecutor = executor;
     const probe = this.#probes.get(executor) ?? call;
-    if (probe !== call && !probe.isReleased) return;
-    this.#probes.set(executor, call);
-    this.#repeatSoon(call, call.attempt);
+    if (probe === call || probe.isReleased) {
+      this.#probes.set(executor, call);
+      this.#repeatSoon(call, call.attempt);
+      return;
+    }
+    // The test call might end before it has reached the executor.
+    call.keepAlive = null;
+    this.#setDue(call, this.#options.environment.clock.nowMs() + MAX_KEEP_ALIVE_MS);
   }
 
   #receive({ call: id, attempt, answer }: AnswerMessage): void {
