@@ -226,6 +226,7 @@ export class PostgresRelay implements Network {
 class End implements AcceptedSocket {
   readonly channel = CHANNEL;
   readonly isTrusted = true;
+  readonly isBatched = true;
   readonly certificate = undefined;
   readonly peer: string;
   /** The numbers of packets that this end has sent and received. */

@@ -217,6 +217,8 @@ export interface Socket {
   readonly certificate: string | undefined;
   /** See `Channel.isTrusted`. Known once the connection is open. */
   readonly isTrusted: boolean;
+  /** True if messages arrive in batches, so that their arrival says nothing about the speed of the network. */
+  readonly isBatched?: boolean;
   /** Starts the WebSocket closing handshake. */
   close(code: number, reason: string): void;
   /** Breaks the connection without a closing handshake. `onClose` follows. */

@@ -68,6 +68,8 @@ export interface FlowControlOptions {
   readonly maxFrameBytes: number;
   /** The largest body of a part. */
   readonly maxPartBytes: number;
+  /** See `Socket.isBatched`. Marks then form no trains. */
+  isBatched(): boolean;
   send(frame: Uint8Array): void;
   /** Ends the current message, so that its frames arrive without waiting for later frames. */
   flush(): void;
@@ -155,7 +157,8 @@ export class FlowControl {
     const count = this.#receivedMarks;
     if (count === 0) return null;
     this.#receivedMarks = 0;
-    return linkFrame(LinkKind.acknowledgement, count, new ByteWriter(8).f64(this.#options.clock.nowMs()).finish());
+    const arrivedMs = this.#options.isBatched() ? Number.NaN : this.#options.clock.nowMs();
+    return linkFrame(LinkKind.acknowledgement, count, new ByteWriter(8).f64(arrivedMs).finish());
   }
 
   /** @throws MalformedFrame */
@@ -285,7 +288,7 @@ export class FlowControl {
     if (!isLazy) flush();
   }
 
-  /** @param arrivedMs the time at which the mark has arrived, on the clock of the other side */
+  /** @param arrivedMs the time at which the mark has arrived, on the clock of the other side; NaN if it is unknown */
   #resizeWindow({ position, bytesAhead, sentMs }: Mark, arrivedMs: number): void {
     const nowMs = this.#options.clock.nowMs();
     const tripMs = Math.max(nowMs - sentMs, Number.EPSILON);
@@ -294,7 +297,8 @@ export class FlowControl {
     this.addRoundTrip(tripMs);
     const isUnderWay = this.waitingBytes > 0 || this.#awaitsAcknowledgement;
     if (isUnderWay) this.#noteProgress(nowMs - Math.min(this.#waitingSinceMs, sentMs) >= SLOW_MS);
-    if (arrivedMs > this.#train.startMs + TRAIN_MS) this.#train = { startMs: arrivedMs, position };
+    const isInTrain = arrivedMs <= this.#train.startMs + TRAIN_MS && !this.#options.isBatched();
+    if (!isInTrain) this.#train = { startMs: arrivedMs, position };
     const trainBytes = Math.min(position - this.#train.position, (bytesAhead * MAX_GROWTH) / TRAIN_FACTOR);
     const growth = Math.min((this.#shortestTripMs + QUEUE_MS) / tripMs, MAX_GROWTH);
     // A mark with little data ahead of it says nothing against the window, unless it is late.

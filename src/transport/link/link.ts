@@ -157,6 +157,7 @@ export class Link {
       maxFrameBytes: owner.limits.maxMessageBytes,
       maxPartBytes: MAX_JOINED_BYTES - 2 * HEADER_BYTES,
       send: (frame) => this.#post(frame),
+      isBatched: () => this.#socket.isBatched === true,
       flush: () => this.#flush(),
       onIncomplete: (bytes) => void this.#usage?.addIncomplete(bytes),
     });

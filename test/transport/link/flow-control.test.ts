@@ -23,6 +23,7 @@ class Path {
   acknowledgements = 0;
   /** The receiver reads only at multiples of this time. */
   blockMs = 0.001;
+  isBatched = false;
   mbit: number;
   tripMs: number;
   #freeAtMs = 0;
@@ -30,7 +31,8 @@ class Path {
   constructor(mbit: number, tripMs: number) {
     this.mbit = mbit;
     this.tripMs = tripMs;
-    const options = { clock: this.clock, maxFrameBytes: 1e6, maxPartBytes: 65_536, flush() {}, onIncomplete() {} };
+    const limits = { maxFrameBytes: 1e6, maxPartBytes: 65_536 };
+    const options = { ...limits, clock: this.clock, isBatched: () => this.isBatched, flush() {}, onIncomplete() {} };
     this.sender = new FlowControl({ ...options, send: (frame) => this.#transmit(frame) });
     this.receiver = new FlowControl({ ...options, send() {} });
     this.sender.addRoundTrip(tripMs);
@@ -120,6 +122,12 @@ test("a delay that a smaller window does not shorten leaves a link usable", () =
   const blocked = Object.assign(new Path(1_000, 1), { blockMs: 2_000 });
   const blocks = blocked.transfer(1) / blocked.blockMs;
   assert.ok(blocks < 7, `${blocks} blocks`);
+});
+
+test("marks that arrive in batches, as through a table, do not make a slow link look fast", () => {
+  const path = Object.assign(new Path(0.5, 20), { blockMs: 1_000, isBatched: true });
+  path.transfer(1);
+  assert.ok(path.longestQueueMs < 1_000, `${path.longestQueueMs} ms`);
 });
 
 test("a call overtakes bulk data, and the parts of both arrive whole", () => {
