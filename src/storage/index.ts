@@ -4,7 +4,7 @@
  * | file | content | format |
  * | --- | --- | --- |
  * | `identity.json` | node, cluster, incarnation, known members | `identity.ts` |
- * | `observed-0.json`, `observed-1.json` | how far the disks of other members, and provisional renewals, have come | `observed-members.ts` |
+ * | `observed-0.json`, `observed-1.json` | watermarks of members, provisional renewals | `observed-members.ts` |
  * | `wal-0000000001.log` … | log entries, term, vote, commit index | `wal-format.ts` |
  * | `snapshot-0000000000000042.snap` | the state of the state machine at entry 42 | `snapshot-format.ts` |
  * | `snapshot-0000000000000042-TAG.part` | a snapshot that is being received | `snapshot-format.ts` |

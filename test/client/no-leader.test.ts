@@ -124,6 +124,15 @@ test("NO_LEADER tells to start a majority of the nodes if a directory or a node 
     }
   }));
 
+test("NO_LEADER does not tell to start nodes if the client has a link to each of them", () => {
+  const search = createSearch([], ["a", "b"], null);
+  for (const url of ["a", "b"])
+    stepSearch(search, { type: "link-up", url, name: url }, { nowMs: 0, random: 0, openSinceMs: 0 });
+  const { message } = noLeaderError(1, search, { wasAccepted: true, canChange: false });
+  assert.match(message, "These nodes run.");
+  assert.not.match(message, "Start");
+});
+
 test("a revocation is final although a directory, which knows no revocations, accepts the client", () => {
   const search = createSearch(["d"], [], null);
   for (const event of [

@@ -1,7 +1,7 @@
 /**
  * Proposes the batches of commands that clients send. A shared storage can delay a batch (`SharedStorage.prepare`), and
- * so can slow links (`Admission.mustDelay`). The later batches of that connection then wait too, because the commands of
- * a session are applied in order.
+ * so can slow links (`Admission.mustDelay`). The later batches of that connection then wait too, because the commands
+ * of a session are applied in order.
  */
 
 import type { ConclaveError } from "../../platform/errors.ts";

@@ -1,10 +1,10 @@
 /**
- * Makes it safe to confirm renewals of leases whose entry is not committed yet, because it waits behind large entries on
- * slow links. Such renewals are *provisional*.
+ * Makes it safe to confirm renewals of leases whose entry is not committed yet, because it waits behind large entries
+ * on slow links. Such renewals are *provisional*.
  *
- * The leader first has a quorum store the position of its last entry, which takes only small messages. Each vote carries
- * the stored position, so every later leader learns of it (as in section 5.4.1 of the paper). If the log of that leader
- * does not reach the position, confirmed renewals might be lost. Its first tick then renews all leases.
+ * The leader first has a quorum store the position of its last entry, which takes only small messages. Each vote
+ * carries the stored position, so every later leader learns of it (as in section 5.4.1 of the paper). If the log of
+ * that leader does not reach the position, confirmed renewals might be lost. Its first tick then renews all leases.
  */
 
 import { ConclaveError } from "../../platform/errors.ts";

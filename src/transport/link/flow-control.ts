@@ -152,7 +152,7 @@ export class FlowControl {
     this.#marks.length = 0;
   }
 
-  /** Returns the acknowledgement of the marks that have arrived, which the caller has to send; null if there are none. */
+  /** Returns the acknowledgement of the marks that have arrived, for the caller to send; null if there are none. */
   takeAcknowledgement(): Uint8Array | null {
     const count = this.#receivedMarks;
     if (count === 0) return null;

@@ -16,10 +16,10 @@ const DECODER = new TextDecoder();
 
 /**
  * - `nodes`: each node has one uplink for its links to the other nodes. Clients are close to all nodes.
- * - `office`: all clients share one uplink and one downlink. The nodes are close to each other.
+ * - `clients`: all clients share one uplink and one downlink. The nodes are close to each other.
  * - `hosts`: each host has one uplink for all its links.
  */
-export type Layout = "nodes" | "office" | "hosts";
+export type Layout = "nodes" | "clients" | "hosts";
 
 /** Makes links slow for the rest of the run. Returns a description. */
 export function slowDown(
@@ -39,7 +39,7 @@ export function slowDown(
     }
   };
   const hosts = layout === "nodes" ? nodes : [...nodes, ...clients];
-  if (layout !== "office") for (const host of hosts) share([host], hosts);
+  if (layout !== "clients") for (const host of hosts) share([host], hosts);
   else {
     share(clients, nodes);
     share(nodes, clients);

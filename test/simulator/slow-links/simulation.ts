@@ -87,7 +87,7 @@ class SlowLinksSimulation {
 
   async #takeSteps(): Promise<void> {
     const prng = this.#prng;
-    const layout = prng.pick<Layout>(["nodes", "office", "hosts"]);
+    const layout = prng.pick<Layout>(["nodes", "clients", "hosts"]);
     const [startsFast, losesLeader] = [prng.chance(0.3), prng.chance(0.5)];
     const slow = prng.fork();
     const makeSlow = (): void => {
@@ -132,7 +132,7 @@ class SlowLinksSimulation {
   }
 
   async #operate(client: Client, prefix: string, layout: Layout, prng: Prng): Promise<void> {
-    const context = { client, prng, values: this.#values, count: this.#log.count, areNodesClose: layout === "office" };
+    const context = { client, prng, values: this.#values, count: this.#log.count, areNodesClose: layout === "clients" };
     for (let i = 0; i < OPERATIONS_PER_CLIENT; i++) {
       const [name, operate] = prng.pick(Object.entries(OPERATIONS));
       this.#log.count("otherOperations");

@@ -66,7 +66,7 @@ export function readCall({ body }: Forwarded): CallMessage | null {
   }
 }
 
-export const keepAliveSchema = v.object({ call: text(128), attempt: COUNT });
+const keepAliveSchema = v.object({ call: text(128), attempt: COUNT });
 const KEEP_ALIVE_FIELDS = Object.keys(keepAliveSchema.entries);
 
 /** Returns null if the body is not a valid `KeepAlive`. */
