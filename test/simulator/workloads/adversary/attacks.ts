@@ -420,7 +420,9 @@ export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest 
   const method = prng.pick(["say", "say", "read", "fail", "reset", "reset", "constructor"]);
   const changes = Object.assign({ method, conversation: `${prng.below(1e6)}` }, ...claims);
   const request = callOf(prng.chance(0.7) ? ADVERSARY : pickName(prng), knowledge, changes);
-  return prng.chance(0.3) ? { ...request, value: varyCall(prng, decodeValue(request.value) as CallMessage) } : request;
+  const value = prng.chance(0.3) ? varyCall(prng, decodeValue(request.value) as CallMessage) : request.value;
+  // The class of traffic for keep-alives must not give a call more rights.
+  return { ...request, type: prng.chance(0.2) ? "signal" : "call", value };
 }
 
 /** Returns a value that changes a prototype if a program merges it into an object. */

@@ -97,7 +97,7 @@ export const tokenRole = (right: "read" | "write", subject = ADVERSARY): Role =>
   allowsRequest({ type, topic }) {
     if (type === "subscribe") return isOwn(topic) || topic === PUBLIC.topic;
     if (type === "subscribe-broadcasts") return isOwn(topic) || topic === PUBLIC.subscribedActor;
-    if (type === "call") return right === "write" && isCallable(topic);
+    if (type === "call" || type === "signal") return right === "write" && isCallable(topic);
     return type === "subscribe-answers" || type === "unsubscribe";
   },
 });

@@ -48,6 +48,8 @@ const FLOOD_CHANCE = 0.2;
 const FLOOD_MS = 60_000;
 const WAIT_MS = 1_000;
 const LAST_WAIT_MS = 10_000;
+/** A token gets `BUSY` while many responses wait for its link. */
+const MAX_OPEN_ATTEMPTS = 32;
 const CONTROL_INTERVAL_MS = 200;
 /** The actors of a process that has crashed move when its lease has ended, after about 10 s. */
 const MAX_CONTROL_MS = 20_000;
@@ -175,10 +177,11 @@ class AdversaryWorkload implements FeatureWorkload {
       if (reply !== "FORBIDDEN") this.#context.report("access-limited", `${name} gets ${reply} for "${type}"`);
     };
     const options = { timeoutMs: LAST_WAIT_MS };
-    await Promise.all([
-      ...messages.map(async (one) => allowsMessage(one) || check(one, await adversary.ask(one, options))),
-      ...requests.map(async (one) => allowsRequest(one) || check(one, await adversary.request(one, options))),
-    ]);
+    const attempts = [
+      ...messages.map((one) => async () => allowsMessage(one) || check(one, await adversary.ask(one, options))),
+      ...requests.map((one) => async () => allowsRequest(one) || check(one, await adversary.request(one, options))),
+    ];
+    while (attempts.length > 0) await Promise.all(attempts.splice(0, MAX_OPEN_ATTEMPTS).map((attempt) => attempt()));
   }
 
   /**
