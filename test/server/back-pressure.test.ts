@@ -114,6 +114,18 @@ test.slow("a connection with as many bytes of commands as it may have does not b
   ),
 );
 
+test("a large batch is not rejected before a slow link could have shown that it is slow", () =>
+  withLeader(async ({ n2, n3, node }) => {
+    const client = node("client");
+    const session = await openSession(client);
+    for (const member of [n2, n3]) member.acceptsEntries = false;
+    const responses = Promise.all([1, 2].map((first) => client.ask(batchOf(session, first, 600 * KiB), LONG)));
+    // Has the same class of traffic as the batches, so it arrives after them.
+    await client.ask({ type: "metrics" }, ASK);
+    for (const member of [n2, n3]) member.acceptsEntries = true;
+    await responses;
+  }));
+
 test("a connection with as many or as large reads as it may have does not block another one", () =>
   withLeader(
     async ({ n2, n3, node }) => {

@@ -80,6 +80,12 @@ export class Backlog {
     return this.#requests.size >= maxCount || this.#bytes >= maxBytes;
   }
 
+  /** How long the oldest request has waited; 0 if there is none. */
+  get oldestMs(): number {
+    const oldest = this.#requests.first;
+    return oldest === undefined ? 0 : this.#options.clock.nowMs() - oldest.sinceMs;
+  }
+
   /** Yields the connection of each request that has waited since this time, or for longer. */
   *linksSince(timeMs: number): Generator<Origin> {
     for (const { link, sinceMs } of this.#requests) {
@@ -114,8 +120,8 @@ export class Backlog {
     if (maxWaitMs === Number.POSITIVE_INFINITY) return false;
     const { count, bytes } = (link && this.#usageByLink.get(link)) ?? NONE;
     if (count === 0 && this.#requests.size < SHORT_BACKLOG_SIZE) return false;
-    const nowMs = clock.nowMs();
-    return this.#oldestMs(nowMs) >= maxWaitMs || bytes >= this.#drainRate.roomBytes(nowMs);
+    // The rate alone is not enough, because nothing is measured while the backlog is stuck.
+    return this.oldestMs >= maxWaitMs || bytes >= this.#drainRate.roomBytes(clock.nowMs());
   }
 
   add(link: Origin, bytes: number): BacklogItem {
@@ -153,19 +159,9 @@ export class Backlog {
     }
   }
 
-  /**
-   * How long the oldest request has waited. Needed beside `#drainRate`, which measures nothing while the backlog is
-   * stuck.
-   */
-  #oldestMs(nowMs: number): number {
-    const oldest = this.#requests.first;
-    return oldest === undefined ? 0 : nowMs - oldest.sinceMs;
-  }
-
   #busy(message: string): ConclaveError {
     const { clock, maxWaitMs } = this.#options;
-    const nowMs = clock.nowMs();
-    const waitMs = Math.max(this.#oldestMs(nowMs), this.#drainRate.waitMs(nowMs));
+    const waitMs = Math.max(this.oldestMs, this.#drainRate.waitMs(clock.nowMs()));
     const retryMs = Math.max(0, waitMs - maxWaitMs) + waitMs * RETRY_SHARE;
     return busy(message, Math.min(Math.max(retryMs, MIN_RETRY_MS), MAX_RETRY_MS));
   }
