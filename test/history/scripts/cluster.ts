@@ -122,5 +122,6 @@ function changeLeader(log: ScriptedLog, prng: Prng): void {
   log.clockMs = prng.pick([100, 5_000]);
   const originMs = log.timeMs - log.clockMs - prng.pick([0, 100]);
   const downtime = { host: { id: prng.pick(["", "h", "h", "h"]), originMs, errorMs: 50 }, idleMs: 100 };
-  log.append({ type: "tick", readings: prng.chance(0.4) ? [reading] : [], ...some(prng, { downtime }, 0.8) });
+  const readings = prng.chance(0.4) ? [reading] : [];
+  log.append({ type: "tick", readings, ...some(prng, { downtime }, 0.8), renewsAllLeases: prng.chance(0.2) });
 }
