@@ -46,6 +46,7 @@ const MARKS_PER_WINDOW = 4;
  * few round trips. If these are long, the link keeps what 100 Mbit/s carry in one of them, for `MAX_IDLE_MS`.
  */
 const RESTART_BYTES = 32 * KiB;
+const LONG_TRIP_MS = 10;
 const KEPT_BYTES_PER_MS = 12_500;
 const MAX_IDLE_MS = 10_000;
 /** The time of that round trip rises by at most 50 ms in a second, because a busy event loop delays single marks. */
@@ -234,7 +235,7 @@ export class FlowControl {
       send(part);
       if (this.#needsMark) this.#sendMark();
     }
-    const keptBytes = Math.max(RESTART_BYTES, KEPT_BYTES_PER_MS * this.#recentTripMs);
+    const keptBytes = this.#recentTripMs < LONG_TRIP_MS ? RESTART_BYTES : KEPT_BYTES_PER_MS * this.#recentTripMs;
     if (this.waitingBytes === 0) this.#windowBytes = Math.min(this.#windowBytes, keptBytes);
     // The window might have shrunk, or might be full of bytes that only lazy marks follow.
     if (this.#needsMark || (this.waitingBytes > 0 && !this.#awaitsAcknowledgement)) this.#sendMark();

@@ -50,7 +50,7 @@ export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "transport/link/flow-control.ts",
-        find: "Math.max(RESTART_BYTES, KEPT_BYTES_PER_MS * this.#recentTripMs)",
+        find: "this.#recentTripMs < LONG_TRIP_MS ? RESTART_BYTES : KEPT_BYTES_PER_MS * this.#recentTripMs",
         replace: "WINDOW_BYTES.max",
       },
     ],

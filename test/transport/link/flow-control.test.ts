@@ -98,7 +98,7 @@ for (const [mbit, tripMs] of [
 }
 
 test("a link that becomes slow after a fast transfer sends little before it notices that", () => {
-  const path = new Path(1_000, 1);
+  const path = new Path(1_000, 5);
   path.transfer(5);
   Object.assign(path, { mbit: 0.5, tripMs: 80 });
   path.transfer(1);
