@@ -21,14 +21,19 @@ const DECODER = new TextDecoder();
  */
 export type Layout = "nodes" | "clients" | "hosts";
 
+/** The guide's bandwidth for an uplink that was fast before, for each follower. */
+export const SUDDEN_MBIT = 0.25;
+
 /** Makes links slow for the rest of the run. Returns a description. */
 export function slowDown(
   network: SimulatedNetwork,
   prng: Prng,
   layout: Layout,
   { nodes, clients }: Record<"nodes" | "clients", readonly string[]>,
+  minMbit: number,
 ): string {
-  const [mbit, burstBytes, delayMs] = [prng.pick(MBITS), prng.pick(BURST_BYTES), prng.between(1, MAX_DELAY_MS)];
+  const mbit = Math.max(prng.pick(MBITS), minMbit);
+  const [burstBytes, delayMs] = [prng.pick(BURST_BYTES), prng.between(1, MAX_DELAY_MS)];
   const share = (senders: readonly string[], receivers: readonly string[]): void => {
     const bottleneck = new Bottleneck(mbit * 125, burstBytes);
     for (const from of senders) {

@@ -19,7 +19,7 @@ import { getVirtualClock, Process } from "../engine/process.ts";
 import { Scheduler } from "../engine/scheduler.ts";
 import { RunLog } from "../run-log.ts";
 import type { SimulationOptions, SimulationResult } from "../types.ts";
-import { LargeValues, type Layout, slowDown } from "./network.ts";
+import { LargeValues, type Layout, SUDDEN_MBIT, slowDown } from "./network.ts";
 import { mirror, OPERATIONS } from "./operations.ts";
 
 const CLIENTS = ["holder", "contender", "executor"];
@@ -92,7 +92,8 @@ class SlowLinksSimulation {
     const slow = prng.fork();
     const makeSlow = (): void => {
       if (!this.#isAllowed(Fault.slowLinks)) return;
-      const detail = slowDown(this.#network, slow, layout, { nodes: this.#ids, clients: CLIENTS });
+      const minMbit = startsFast && layout !== "clients" ? SUDDEN_MBIT * (this.#ids.length - 1) : 0;
+      const detail = slowDown(this.#network, slow, layout, { nodes: this.#ids, clients: CLIENTS }, minMbit);
       this.#log.addFault(Fault.slowLinks, "slow-link", detail);
     };
     if (!startsFast) makeSlow();
