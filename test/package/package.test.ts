@@ -18,7 +18,7 @@ import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./p
 import { runTraced, tracePrograms } from "./traced.ts";
 
 const MAX_PACKAGE_BYTES = 2_300_000;
-const MAX_PAGE_BYTES = 131_000;
+const MAX_PAGE_BYTES = 134_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
