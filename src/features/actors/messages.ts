@@ -8,7 +8,7 @@ import type { CallOptions } from "../../client/options.ts";
 import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { describeInvalidValue } from "../../platform/codec/program-values.ts";
-import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeFromUser, decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
@@ -207,6 +207,19 @@ export interface AnswerMessage {
  * with `MOVED`. That response follows a response that is still on its way, so it matters only after a loss.
  */
 export type KeepAlive = Omit<AnswerMessage, "answer">;
+
+/** Reads `Forwarded.body`. Returns null if it does not match the schema. For `fields`, see `decodeFromUser`. */
+export function readBody<T>(
+  schema: v.GenericSchema<unknown, T>,
+  body: Uint8Array,
+  fields?: readonly string[],
+): T | null {
+  try {
+    return v.parse(schema, decodeFromUser(body, fields), { abortEarly: true });
+  } catch {
+    return null;
+  }
+}
 
 /** The present work of an actor. */
 export interface AwakeActorStatus {

@@ -6,10 +6,9 @@
  */
 
 import * as v from "valibot";
-import { decodeFromUser } from "../../platform/codec/value-codec.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT, text } from "../shared/arguments.ts";
-import { type ActorAnswer, ANSWER } from "./messages.ts";
+import { type ActorAnswer, ANSWER, readBody } from "./messages.ts";
 
 export const STREAM: ActorAnswer = { type: "done", result: new Uint8Array(), isSaved: false, isStream: true };
 
@@ -59,12 +58,7 @@ const itemsSchema = v.object({
 });
 
 /** Returns null if the body is not a valid request. */
-export function readStreamRequest({ body }: Forwarded): StreamRequest | null {
-  try {
-    return v.parse(requestSchema, decodeFromUser(body, REQUEST_FIELDS), { abortEarly: true });
-  } catch {
-    return null;
-  }
-}
+export const readStreamRequest = ({ body }: Forwarded): StreamRequest | null =>
+  readBody(requestSchema, body, REQUEST_FIELDS);
 
 export const isStreamItems = (message: unknown): message is StreamItems => v.is(itemsSchema, message);

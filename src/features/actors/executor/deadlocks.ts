@@ -11,13 +11,12 @@
  */
 
 import * as v from "valibot";
-import { decodeFromUser } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { COUNT } from "../../shared/arguments.ts";
-import { type ActorCall, idOf, KEEP_ALIVE_MS } from "../messages.ts";
+import { type ActorCall, idOf, KEEP_ALIVE_MS, readBody } from "../messages.ts";
 import type { CallingMethod } from "./calling-method.ts";
 
 export interface Probe {
@@ -159,10 +158,5 @@ const probeSchema = v.object({
 });
 
 /** Returns null if a message is not a probe, or is from a user. */
-export function readProbe({ body, user }: Forwarded): Probe | null {
-  try {
-    return user === null ? v.parse(probeSchema, decodeFromUser(body), { abortEarly: true }) : null;
-  } catch {
-    return null;
-  }
-}
+export const readProbe = ({ body, user }: Forwarded): Probe | null =>
+  user === null ? readBody(probeSchema, body) : null;

@@ -5,7 +5,6 @@
  */
 
 import * as v from "valibot";
-import { decodeFromUser } from "../../../platform/codec/value-codec.ts";
 import { ERROR_CODES, isErrorCode } from "../../../platform/errors.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
@@ -28,6 +27,7 @@ import {
   idOf,
   type KeepAlive,
   MOVED,
+  readBody,
 } from "../messages.ts";
 import { MAX_OVERTAKEN_BYTES } from "./call-sequencer.ts";
 
@@ -58,25 +58,14 @@ export const callSchema = v.object({
 const CALL_FIELDS = Object.keys({ ...callSchema.entries, ...TIMER_FIELDS });
 
 /** Returns null if the body is not a valid call. */
-export function readCall({ body }: Forwarded): CallMessage | null {
-  try {
-    return v.parse(callSchema, decodeFromUser(body, CALL_FIELDS), { abortEarly: true });
-  } catch {
-    return null;
-  }
-}
+export const readCall = ({ body }: Forwarded): CallMessage | null => readBody(callSchema, body, CALL_FIELDS);
 
 const keepAliveSchema = v.object({ call: text(128), attempt: COUNT });
 const KEEP_ALIVE_FIELDS = Object.keys(keepAliveSchema.entries);
 
 /** Returns null if the body is not a valid `KeepAlive`. */
-export function readKeepAlive({ body }: Forwarded): KeepAlive | null {
-  try {
-    return v.parse(keepAliveSchema, decodeFromUser(body, KEEP_ALIVE_FIELDS), { abortEarly: true });
-  } catch {
-    return null;
-  }
-}
+export const readKeepAlive = ({ body }: Forwarded): KeepAlive | null =>
+  readBody(keepAliveSchema, body, KEEP_ALIVE_FIELDS);
 
 /** Counts what the calls of users leave in memory within one `PERIOD_MS`: awake actors, and saved results. */
 class Period {
