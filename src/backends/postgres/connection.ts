@@ -25,8 +25,11 @@ const MAX_TIMEOUT_MS = 60_000;
 const MIN_BYTES_PER_MS = 50;
 /** A response counts as arriving while it has at least this rate. */
 const MIN_ARRIVING_BYTES_PER_MS = 5;
-/** If the database fails for this long, a starting process gives up, and a running process warns. */
-const MAX_FAILING_MS = 5_000;
+/**
+ * If the database fails for this long, a starting process gives up, a running process warns, and a node closes its
+ * links.
+ */
+export const MAX_FAILING_MS = 5_000;
 
 /**
  * Each session holds an advisory lock, by which other processes see that it exists. This is the lock's first key. The

@@ -9,10 +9,12 @@ import type { EmbeddedNode, EmbeddedNodeOptions, Shape } from "../../join/node-i
 import { createClient } from "../../join/takeover/client.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { onAbort } from "../../platform/runtime/async/abort.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
 import type { Loopback } from "../../platform/runtime/network/loopback.ts";
 import { encodeError, type SentError } from "../../platform/runtime/thread/bridge.ts";
 import type { NodeEvent } from "../../server/index.ts";
 import { Barrier } from "./barrier.ts";
+import { MAX_FAILING_MS } from "./connection.ts";
 import { offerDirectLinks } from "./direct.ts";
 import { TableDisk } from "./disk.ts";
 import type { DriverData } from "./driver.ts";
@@ -61,7 +63,19 @@ export async function startHolder(
 ): Promise<EmbeddedNode> {
   const { options, hooks, environment } = given;
   const { direct } = options;
-  tables.connection.onFailure = (failure) => options.onDatabaseFailure(failure && encodeError(failure));
+  const stopped = new AbortController();
+  let reportCutOff = (_isCutOff: boolean): void => {};
+  let cutOffTimer: Timer | null = null;
+  tables.connection.onFailure = (failure) => {
+    options.onDatabaseFailure(failure && encodeError(failure));
+    if (failure === null) {
+      cutOffTimer?.cancel();
+      cutOffTimer = null;
+      reportCutOff(false);
+    } else if (!stopped.signal.aborted) {
+      cutOffTimer ??= environment.clock.setTimer(MAX_FAILING_MS, () => reportCutOff(true));
+    }
+  };
   const closing = new AbortController();
   void options.untilClosing().then(() => closing.abort());
   const epoch = Epoch.resume(tables, environment.clock, await options.takeEpoch(), closing.signal);
@@ -79,7 +93,6 @@ export async function startHolder(
   };
   let node: EmbeddedNode | undefined;
   let forMover: Client | undefined;
-  const stopped = new AbortController();
   const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });
   const mover = new Mover(outbox, environment.clock);
   const { prepare } = new Barrier(outbox, mover, environment.clock, stopped.signal);
@@ -93,6 +106,7 @@ export async function startHolder(
   const close = async (): Promise<void> => {
     try {
       stopped.abort();
+      cutOffTimer?.cancel();
       await Promise.all([forMover?.close(), forOutbox.close()]);
       await node?.close();
     } finally {
@@ -104,7 +118,11 @@ export async function startHolder(
   try {
     const disk = await TableDisk.open(epoch, environment.clock);
     const { confirm } = epoch;
-    const shared = { disk, folder: options.dataDir, needsNewGeneration: options.isRecovery, confirm, prepare };
+    const onCutOff = (listener: typeof reportCutOff): void => {
+      reportCutOff = listener;
+    };
+    const needsNewGeneration = options.isRecovery;
+    const shared = { disk, folder: options.dataDir, needsNewGeneration, confirm, onCutOff, prepare };
     const network = offerDirectLinks(relay, port);
     const parts = {
       options: { ...options, onEvent },

@@ -9,6 +9,7 @@
 import * as assert from "uvu/assert";
 import { type ClusterNode, connect, createSecret, saveBackup } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
+import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -205,6 +206,34 @@ test("a holder that was replaced without noticing it answers no read", async (ho
   await add(next);
   assert.is(await codeOf(old.client.counter("calls").get()), "TIMEOUT");
 });
+
+for (const loss of ["request", "silence"] as const) {
+  test(`a holder that stays cut off from the database closes its links until it is back: lost ${loss}`, async (host) => {
+    const { start } = createCluster(host);
+    const all = [await start(DIRECT), await start(DIRECT)];
+    const environment = { ...realEnvironment, network: host.network.at("script") };
+    const script = await connect({ nodes: ["ws://127.0.0.1:7000"], secret: DIRECT.secret, environment });
+    await script.put("a", "1");
+    const clients = [script, ...all.map(([{ client }]) => client)];
+    const lost = new Set<number>();
+    for (const [i, client] of clients.entries()) client.on("leader", (leader) => leader ?? lost.add(i));
+    const cutOff = async (ms: number): Promise<void> => {
+      for (const [, replica] of all) replica.getLoss = () => loss;
+      await sleep(ms);
+    };
+    const repair = async (): Promise<void> => {
+      for (const [, replica] of all) replica.getLoss = () => null;
+      await Promise.all(clients.map((client) => client.put("a", "1", LONG_TIMEOUT)));
+    };
+    await cutOff(2_000);
+    await repair();
+    await sleep(10_000);
+    assert.is(lost.size, 0);
+    await cutOff(10_000);
+    for (const client of clients) assert.is(client.leader, null);
+    await repair();
+  });
+}
 
 test("a replica notices the loss of what it wrote while it did not reach the database", async (host) => {
   const { database, start } = createCluster(host);
