@@ -414,7 +414,7 @@ function scheduleRound({ search, nowMs, random }: Step): void {
 function askAll(step: Step): void {
   const { search } = step;
   search.dueMs.round = NEVER;
-  if (++search.rounds > 1) search.report.isSuspect = false;
+  if (++search.rounds > 1 && !hasSteppedDown(search)) search.report.isSuspect = false;
   for (const [url, source] of search.sources) {
     source.isWanted = true;
     if (search.rounds % REDIAL_ROUNDS === 0 && isDeadEnd(search, source)) step.effects.push({ type: "redial", url });
@@ -422,6 +422,10 @@ function askAll(step: Step): void {
   }
   scheduleRound(step);
 }
+
+/** Whether the reported leader itself says that it knows no leader, as when it is cut off from the majority. */
+const hasSteppedDown = ({ sources, report }: Search): boolean =>
+  sources.get(report.leader?.url ?? "")?.view?.leader === null;
 
 /** Whether an alias leads to a node that knows no leader, or only a leader to which the client has failed to connect. */
 const isDeadEnd = ({ sources }: Search, { isSeed, isAlias, view }: Source): boolean =>

@@ -70,6 +70,16 @@ test("a suspected leader is connected again in the second round, if no other one
   assert.equal(tick(), ["subscribe", "announce", "connected"]);
 });
 
+test("a suspected leader is not connected again while it reports that it has stepped down", () => {
+  const { step, tick, link, report } = start();
+  report("d", 1, "n1");
+  link("n1");
+  step({ type: "report", from: "n1", view: { term: 1, leader: null } });
+  step({ type: "suspect" });
+  for (let round = 1; round <= 4; round++) assert.equal(tick(), ["subscribe"]);
+  assert.equal(report("n1", 2, "n1"), ["announce", "connected"]);
+});
+
 test("the leader of an older term, which a node reports that is behind, is asked whether it still leads", () => {
   const { step, tick, link, report, search, readings } = start();
   link("n1");
