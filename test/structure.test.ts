@@ -17,6 +17,8 @@ const ORDER = [
   "server",
   "client",
   "features",
+  "pages",
+  "browser.ts",
   "client.ts",
   "backup.ts",
   "join",

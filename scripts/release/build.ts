@@ -1,6 +1,6 @@
 /**
  * `npm run build`: writes the published package to dist/: modules with their types, the same for CommonJS (`require/`),
- * and the client for browsers (`client.min.js`).
+ * and the client for browsers (`browser.js`).
  *
  * Code that several entries use is in `chunks/`, so that all entries share their classes: see loading.ts. Only the client for browsers
  * is minified. Elsewhere stack traces have the names of the sources, and comments mark where each source file begins.
@@ -33,6 +33,9 @@ const CONTAINED = ["@noble/hashes", "chalk", "nanoid", "sorted-btree", "valibot"
 const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
   (name) => !CONTAINED.includes(name),
 );
+
+/** The oldest browsers in which `conclave/browser` runs. */
+const BROWSERS = ["safari16", "chrome109", "firefox109"];
 
 /** The files that are published as they are, and their places in dist/. */
 const COPIED = {
@@ -109,13 +112,13 @@ async function writeModules(): Promise<void> {
     output: { ...output("cjs"), dir: "dist/require", dynamicImportInCjs: false },
   });
   write("dist/require/package.json", '{ "type": "commonjs" }\n');
-  // A page loads the second file, `croner.min.js`, only when it uses a cron expression.
+  // Replaces the entry for pages by one file without imports, which a server can send as it is.
   await build({
     ...COMMON,
+    transform: { target: BROWSERS },
     platform: "browser",
-    input: "./src/client.ts",
-    plugins: [machineNames],
-    output: { dir: "dist", entryFileNames: "[name].min.js", chunkFileNames: "[name].min.js", minify: true },
+    input: "./src/browser.ts",
+    output: { file: "dist/browser.js", minify: true, comments: false },
   });
 }
 
@@ -171,7 +174,6 @@ async function writeTypes(): Promise<void> {
     const target = path.posix.relative(path.posix.dirname(`require/${name}`), name);
     write(`dist/require/${name}.d.ts`, `export * from "${target}.js";\n`);
   }
-  write("dist/client.min.d.ts", 'export * from "./client.js";\n');
 }
 
 function write(file: string, text: string): void {

@@ -1,9 +1,12 @@
 /**
- * The gateway on the HTTP server of a program. It authenticates pages and other clients, and relays them to the node of
- * this process, or to the process that runs a shared node. The node therefore keeps its own port and its thread.
+ * The gateway on the HTTP server of a program. It serves pages with the client of this process. It relays programs to
+ * the node of this process, or to the process that runs a shared node. The node therefore keeps its own port and its
+ * thread.
  */
 
 import type { Client } from "../client.ts";
+import { PageGateway } from "../pages/gateway/gateway.ts";
+import { MAX_CHUNK_BYTES } from "../pages/protocol.ts";
 import type { Config } from "../platform/config/index.ts";
 import { ConclaveError } from "../platform/errors.ts";
 import { deriveLimits } from "../platform/limits.ts";
@@ -12,7 +15,7 @@ import { acceptOn, type SharedNetwork } from "../platform/runtime/network/shared
 import { ownField, ownFields } from "../platform/security/own-fields.ts";
 import type { Security } from "../platform/security/security.ts";
 import type { RelayRoute } from "../transport/link/index.ts";
-import { ActorSystem } from "../transport/mailbox/index.ts";
+import { ActorSystem, harmless } from "../transport/mailbox/index.ts";
 import { checkProxies, securityOf } from "./environment.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import type { JoinOptions } from "./options.ts";
@@ -24,27 +27,34 @@ export interface Gateway extends Pick<SharedNetwork, "handleRequest"> {
   close(): Promise<void>;
 }
 
-export interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent"> {
+export interface GatewayOptions extends Pick<JoinOptions, "path" | "onEvent" | "authenticate"> {
   readonly server: NonNullable<JoinOptions["server"]>;
   readonly config: Config;
   readonly environment: Environment;
   /** Checks the clients. On one host, it is not the secret with which the gateway reaches the node. */
   readonly security: Security;
   /** The client of this process. The gateway is ready only while this client knows a leader. */
-  readonly client: Pick<Client, "leader">;
+  readonly client: Client;
   /** The node of this process, unless processes share a node. The gateway is ready only while this node is ready. */
   readonly node?: Pick<EmbeddedNode, "whyNotReady">;
   /** @param signal aborted when the client has left */
   findRoute(signal: AbortSignal): Promise<Omit<RelayRoute, "target">>;
 }
 
-type GatewayOption = "server" | "path" | "proxies" | "insecure";
+type GatewayOption = "server" | "path" | "proxies" | "insecure" | "authenticate";
 
 /** Returns the options for a node that has a gateway beside it. Plain text at the gateway must not reach its links. */
 export function withoutGateway<Options extends Pick<JoinOptions, GatewayOption>>(
   options: Options,
 ): Omit<Options, GatewayOption> {
-  const { server: _server, path: _path, proxies: _proxies, insecure: _insecure, ...rest } = options;
+  const {
+    server: _server,
+    path: _path,
+    proxies: _proxies,
+    insecure: _insecure,
+    authenticate: _authenticate,
+    ...rest
+  } = options;
   return rest;
 }
 
@@ -60,6 +70,18 @@ export function gatewaySecurityOf(...[options, read]: Parameters<typeof security
 const NEEDS_SECRET =
   'The option "server" needs the secret of the cluster, with which it checks the tokens of pages. Set CONCLAVE_SECRET ' +
   'in all processes to the output of "npx --no-install conclave secret", and not to "none" or the secret of a client.';
+
+/** Serves the pages that connect to the server of a program. */
+export function servePages(
+  network: Pick<SharedNetwork, "servePages">,
+  options: Pick<GatewayOptions, "client" | "config" | "security" | "authenticate" | "onEvent">,
+): PageGateway {
+  const { client, config, security, authenticate, onEvent = () => {} } = ownFields(options);
+  const { maxConnections } = deriveLimits(config.limits);
+  const pages = new PageGateway(client, { security, authenticate, maxConnections, onEvent: harmless(onEvent) });
+  network.servePages({ maxMessageBytes: MAX_CHUNK_BYTES, accept: (socket) => pages.acceptSocket(socket) });
+  return pages;
+}
 
 /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
 export async function startGateway(options: GatewayOptions): Promise<Gateway> {
@@ -82,5 +104,10 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     (client.leader === null ? "this process knows no leader" : null);
   const { allowedOrigins } = config;
   await system.listen({ host: "", port: 0, allowedOrigins, maxConnections, whyNotReady, getMetrics: null });
-  return { handleRequest: network.handleRequest, close: () => system.close() };
+  const pages = servePages(network, options);
+  const close = (): Promise<void> => {
+    pages.close();
+    return system.close();
+  };
+  return { handleRequest: network.handleRequest, close };
 }

@@ -15,7 +15,7 @@ import { ownFields } from "../platform/security/own-fields.ts";
 import type { ClusterNode } from "./cluster-node.ts";
 import { startEmbeddedNode, startOnThisThread } from "./embedded-node.ts";
 import { environmentOf } from "./environment.ts";
-import { type Gateway, gatewaySecurityOf, startGateway, withoutGateway } from "./gateway.ts";
+import { type Gateway, gatewaySecurityOf, servePages, startGateway, withoutGateway } from "./gateway.ts";
 import { isNextBuild, joinNothing } from "./next-build.ts";
 import type { EmbeddedNode } from "./node-interface.ts";
 import { joinOneHost } from "./one-host/join.ts";
@@ -167,6 +167,8 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
         return { url, network: node.network, security: environment.security };
       };
       gateway = await startGateway({ ...given, server, config, environment, security, client, node, findRoute });
+    } else if (node.sharedServer !== undefined && environment.security?.verifier !== undefined) {
+      servePages(node.sharedServer, { ...given, config, client, security: environment.security });
     }
   } catch (error) {
     await closeOnce().catch(() => {});
@@ -188,7 +190,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     },
     stopped,
     status,
-    handleRequest: (gateway ?? node).handleRequest ?? (() => false),
+    handleRequest: (gateway ?? node.sharedServer)?.handleRequest ?? (() => false),
     close: closeOnce,
     [Symbol.asyncDispose]: closeOnce,
   });

@@ -49,8 +49,8 @@ export interface EmbeddedNode {
   readonly url: string;
   /** The network for the program's client. It reaches this node without a socket. */
   readonly network: Network;
-  /** Only a node on the server of the program has this function. */
-  readonly handleRequest?: SharedNetwork["handleRequest"] | undefined;
+  /** Only a node on the server of the program has this. */
+  readonly sharedServer?: Pick<SharedNetwork, "handleRequest" | "servePages"> | undefined;
   status(): NodeStatus;
   /** Returns the reason with which `/readyz` of the node fails, or null. */
   whyNotReady(): Promise<string | null>;

@@ -8,12 +8,12 @@ import type { CallOptions } from "../../client/options.ts";
 import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { describeInvalidValue } from "../../platform/codec/program-values.ts";
-import { decodeFromUser, decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
+import { decodeUntrusted, decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
 import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
-import type { Forwarded, UserNotice } from "../../transport/protocol/topics.ts";
+import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
 import type { CallAttempt } from "./machine/saved-calls.ts";
 
@@ -32,8 +32,10 @@ export interface Sending {
   cancel(reason: ConclaveError): void;
 }
 
-/** A call as its executor runs it. A *user* is a caller with an access token. All other callers are trusted. */
-export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "user" | "secretIds"> {
+/** A call as its executor runs it. A *user* is a page with an access token. All other callers are trusted. */
+export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "secretIds"> {
+  /** The subject of the user; null if the caller is trusted. */
+  readonly user: string | null;
   /** The actor, such as `room/lobby`. */
   readonly name: string;
   /** The time at which the call has arrived from another process. */
@@ -97,11 +99,12 @@ export interface CallMessage extends CallAttempt {
   readonly chain: readonly string[];
   /** The W3C `traceparent` of the caller; null if the call is not traced. */
   readonly traceparent: string | null;
-  /**
-   * The attempt runs only if this is its `user`, because the attempts of two users count as two calls. Only a client
-   * whose token can change states it.
-   */
-  readonly expectedUser?: string | null | undefined;
+  /** Set by a gateway, which has verified the token of this user. */
+  readonly onBehalfOf?: CallingUser | undefined;
+}
+
+export interface CallingUser extends Pick<Forwarded, "secretIds"> {
+  readonly subject: string;
 }
 
 /** Returns the id of a call, which is the same for all attempts. */
@@ -208,14 +211,10 @@ export interface AnswerMessage {
  */
 export type KeepAlive = Omit<AnswerMessage, "answer">;
 
-/** Reads `Forwarded.body`. Returns null if it does not match the schema. For `fields`, see `decodeFromUser`. */
-export function readBody<T>(
-  schema: v.GenericSchema<unknown, T>,
-  body: Uint8Array,
-  fields?: readonly string[],
-): T | null {
+/** Reads `Forwarded.body`. Returns null if it does not match the schema. */
+export function readBody<T>(schema: v.GenericSchema<unknown, T>, body: Uint8Array): T | null {
   try {
-    return v.parse(schema, decodeFromUser(body, fields), { abortEarly: true });
+    return v.parse(schema, decodeUntrusted(body), { abortEarly: true });
   } catch {
     return null;
   }
@@ -286,7 +285,6 @@ const answerSchema = v.object({
 });
 
 const text = v.nullable(v.string());
-const userSchema = v.object({ user: text });
 const actorStatusSchema = v.object({ name: v.string(), running: text, waiting: COUNT, calls: COUNT, lastError: text });
 const statusSchema = v.object({
   executor: v.string(),
@@ -295,5 +293,4 @@ const statusSchema = v.object({
 });
 
 export const isAnswerMessage = (message: unknown): message is AnswerMessage => v.is(answerSchema, message);
-export const isUserNotice = (message: unknown): message is UserNotice => v.is(userSchema, message);
 export const isStatusAnswer = (message: unknown): message is StatusAnswer => v.is(statusSchema, message);

@@ -21,10 +21,7 @@ export interface PlacementOptions {
   readonly environment: ClientEnvironment;
   readonly machine: () => ClientOf<typeof actors>;
   readonly signal: AbortSignal;
-  /**
-   * Called each time the client's secret does not allow watching a type, or is rejected for good. The watch is retried,
-   * because a renewed token might allow it.
-   */
+  /** Called each time the client's secret is rejected for good. */
   onForbidden(type: string, error: ConclaveError): void;
 }
 

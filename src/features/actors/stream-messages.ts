@@ -2,7 +2,8 @@
  * The messages of streams. The executor, which is the process that runs the actor, answers the call of a streaming
  * method with `STREAM`, before the method's code runs. The caller then asks that executor for items, and the executor
  * sends them as they are produced. Both sides count the items. If the caller sees a gap, it starts a new *round*, in
- * which the executor sends the missing items again.
+ * which the executor sends the missing items again. It keeps each item until it is consumed, so that a page can continue
+ * a stream through another gateway, which starts with a higher round.
  */
 
 import * as v from "valibot";
@@ -41,13 +42,12 @@ export interface StreamItems {
 }
 
 export const requestSchema = v.object({
-  stream: text(128),
+  stream: text(512),
   action: v.picklist(["continue", "probe", "close"]),
   round: COUNT,
   received: COUNT,
   consumed: COUNT,
 });
-const REQUEST_FIELDS = Object.keys(requestSchema.entries);
 
 const itemsSchema = v.object({
   stream: v.string(),
@@ -58,7 +58,6 @@ const itemsSchema = v.object({
 });
 
 /** Returns null if the body is not a valid request. */
-export const readStreamRequest = ({ body }: Forwarded): StreamRequest | null =>
-  readBody(requestSchema, body, REQUEST_FIELDS);
+export const readStreamRequest = ({ body }: Forwarded): StreamRequest | null => readBody(requestSchema, body);
 
 export const isStreamItems = (message: unknown): message is StreamItems => v.is(itemsSchema, message);

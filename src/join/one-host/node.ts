@@ -55,7 +55,7 @@ export const nodeStarter =
     const remedy = `Stop all processes, move ${folder.path} aside, and pass a backup as the option \`restore\` of join.`;
     const onFatal = (error: ConclaveError): void => report(withRemedy(error, remedy));
     // The node has a secret of its own. Only gateways check the clients of the program.
-    const { oneHost: _, authenticate: _authenticate, ...own } = withoutGateway(given);
+    const { oneHost: _, ...own } = withoutGateway(given);
     const { onEvent: log = warnOfFailures, ...rest } = own;
     let onListening: (url: string) => void;
     const listening = new Promise<string>((resolve) => (onListening = resolve));

@@ -12,8 +12,8 @@ import type { ByteReader } from "./bytes.ts";
 export interface KeyLimit {
   /** Counts the key of a Map, or the member of a Set. */
   addKey(key: unknown): void;
-  /** Counts a property of an object. Returns false if the property has to be left out. */
-  addProperty(name: string): boolean;
+  /** Counts a property of an object. */
+  addProperty(name: string): void;
 }
 
 /** Colliding numbers take about a second at this limit. */
@@ -40,9 +40,7 @@ class ProgramKeyLimit implements KeyLimit {
     );
   }
 
-  addProperty(): boolean {
-    return true;
-  }
+  addProperty(): void {}
 }
 
 class UserKeyLimit implements KeyLimit {
@@ -59,38 +57,17 @@ class UserKeyLimit implements KeyLimit {
   }
 
   /** Counts each name once, so that a value can have many objects of one type. */
-  addProperty(name: string): boolean {
+  addProperty(name: string): void {
     let start = 0;
     for (let end = this.#names.length; start < end; ) {
       const middle = (start + end) >> 1;
       const other = this.#names[middle] as string;
-      if (other === name) return true;
+      if (other === name) return;
       if (other < name) start = middle + 1;
       else end = middle;
     }
     this.addKey(name);
     this.#names.splice(start, 0, name);
-    return true;
-  }
-}
-
-/**
- * For a message with fixed fields. It leaves out all other properties, and passes no key to a hash table. Runtimes keep
- * keys in one table until the next garbage collection, so the colliding keys of many messages would add up.
- */
-export class KnownFields implements KeyLimit {
-  readonly #fields: readonly string[];
-
-  constructor(fields: readonly string[]) {
-    this.#fields = fields;
-  }
-
-  addKey(): void {
-    throw new RangeError("this message can't contain a Map or a Set");
-  }
-
-  addProperty(name: string): boolean {
-    return this.#fields.includes(name);
   }
 }
 

@@ -68,7 +68,9 @@ export const isObject = (value: unknown): value is object => typeof value === "o
 export function checkPrimitive(value: unknown, position: ValuePosition | null): void {
   switch (typeof value) {
     case "string":
-      if (!value.isWellFormed()) throw notStorable(position, "a string with a lone surrogate");
+      // Browsers from before 2023 lack `isWellFormed`, which is faster.
+      if (!(value.isWellFormed?.() ?? !/\p{Surrogate}/u.test(value)))
+        throw notStorable(position, "a string with a lone surrogate");
       break;
     case "bigint":
       if (value >= BIGINT_END || value <= -BIGINT_END) {

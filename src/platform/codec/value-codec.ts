@@ -21,7 +21,7 @@
  */
 
 import { asNodeBuffer, asPlainBytes, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "./bytes.ts";
-import { type KeyLimit, KnownFields, limitProgramKeys, limitUserKeys } from "./key-limits.ts";
+import { type KeyLimit, limitProgramKeys, limitUserKeys } from "./key-limits.ts";
 import { type Hole, type MissingPayload, PayloadHandle } from "./payload.ts";
 import {
   bytesOf,
@@ -141,20 +141,13 @@ export function decodeUntrusted(bytes: Uint8Array): unknown {
 /**
  * Like `decodeUntrusted`, for a value that can come from a user with an access token. Stricter limits ensure that no
  * value takes long to decode. Also rejects the keys `__proto__` and `constructor.prototype`.
- *
- * @param fields the names of the properties to keep, at any depth. Required unless the time of decoding counts toward
- * the rate of the user
  */
-export const decodeFromUser = (bytes: Uint8Array, fields?: readonly string[]): unknown =>
-  decodeAndMeasure(bytes, fields).value;
+export const decodeFromUser = (bytes: Uint8Array): unknown => decodeAndMeasure(bytes).value;
 
 /** Like `decodeFromUser`. Also estimates the memory of the value, which can be a hundred times its encoded size. */
-export function decodeAndMeasure(
-  bytes: Uint8Array,
-  fields?: readonly string[],
-): { readonly value: unknown; readonly memoryBytes: number } {
+export function decodeAndMeasure(bytes: Uint8Array): { readonly value: unknown; readonly memoryBytes: number } {
   const reader = new ByteReader(bytes);
-  const keyLimit = fields === undefined ? limitUserKeys(reader) : new KnownFields(fields);
+  const keyLimit = limitUserKeys(reader);
   const state = { keys: null, objects: NO_LIMIT, parts: MAX_USER_PARTS, keyLimit };
   const value = read(reader, state, 0);
   reader.end();
@@ -468,8 +461,8 @@ function readObject(reader: ByteReader, tag: number, state: DecodingState, outer
       const object: PlainObject = {};
       for (let left = readCount(reader, state); left > 0; left--) {
         const key = state.keys === null ? reader.knownText() : readNumberedKey(reader, state.keys);
-        const value = read(reader, state, depth);
-        if (state.keyLimit?.addProperty(key) !== false) setProperty(object, key, value);
+        state.keyLimit?.addProperty(key);
+        setProperty(object, key, read(reader, state, depth));
       }
       return object;
     }

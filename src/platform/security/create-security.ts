@@ -5,12 +5,12 @@ import { WITHOUT_SECRETS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
-import { identityOf, parseGrant } from "./grant.ts";
+import { identityOf, parseGrant, parseGrants } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import { parseProxies } from "./proxies.ts";
 import { RevokedIds } from "./revoked-ids.ts";
 import type { Grant } from "./rights.ts";
-import { deriveSecret, parseSecret } from "./secret.ts";
+import { deriveSecret, parseSecret, verifyAccessSecret } from "./secret.ts";
 import { SecretAuthenticator } from "./secret-authenticator.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
 import { NO_SECRET, readSecrets, readSecretVariables, splitSecrets } from "./secret-variables.ts";
@@ -120,6 +120,10 @@ export function createSecurity(
     isProxy,
     caller: identityOf(newest.grants.map(parseGrant)).caller,
     deriveSecret: (grant) => deriveSecret(newest, grant),
+    verifyToken: (token) => {
+      const grants = verifyAccessSecret(token, secrets);
+      return grants && parseGrants(grants);
+    },
     encryption: encryptionWith(tls, authorities, allowsNoSecret || isInsecure, read),
   };
 }

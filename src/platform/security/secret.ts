@@ -162,7 +162,10 @@ export function verifyAccessSecret(text: string, secrets: readonly Secret[]): re
   const decoded = decodeAccessSecret(text);
   if (decoded === null) return null;
   const { grants, bytes } = decoded;
-  return secrets.some(({ parent }) => timingSafeEqual(bytes, deriveBytes(parent, grants))) ? grants : null;
+  const isDerivedFrom = ({ parent, grants: own }: Secret): boolean =>
+    own.every((grant, i) => grant === grants[i]) &&
+    timingSafeEqual(bytes, deriveBytes(parent, grants.slice(own.length)));
+  return secrets.some(isDerivedFrom) ? grants : null;
 }
 
 /** Returns a new secret that is allowed to do only what both the given secret and the grant allow. */

@@ -3,6 +3,7 @@
 import { invalidArgument } from "../errors.ts";
 import type { Authenticator, Verifier } from "./authenticator.ts";
 import type { Encryption } from "./encryption.ts";
+import type { CheckedGrant } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import type { RevokedIds } from "./revoked-ids.ts";
 import type { Grant } from "./rights.ts";
@@ -41,6 +42,11 @@ export interface Security {
    * browsers.
    */
   readonly deriveSecret: ((grant: Grant) => string) | undefined;
+  /**
+   * Returns the grants of a token that was derived from a secret of this process, and otherwise null. Throws if a grant
+   * is not valid. Undefined if the process has no secret.
+   */
+  readonly verifyToken: ((token: string) => readonly CheckedGrant[] | null) | undefined;
 }
 
 /** The fields of a process that admits no connection, and has no certificates. */
@@ -53,6 +59,7 @@ export const SECURITY_DEFAULTS: Omit<Security, "authenticator"> = {
   revokedSecrets: undefined,
   caller: undefined,
   deriveSecret: undefined,
+  verifyToken: undefined,
 };
 
 const OPTION_NAMES = ["secret", "accessToken", "tls", "proxies", "insecure", "authenticate"] as const;

@@ -3,8 +3,8 @@
  * subject, and one for all tokens together, which leaves room for the program's own processes. Each process counts for
  * itself, in memory.
  *
- * A node applies these limits in `transport/mailbox/token-usage.ts`. Only the process that runs an actor knows when a
- * call ends, so that process applies the limits of calls, in `features/actors/executor/remote-calls.ts`.
+ * A gateway applies the limits of its pages, in `pages/gateway`. The calls of all gateways meet in the process that runs
+ * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`.
  */
 
 import type { Clock } from "../runtime/environment.ts";
@@ -15,7 +15,7 @@ export interface Maximum {
 }
 
 const MiB = 1024 * 1024;
-/** All tokens together get this fraction of a node's connections and watches, and of the time of a process. */
+/** All tokens together get this fraction of a gateway's connections, and of the time of a process. */
 const ALL_FRACTION = 3 / 4;
 /** One subject gets at most this fraction. */
 const SUBJECT_FRACTION = 1 / 8;
@@ -27,12 +27,14 @@ const partOf = (limit: number, subject: number): Maximum => ({
 
 export const TOKEN_LIMITS = {
   connections: (maxConnections: number) => partOf(maxConnections, 100),
-  watches: (maxWatches: number) => partOf(maxWatches, 500),
-  /** The other requests that a node has not answered yet. */
+  /** The open calls and streams at one gateway. */
   requests: { subject: 1_000, all: 16_000 },
-  /** The size of the open requests and watches. */
-  requestBytes: { subject: 8 * MiB, all: 32 * MiB },
-  subscriptions: { subject: 1_000, all: 75_000 },
+  /** The size of their arguments, without those of small calls. */
+  requestBytes: { subject: 2 * MiB, all: 16 * MiB },
+  /** The reads that a gateway has sent to the cluster. They are few, because each response can have megabytes. */
+  reads: { subject: 16, all: 512 },
+  /** The subscriptions and watches of the pages of one gateway. */
+  subscriptions: { subject: 1_000, all: 200_000 },
   /** The calls that run or wait in one process that runs actors. */
   calls: { subject: 256, all: 4_000 },
   callBytes: { subject: 8 * MiB, all: 64 * MiB },

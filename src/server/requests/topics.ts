@@ -9,12 +9,13 @@
 import type { ReplicatedState } from "../../machine/index.ts";
 import type { RevocationReader } from "../../machine/machine.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
-import { busy, ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
+import type { Revocation } from "../../platform/security/rights.ts";
 import {
   type ActorContext,
   type Answer,
@@ -30,11 +31,11 @@ import {
   MAX_SIGNAL_BYTES,
   type MessageKind,
   NO_VALUE,
+  REVOCATIONS,
   subscriberProtocol,
   TOPICS_ACTOR,
   type TopicNotification,
   type TopicRequest,
-  type UserNotice,
 } from "../../transport/protocol/topics.ts";
 import { MAX_TURN_MS } from "../applier.ts";
 
@@ -109,8 +110,8 @@ export interface TopicsOptions {
  */
 type Work<Result = void> = Generator<void, Result>;
 
-/** Leadership may have changed. */
-type Internal = { readonly type: "role-changed" };
+/** Leadership may have changed, or a secret is revoked. */
+type Internal = { readonly type: "role-changed" } | { readonly type: "revoked"; readonly revocation: Revocation };
 
 const encode = (type: TopicNotification["type"], topic = "", id = "", value = NO_VALUE): Uint8Array =>
   encodeTell(TOPICS_ACTOR, subscriberProtocol, { type, topic, id, value });
@@ -156,6 +157,11 @@ export class Topics {
     if (this.#subscribers.size > 0) this.#context.post({ type: "role-changed" });
   }
 
+  /** Tells the gateways, which have the tokens of pages. */
+  handleRevocation({ id, expiresAt }: Revocation): void {
+    if (this.#subscribers.size > 0) this.#context.post({ type: "revoked", revocation: { id, expiresAt } });
+  }
+
   stop(): void {
     this.#slowAlarm.cancel();
   }
@@ -181,6 +187,9 @@ export class Topics {
       const term = this.#options.getTerm();
       if (term !== this.#term) yield* this.#reset(term);
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
+      if (delivery.type === "internal" && delivery.event.type === "revoked") {
+        yield* this.#publish("broadcast", REVOCATIONS, encodeValue(delivery.event.revocation));
+      }
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
       // Ignores most requests whose sender expects no answer, because only the answer can slow a sender down.
       if (delivery.answer === null && !WITHOUT_ANSWER.includes(delivery.message.type)) continue;
@@ -216,6 +225,7 @@ export class Topics {
       case "publish":
         return yield* this.#publish("message", name, value);
       case "broadcast":
+        if (name === REVOCATIONS) throw new ConclaveError("FORBIDDEN", "Only the leader announces revocations.");
         return yield* this.#publish("broadcast", name, value);
       case "call":
       case "signal":
@@ -235,7 +245,8 @@ export class Topics {
       case "subscribe-broadcasts":
         return this.#subscribe("broadcast", name, peer);
       case "subscribe-answers":
-        return this.#subscribeToAnswers(peer);
+        this.#subscriberOf(peer);
+        return this.#subscribers.size;
       case "unsubscribe":
         this.#unsubscribe(id, name, peer);
         return 0;
@@ -267,7 +278,7 @@ export class Topics {
 
   /**
    * Sends a call to an executor, the process that runs the virtual actor. The leader adds the caller's identity and the
-   * address for the answer, because the executor can't trust the caller to state them. @throws ConclaveError `BUSY`
+   * address for the answer, because the executor can't trust the caller to state them.
    */
   *#forward(
     type: "call" | "signal",
@@ -278,31 +289,16 @@ export class Topics {
   ): Work<number> {
     const { identity } = peer;
     const topic = this.#topics.get(idOf("call", executor));
-    const [receiver] = topic?.subscribers ?? [];
-    // Rejects an end user before the executor's buffer is full. Otherwise the executor would count as slow, and would
-    // get no calls from other clients either.
-    if (identity.token !== null && receiver !== undefined && receiver.peer.bufferedBytes > this.#maxBufferedBytes / 2) {
-      throw busy("Too many calls wait for the process that runs the actor.", BUFFER_CHECK_MS);
-    }
     const { address: replyTo } = this.#subscriberOf(peer);
     const call: Forwarded = {
       name,
       replyTo,
       caller: identity.caller,
       secretIds: identity.secretIds,
-      user: identity.token?.subject ?? null,
       quotaBytes: this.#options.replicated.quotaBytes,
       body,
     };
     return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(type, executor, "", encodeValue(call)));
-  }
-
-  /** Like `#subscribe`. Also tells the client which user it is, because it can't read the tokens of other issuers. */
-  #subscribeToAnswers(peer: Peer): number {
-    const subscriber = this.#subscriberOf(peer);
-    const notice: UserNotice = { user: peer.identity.token?.subject ?? null };
-    this.#sendNow(subscriber, encode("answer", ANSWERS, "", encodeValue(notice)));
-    return this.#subscribers.size;
   }
 
   /** Subscribes a client. Returns the number of all clients with subscriptions, whatever their topics. */

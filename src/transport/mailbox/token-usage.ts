@@ -63,7 +63,7 @@ export class TokenPool {
     this.connecting = new TokenRate(clock);
     this.limits = {
       connections: new TokenLimit(TOKEN_LIMITS.connections(settings.maxConnections)),
-      watches: new TokenLimit(TOKEN_LIMITS.watches(settings.maxWatches)),
+      watches: new TokenLimit(TOKEN_LIMITS.connections(settings.maxWatches)),
       requests: new TokenLimit(TOKEN_LIMITS.requests),
       requestBytes: new TokenLimit(TOKEN_LIMITS.requestBytes),
       subscriptions: new TokenLimit(TOKEN_LIMITS.subscriptions),

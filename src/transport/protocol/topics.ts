@@ -79,6 +79,9 @@ export const SUBSCRIPTIONS = {
 
 export type MessageKind = keyof typeof SUBSCRIPTIONS;
 
+/** The topic on which the leader broadcasts each `Revocation`, before any message that is published after it. */
+export const REVOCATIONS = "revocations";
+
 /** The topic of the answers that a client gets. */
 export const ANSWERS = "answers";
 
@@ -92,23 +95,15 @@ export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.incl
  * these fields.
  */
 export interface Forwarded extends Principal {
-  /** The name of the actor. The leader has checked that the sender is allowed to call it. Null for `ask-executor`. */
+  /** The name of the actor. Null for `ask-executor`. */
   readonly name: string | null;
   /** The address of the sender's link, for the answer. */
   readonly replyTo: string;
-  /** The subject of the sender's token; null if the sender has a secret. */
-  readonly user: string | null;
   /** The quota of the cluster, by which the executor limits the saved results of users' calls. */
   readonly quotaBytes: number;
   /** The value that the sender has sent. */
   readonly body: Uint8Array;
 }
-
-/**
- * Tells a client which user it is. It arrives among the `ANSWERS`: from the leader when it subscribes to them, and
- * from an executor in place of the answer to a call that expects another user.
- */
-export type UserNotice = Pick<Forwarded, "user">;
 
 /**
  * The notifications to a client. Besides the kinds of messages, these are:

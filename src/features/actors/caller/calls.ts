@@ -3,7 +3,7 @@
  * changes, or if a `KeepAlive` shows that the call or its response is lost.
  */
 
-import { type CallStart, Calls } from "../../../client/call.ts";
+import { type CallStart, Calls, type OpenOptions } from "../../../client/call.ts";
 import { abortedError, closedError, describeTransfer, toConclaveError } from "../../../client/errors.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
 import type { CallOptions } from "../../../client/options.ts";
@@ -31,7 +31,6 @@ import {
   FROM_THIS_PROCESS,
   idOf,
   isAnswerMessage,
-  isUserNotice,
   KEEP_ALIVE_MS,
   type KeepAlive,
   MAX_KEEP_ALIVE_MS,
@@ -45,6 +44,7 @@ import { describeMissingExecutor, MissingExecutors } from "./missing-executors.t
 import { Call, type CallOwner, type SequenceLink } from "./open-call.ts";
 import { holdBack, Sequences } from "./sequences.ts";
 import { asIterable, StreamReader } from "./stream-reader.ts";
+import type { StreamReceiver } from "./stream-receiver.ts";
 
 export interface ActorCallsOptions {
   readonly environment: ClientEnvironment;
@@ -87,9 +87,7 @@ export class ActorCalls implements CallOwner {
    */
   readonly #interleaving = new Set<string>();
   /** The open streams, by the id of their call. */
-  readonly #readers = new Map<string, StreamReader>();
-  /** Part of each attempt. Empty until the first `UserNotice`, and null if the client's token never changes. */
-  #expectation: Pick<CallMessage, "expectedUser"> | null;
+  readonly #readers = new Map<string, StreamReceiver>();
   #isClosed = false;
   #isSubscribed = false;
   /**
@@ -106,7 +104,6 @@ export class ActorCalls implements CallOwner {
   constructor(options: ActorCallsOptions) {
     const { environment, placement, machine } = options;
     this.#options = options;
-    this.#expectation = environment.security?.authenticator.canChange === true ? {} : null;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#sendDue());
     this.#conversations = new Conversations(environment, machine);
@@ -130,31 +127,25 @@ export class ActorCalls implements CallOwner {
   ): Promise<unknown> {
     if (from?.signal.aborted === true) throw abortedError(from.signal);
     const args = convertValue(`arguments of ${name}.${method}`, () => encodeValue(given));
-    const create = (start: CallStart<unknown>): Call => {
+    return this.open({ timeoutMs, signal }, isOrdered, (start) => {
       const { conversation, number } = from?.placeOf(name, method, args) ?? this.#conversations.take();
       const timer = from?.timer ?? null;
       const root = isOwnConversation({ number }) && timeoutMs > LONG_MS ? idOf({ conversation, number }) : from?.root;
       const chain = from?.chain ?? [];
-      const fields = {
-        kind,
-        conversation,
-        number,
-        timer,
-        name,
-        version,
-        method,
-        args,
-        chain,
-        traceparent,
-        ...(root && { root }),
-      };
-      const call = new Call(start, this, fields, from, signal);
+      const fields = { kind, conversation, number, timer, name, version, method, args, chain, traceparent };
+      return new Call(start, this, root === undefined ? fields : { ...fields, root }, from, signal);
+    });
+  }
+
+  /** Creates a call, and sends it. It replaces an open call with the same id. */
+  open(options: OpenOptions<Call>, isOrdered: boolean, create: (start: CallStart<unknown>) => Call): Promise<unknown> {
+    return this.#calls.open({ ...options, onOpen: (call: Call) => this.#send(call) }, (start: CallStart<unknown>) => {
+      const call = create(start);
       this.#open.get(call.id)?.supersede();
       this.#open.set(call.id, call);
       if (isOrdered && !this.#isInterleaving(call)) this.#sequences.add(call);
       return call;
-    };
-    return this.#calls.open({ timeoutMs, signal, onOpen: (call: Call) => this.#send(call) }, create);
+    });
   }
 
   #isInterleaving(call: Call): boolean {
@@ -163,7 +154,7 @@ export class ActorCalls implements CallOwner {
 
   close(): void {
     this.#isClosed = true;
-    for (const reader of [...this.#readers.values()]) reader.cancel(closedError());
+    for (const reader of [...this.#readers.values()]) reader.end(closedError());
     this.#calls.close();
     for (const call of [...this.#open.values()]) call.release();
     this.#alarm.cancel();
@@ -175,7 +166,7 @@ export class ActorCalls implements CallOwner {
 
   remove(call: Call): void {
     this.#open.delete(call.id);
-    this.#removeFromSequence(call);
+    if (call.forPage === null) this.removeFromSequence(call);
     if (this.#open.size > 0) return;
     this.#missingExecutors.endChecks();
     if (this.#preparations.size === 0) return;
@@ -183,7 +174,8 @@ export class ActorCalls implements CallOwner {
     this.#preparations.clear();
   }
 
-  #removeFromSequence(call: Call): void {
+  /** For the call of a page, this waits until the page has the outcome. See `user-call.ts`. */
+  removeFromSequence(call: Call): void {
     const next = this.#sequences.remove(call);
     // Skips an expired call. Calls that were made together expire together, and should not be sent just before they
     // fail.
@@ -248,24 +240,28 @@ export class ActorCalls implements CallOwner {
     if (owner === null || this.#isClosed || !call.canBeSent || this.#sequences.mustWait(call)) return;
     // As long as no attempt can have reached an actor, the call may switch to a newer generation.
     if (call.sent === 0) call.sinceMs = call.from?.sinceMs ?? this.#conversations.sinceMs;
-    const isLocal = executor?.id === owner;
+    // The calls of users always go through the leader, which adds what the executor needs for their limits.
+    const isLocal = executor?.id === owner && call.forPage === null;
     if (call.sinceMs === null) {
-      void this.#prepare("generation", call, (signal) => this.#conversations.readGeneration(fields.name, signal));
+      void this.#prepare("generation", call, (signal) => this.#conversations.readGeneration(signal));
       return;
     }
     if (!isLocal && !this.#isSubscribed) {
       void this.#prepare("answers", call, (signal) => this.#subscribe(signal));
       return;
     }
-    if (!isLocal && this.#expectation !== null && this.#expectation.expectedUser === undefined) return;
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
     call.token = token;
     call.executor = owner;
+    if (call.forPage?.isStreaming === true) {
+      this.#read(call);
+      return;
+    }
     const { name, ...stated } = fields;
     const place = this.#sequences.placeOf(call);
     const timeoutMs = call.deadlineMs - nowMs;
-    const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs, ...this.#expectation };
+    const message = { ...stated, place, attempt, sinceMs: call.sinceMs, token, timeoutMs };
     if (isLocal) {
       call.sent++;
       this.#markReceived(call, token);
@@ -303,7 +299,6 @@ export class ActorCalls implements CallOwner {
     const receive = (message: unknown): void => {
       if (isAnswerMessage(message)) this.#receive(message);
       else if (isStreamItems(message)) this.#readers.get(message.stream)?.receive(message);
-      else if (isUserNotice(message)) this.#setUser(message.user);
     };
     const onGap = (): void => {
       for (const reader of this.#readers.values()) reader.repeat();
@@ -314,19 +309,6 @@ export class ActorCalls implements CallOwner {
     const options = { onGap, signal: pending.signal };
     await this.#options.messenger.listen({ kind: "answer", topic: ANSWERS }, receive, options).finally(removeListener);
     if (!pending.signal.aborted) this.#isSubscribed = true;
-  }
-
-  /** Ends the calls that might have run as another user, because no executor would recognize their repetitions. */
-  #setUser(user: string | null): void {
-    if (this.#expectation === null || this.#expectation.expectedUser === user) return;
-    const isChange = this.#expectation.expectedUser !== undefined;
-    this.#expectation = { expectedUser: user };
-    // Begins with the newest call, because the end of a call can send the next one.
-    for (const call of [...this.#open.values()].filter(({ sent }) => isChange && sent > 0).reverse()) {
-      if (call.hasEnded) call.release();
-      else call.rejectAsUnknown("a new token has changed the user (give all tokens of a user one `subject`)");
-    }
-    this.#sendWaiting();
   }
 
   async #sendToExecutor(call: Call, executor: string, message: CallMessage): Promise<void> {
@@ -408,21 +390,20 @@ export class ActorCalls implements CallOwner {
     }
     if (answer.type === "interleaves") {
       this.#interleaving.add(methodOf(call));
-      this.#removeFromSequence(call);
+      this.removeFromSequence(call);
       this.#send(call);
       return;
     }
-    if (isOwnConversation(call.fields)) this.#conversations.free(conversation);
-    if (call.hasEnded) {
-      call.release();
-      return;
-    }
+    if (isOwnConversation(call.fields) && call.forPage === null) this.#conversations.free(conversation);
+    if (call.fields.kind === "cancel") call.release();
+    if (call.hasEnded) return;
     try {
-      if (answer.type === "failed") call.reject(errorOfAnswer(answer.error));
-      else if (answer.isStream === true) this.#read(call);
+      if (answer.type === "done" && answer.isStream === true) this.#read(call);
       // See `OMITTED_RESULT`.
       else if (isSaved && answer.result.byteLength === 0)
         call.rejectAsUnknown("its answer was lost, and its user had no room to save the result");
+      else if (call.forPage !== null) call.resolve(answer);
+      else if (answer.type === "failed") call.reject(errorOfAnswer(answer.error));
       else call.resolve(decodeValue(answer.result));
     } catch (error) {
       if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
@@ -433,30 +414,31 @@ export class ActorCalls implements CallOwner {
   /** Resolves the call of a streaming method with a reader for its items. */
   #read(call: Call): void {
     const { environment, placement, messenger, getExecutor } = this.#options;
-    const { id, executor, from, timeoutMs } = call;
+    const { id, executor, from, forPage, timeoutMs } = call;
     const { name, method } = call.fields;
-    const local = getExecutor()?.id === executor ? getExecutor()?.streams : null;
+    const local = getExecutor()?.id === executor && forPage === null ? getExecutor()?.streams : null;
     const send = (request: StreamRequest): Promise<unknown> | undefined => {
       if (!local) return messenger.send({ type: "signal", topic: name, id: executor }, request);
-      return void local.read({ name, user: null }, request, (items) => void this.#readers.get(id)?.receive(items));
+      return void local.read(name, request, (items) => void this.#readers.get(id)?.receive(items));
     };
-    const reader = new StreamReader({
+    const source = {
       clock: environment.clock,
       id,
       title: `${name}.${method}`,
-      timeoutMs,
-      signals: [call.signal, from?.signal, from?.getLostSignal()].filter((signal) => signal !== undefined),
       hasMoved: () => placement.find(name)?.owner !== executor,
       send,
       onClose: () => {
-        if (this.#readers.get(id) === reader) this.#readers.delete(id);
+        if (this.#readers.get(id) === receiver) this.#readers.delete(id);
         from?.openCalls?.delete(id);
       },
-    });
-    this.#readers.set(id, reader);
-    call.resolve(reader);
+    };
+    const signals = [call.signal, from?.signal, from?.getLostSignal()].filter((signal) => signal !== undefined);
+    const stream = forPage?.receiveStream(source) ?? new StreamReader({ ...source, timeoutMs, signals });
+    const receiver: StreamReceiver = stream instanceof StreamReader ? stream.receiver : stream;
+    this.#readers.set(id, receiver);
+    call.resolve(stream);
     from?.openCalls?.set(id, name);
-    reader.repeat();
+    receiver.repeat();
   }
 
   /** Sends each open call again whose actor has a new owner. */
@@ -501,7 +483,7 @@ export class ActorCalls implements CallOwner {
     const { id, attempt, executor, fields } = call;
     call.dueMs = Number.POSITIVE_INFINITY;
     if (!call.canBeSent) return;
-    if (getExecutor()?.id === executor) getExecutor()?.keepAlive(id);
+    if (getExecutor()?.id === executor && call.forPage === null) getExecutor()?.keepAlive(id);
     else {
       const message: KeepAlive = { call: id, attempt };
       const count = await messenger

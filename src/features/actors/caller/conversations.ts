@@ -36,11 +36,10 @@ export class Conversations {
     return Math.max(clock.nowMs() - nowMs, clock.timeMs() - timeMs) < READ_AGAIN_MS ? sinceMs : null;
   }
 
-  /** @param name an actor that the client has access to */
-  async readGeneration(name: string, signal: AbortSignal): Promise<void> {
+  async readGeneration(signal: AbortSignal): Promise<void> {
     const { clock } = this.#environment;
     const [nowMs, timeMs] = [clock.nowMs(), clock.timeMs()];
-    this.#generation = { sinceMs: await this.#machine().generation({ name }, { signal }), nowMs, timeMs };
+    this.#generation = { sinceMs: await this.#machine().generation(undefined, { signal }), nowMs, timeMs };
   }
 
   /** Returns the conversation and the number for a new call. */

@@ -11,6 +11,7 @@ import type { Backoff } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import { type ActorCall, type FROM_THIS_PROCESS, idOf } from "../messages.ts";
+import type { StreamReceiver, StreamSource } from "./stream-receiver.ts";
 
 /** The fields that all attempts of a call share. */
 type CallFields = Omit<
@@ -24,6 +25,17 @@ export interface SequenceLink {
   readonly position: number;
   previous: SequenceLink | null;
   next: SequenceLink | null;
+}
+
+/** The part of a call that a gateway makes for a page. */
+export interface PagePart {
+  /** The calls of a page form their own sequences. This object is the same for all its calls. */
+  readonly page: object;
+  /** Whether the call only continues a stream that an earlier call has opened. */
+  readonly isStreaming: boolean;
+  /** Replaces the reader of a program. */
+  receiveStream(source: StreamSource): StreamReceiver;
+  onRelease(): void;
 }
 
 export interface CallOwner {
@@ -44,6 +56,8 @@ export class Call extends OpenCall<unknown> {
   readonly #owner: CallOwner;
   readonly signal: AbortSignal | undefined;
   readonly from: MethodRun | null;
+  /** Null unless a gateway makes the call for a page. */
+  forPage: PagePart | null = null;
   readonly #removeListeners: readonly (() => void)[] | null;
   /** Whether the call has ended, and not even a request to cancel it is sent any longer. */
   isReleased = false;
@@ -176,11 +190,12 @@ export class Call extends OpenCall<unknown> {
     this.withdraw?.();
     for (const removeListener of this.#removeListeners ?? []) removeListener();
     this.#owner.remove(this);
+    this.forPage?.onRelease();
   }
 
   protected onEnd(): void {
     this.from?.openCalls?.delete(this.id);
-    if (this.fields.kind === "cancel") this.#owner.sendCancel(this);
+    if (this.fields.kind === "cancel" && !this.isReleased) this.#owner.sendCancel(this);
     else this.release();
   }
 

@@ -1,10 +1,9 @@
 /**
- * The caller's side of the order of calls. The open calls from one client or method to one actor form a sequence. The
+ * The caller's side of the order of calls. The open calls from one client, method or page to one actor form a sequence. The
  * calls are sent without waiting for answers, and each call names the previous call. See `call-sequencer.ts` for the
  * actor's side.
  */
 
-import type { MethodRun } from "../executor/method-run.ts";
 import { type CallPlace, SEQUENCE_WINDOW } from "../messages.ts";
 import type { Call, SequenceLink } from "./open-call.ts";
 
@@ -14,14 +13,15 @@ interface Sequence {
 }
 
 export class Sequences {
-  /** The sequences of the calls that no method has made, by the name of the called actor. */
-  readonly #ofClient = new Map<string, Sequence>();
-  readonly #ofMethods = new WeakMap<MethodRun, Map<string, Sequence>>();
+  /** The sequences of each method and page, by the name of the called actor. This object stands for the client itself. */
+  readonly #byCaller = new WeakMap<object, Map<string, Sequence>>();
 
   add(call: Call): void {
     const sequence = this.#find(call);
     const previous = sequence?.last ?? null;
-    const link = { call, position: (previous?.position ?? 0) + 1, previous, next: null };
+    // All gateways must give the call of a page the same position.
+    const position = call.forPage === null ? (previous?.position ?? 0) + 1 : call.fields.number;
+    const link = { call, position, previous, next: null };
     call.link = link;
     if (previous !== null) previous.next = link;
     if (sequence !== undefined) sequence.last = link;
@@ -74,10 +74,10 @@ export class Sequences {
     return this.#allOf(call).get(call.fields.name);
   }
 
-  #allOf({ from }: Call): Map<string, Sequence> {
-    if (from === null) return this.#ofClient;
-    const all = this.#ofMethods.get(from) ?? new Map();
-    this.#ofMethods.set(from, all);
+  #allOf({ from, forPage }: Call): Map<string, Sequence> {
+    const caller = from ?? forPage?.page ?? this;
+    const all = this.#byCaller.get(caller) ?? new Map();
+    this.#byCaller.set(caller, all);
     return all;
   }
 }

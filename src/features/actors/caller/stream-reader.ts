@@ -1,33 +1,18 @@
-/**
- * The caller's side of a stream. See `stream-messages.ts`, and `streams.ts` for the side of the executor, which is the
- * process that runs the actor.
- */
+/** The iterator with which a program reads a stream. */
 
 import { abortedError, toConclaveError } from "../../../client/errors.ts";
 import { nameCaller } from "../../../platform/caller.ts";
 import { decodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument } from "../../../platform/errors.ts";
-import { isRetryable } from "../../../platform/retry.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
-import type { Clock } from "../../../platform/runtime/environment.ts";
-import { errorOfAnswer, KEEP_ALIVE_MS } from "../messages.ts";
-import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
+import { WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
+import { StreamReceiver, type StreamSource } from "./stream-receiver.ts";
 
-export interface StreamReaderOptions {
-  readonly clock: Clock;
-  /** The id of the call. */
-  readonly id: string;
-  /** The actor and the method, such as `agent/1.answer`. */
-  readonly title: string;
+export interface StreamReaderOptions extends StreamSource {
   /** The longest wait for an item. */
   readonly timeoutMs: number;
   readonly signals: readonly AbortSignal[];
-  /** Whether the actor has moved away from the executor that produces the stream. */
-  hasMoved(): boolean;
-  send(request: StreamRequest): Promise<unknown> | undefined;
-  /** Called when the reader no longer needs messages. */
-  onClose(): void;
 }
 
 interface Waiter {
@@ -44,16 +29,15 @@ const DONE: IteratorResult<unknown> = { done: true, value: undefined };
 const REPORTED_SHARE = 1 / 4;
 
 export class StreamReader implements AsyncIterableIterator<unknown> {
+  readonly receiver: StreamReceiver;
   readonly #options: StreamReaderOptions;
   readonly #alarm: Alarm;
   readonly #removeListeners: readonly (() => void)[];
   readonly #items: Uint8Array[] = [];
   readonly #waiters: Waiter[] = [];
-  #received = 0;
-  /** The share of the window that was consumed since the previous `StreamRequest`. */
+  #consumed = 0;
+  /** The share of the window that was consumed since the previous report. */
   #unreported = 0;
-  #round = 0;
-  #probesAtMs = 0;
   /** True once no further items will arrive. */
   #isClosed = false;
   /** Thrown once, after the final item. */
@@ -61,6 +45,11 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
 
   constructor(options: StreamReaderOptions) {
     this.#options = options;
+    const onItem = (item: Uint8Array): void => {
+      if (!this.#isClosed) this.#items.push(item);
+      this.#deliver();
+    };
+    this.receiver = new StreamReceiver(options, { onItem, onEnd: (error) => this.#close(error) });
     this.#alarm = new Alarm(options.clock, () => this.#checkTime());
     this.#removeListeners = options.signals.map((signal) => onAbort(signal, () => this.cancel(abortedError(signal))));
   }
@@ -93,23 +82,6 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
     this.#close(error);
   }
 
-  /** Asks for all items that have not arrived, because they are lost. */
-  repeat(): void {
-    this.#round++;
-    this.#probe();
-  }
-
-  receive({ round, start, items, end }: StreamItems): void {
-    // A gap in an earlier round needs no new request, because the missing items are on their way again.
-    if (start > this.#received && round === this.#round) this.repeat();
-    if (start > this.#received || start + items.length < this.#received) return;
-    for (const item of items.slice(this.#received - start)) this.#items.push(item);
-    this.#received = start + items.length;
-    if (end === null) this.#deliver();
-    else if (end.type === "done") this.#close(null);
-    else this.#close(end.type === "failed" ? errorOfAnswer(end.error) : this.#lostError());
-  }
-
   #deliver(): void {
     for (let waiter = this.#waiters[0]; waiter !== undefined; waiter = this.#waiters[0]) {
       const item = this.#items.shift();
@@ -134,38 +106,17 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
       this.cancel(toConclaveError(error));
     }
     this.#unreported += Math.max(1 / WINDOW_ITEMS, item.byteLength / WINDOW_BYTES);
-    if (this.#unreported >= REPORTED_SHARE && !this.#isClosed) this.#send("continue");
-  }
-
-  /** Also tells the executor that this caller is alive. */
-  #probe(): void {
-    this.#probesAtMs = this.#options.clock.nowMs() + KEEP_ALIVE_MS;
-    this.#alarm.setFor(this.#probesAtMs);
-    this.#send("probe");
-  }
-
-  #send(action: StreamRequest["action"]): void {
-    const { id: stream, send } = this.#options;
-    const received = this.#received;
-    this.#unreported = 0;
-    send({ stream, action, round: this.#round, received, consumed: received - this.#items.length })?.catch((error) => {
-      if (!isRetryable(error)) this.#close(toConclaveError(error));
-    });
+    const isUrgent = this.#unreported >= REPORTED_SHARE;
+    if (isUrgent) this.#unreported = 0;
+    this.receiver.setConsumed(++this.#consumed, isUrgent);
   }
 
   #checkTime(): void {
-    const { clock, title, timeoutMs, hasMoved } = this.#options;
-    const nowMs = clock.nowMs();
+    const { clock, title, timeoutMs } = this.#options;
     const deadlineMs = this.#waiters[0]?.deadlineMs ?? Number.POSITIVE_INFINITY;
-    if (hasMoved()) this.#close(this.#lostError());
-    else if (nowMs >= deadlineMs) {
-      const message = `${title} has sent no item within ${Math.round(timeoutMs)} ms, and is cancelled.`;
-      this.#close(new ConclaveError("UNKNOWN_OUTCOME", `${message} If it needs more time, raise \`timeoutMs\`.`));
-    } else {
-      this.#alarm.setFor(deadlineMs);
-      if (nowMs >= this.#probesAtMs) this.#probe();
-      else this.#alarm.setFor(this.#probesAtMs);
-    }
+    const message = `${title} has sent no item within ${Math.round(timeoutMs)} ms, and is cancelled.`;
+    if (clock.nowMs() < deadlineMs) this.#alarm.setFor(deadlineMs);
+    else this.#close(new ConclaveError("UNKNOWN_OUTCOME", `${message} If it needs more time, raise \`timeoutMs\`.`));
   }
 
   #close(error: Error | null): void {
@@ -174,16 +125,9 @@ export class StreamReader implements AsyncIterableIterator<unknown> {
       this.#error = error;
       this.#alarm.cancel();
       for (const removeListener of this.#removeListeners) removeListener();
-      this.#options.onClose();
-      this.#send("close");
+      this.receiver.close();
     }
     this.#deliver();
-  }
-
-  #lostError(): ConclaveError {
-    const what = `The stream of ${this.#options.title} has ended after ${this.#received} items`;
-    const why = "its process has stopped, or has lost the actor or this caller";
-    return new ConclaveError("LOST", `${what}, because ${why}. Call the method again to continue.`);
   }
 }
 

@@ -157,6 +157,5 @@ const probeSchema = v.object({
   path: v.array(v.string()),
 });
 
-/** Returns null if a message is not a probe, or is from a user. */
-export const readProbe = ({ body, user }: Forwarded): Probe | null =>
-  user === null ? readBody(probeSchema, body) : null;
+/** Returns null if a message is not a probe. */
+export const readProbe = ({ body }: Forwarded): Probe | null => readBody(probeSchema, body);

@@ -15,12 +15,11 @@ import { withoutContext } from "../../../platform/runtime/async/async-context.ts
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import type { Forwarded, UserNotice } from "../../../transport/protocol/topics.ts";
+import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { Turns } from "../../shared/turns.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
-import { conversationOf } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
   type ActorAnswer,
@@ -301,24 +300,24 @@ class ExecutorRegistration {
   }
 
   async #receive(forwarded: Forwarded): Promise<void> {
-    const { name, caller, user, secretIds, replyTo } = forwarded;
-    const send = (message: AnswerMessage | StatusAnswer | StreamItems | UserNotice): Promise<number> =>
+    const { name, replyTo } = forwarded;
+    const send = (message: AnswerMessage | StatusAnswer | StreamItems): Promise<number> =>
       this.#options.messenger.send({ type: "answer", topic: replyTo }, message, OWN_REQUEST);
     if (name === null) return void send(this.#status).catch(() => {});
     const message = readCall(forwarded);
     const request = message === null ? readStreamRequest(forwarded) : null;
-    if (request !== null) return this.streams.read(forwarded, request, send);
+    if (request !== null) return this.streams.read(name, request, send);
     const keepAlive = message === null ? readKeepAlive(forwarded) : null;
     if (keepAlive !== null) {
-      this.keepAlive(user === null ? keepAlive.call : conversationOf(user, keepAlive.call));
+      this.keepAlive(keepAlive.call);
       if (!this.#unanswered.has(keyOf(replyTo, keepAlive))) send({ ...keepAlive, answer: MOVED }).catch(() => {});
       return;
     }
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
-    const { expectedUser = user } = message;
-    if (user !== expectedUser) return void send({ user }).catch(() => {});
+    const user = message.onBehalfOf?.subject ?? null;
+    const secretIds = [...forwarded.secretIds, ...(message.onBehalfOf?.secretIds ?? [])];
     const receivedAtMs = this.#options.environment.clock.nowMs();
-    const call = { ...message, name, caller, user, secretIds, receivedAtMs, usage: null };
+    const call = { ...message, name, caller: user ?? forwarded.caller, user, secretIds, receivedAtMs, usage: null };
     // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
     void this.#revocations.refresh(call);
     const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });

@@ -1,7 +1,7 @@
 /**
- * The calls that an executor, which is a process that runs actors, gets from other processes. The executor trusts only
- * the fields that the leader has added, such as `user`. A user, who is a caller with an access token, has separate
- * conversations, is subject to `TOKEN_LIMITS`, and does not get the messages of internal errors.
+ * The calls that an executor, which is a process that runs actors, gets from other processes. A gateway makes calls on
+ * behalf of users, who have access tokens. A user is subject to `TOKEN_LIMITS`, and does not get the messages of
+ * internal errors.
  */
 
 import * as v from "valibot";
@@ -9,13 +9,12 @@ import { ERROR_CODES, isErrorCode } from "../../../platform/errors.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import { NOT_FOR_TOKENS } from "../../../platform/security/rights.ts";
 import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../../platform/security/token-limits.ts";
 import { isTraceparent } from "../../../transport/protocol/entry.ts";
 import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
-import { CALLING_TIMER, TIMER_FIELDS } from "../machine/arguments.ts";
-import { conversationOf, GENERATION_MS } from "../machine/saved-calls.ts";
+import { CALLING_TIMER, MAX_CONVERSATION_LENGTH } from "../machine/arguments.ts";
+import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
   type ActorAnswer,
@@ -36,10 +35,11 @@ const MAX_CHAIN = 1_000;
 const PERIOD_MS = GENERATION_MS / 2;
 /** The approximate memory of a saved call, without its conversation and its result. */
 const SAVED_CALL_BYTES = 300;
+const OTHER_SUBJECT = "The secret of the server has a subject, so the server can't act for another user.";
 
 export const callSchema = v.object({
   kind: v.picklist(["call", "cancel", "abort"]),
-  conversation: text(64),
+  conversation: text(MAX_CONVERSATION_LENGTH),
   number: COUNT,
   attempt: COUNT,
   sinceMs: COUNT,
@@ -53,19 +53,16 @@ export const callSchema = v.object({
   timeoutMs: v.number(),
   chain: list(text(512), MAX_CHAIN),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
-  expectedUser: v.nullish(v.string()),
+  onBehalfOf: v.optional(v.object({ subject: v.string(), secretIds: v.array(v.string()) })),
 });
-const CALL_FIELDS = Object.keys({ ...callSchema.entries, ...TIMER_FIELDS });
 
 /** Returns null if the body is not a valid call. */
-export const readCall = ({ body }: Forwarded): CallMessage | null => readBody(callSchema, body, CALL_FIELDS);
+export const readCall = ({ body }: Forwarded): CallMessage | null => readBody(callSchema, body);
 
-const keepAliveSchema = v.object({ call: text(128), attempt: COUNT });
-const KEEP_ALIVE_FIELDS = Object.keys(keepAliveSchema.entries);
+const keepAliveSchema = v.object({ call: text(512), attempt: COUNT });
 
 /** Returns null if the body is not a valid `KeepAlive`. */
-export const readKeepAlive = ({ body }: Forwarded): KeepAlive | null =>
-  readBody(keepAliveSchema, body, KEEP_ALIVE_FIELDS);
+export const readKeepAlive = ({ body }: Forwarded): KeepAlive | null => readBody(keepAliveSchema, body);
 
 /** Counts what the calls of users leave in memory within one `PERIOD_MS`: awake actors, and saved results. */
 class Period {
@@ -147,16 +144,16 @@ export class RemoteCalls {
   }
 
   /** Never rejects. */
-  async handle(sent: ActorCall, { body, quotaBytes }: Forwarded): Promise<ActorAnswer> {
-    const { user } = sent;
-    if (user === null) return this.#run(sent);
-    if (sent.kind === "abort") return failed(new InvalidCall("FORBIDDEN", NOT_FOR_TOKENS));
+  async handle(call: ActorCall, { body, quotaBytes, caller }: Forwarded): Promise<ActorAnswer> {
+    const { user } = call;
+    if (user === null) return this.#run(call);
+    // A secret with a subject can issue tokens only for that subject.
+    if (caller !== null && caller !== user) return failed(new InvalidCall("FORBIDDEN", OTHER_SUBJECT));
     const nowMs = this.#environment.clock.nowMs();
     if (nowMs >= this.#period.endMs) this.#period = new Period(nowMs + PERIOD_MS, quotaBytes);
     // A user above a limit gets `MOVED`, and tries again. An error would wrongly say that the call's earlier attempts
     // have changed nothing. Cancelling has twice the limits, so that it still works when they are reached.
-    if (!this.#hasRoom(user, sent.kind === "cancel" ? 2 : 1)) return MOVED;
-    const call = withoutClaims(sent, user);
+    if (!this.#hasRoom(user, call.kind === "cancel" ? 2 : 1)) return MOVED;
     this.#period.addActor(call);
     const attempts = this.#addAttempt(call, body.byteLength);
     const answer = await this.#run({ ...call, usage: this.#usageOf(call, user, attempts) });
@@ -218,17 +215,6 @@ export class RemoteCalls {
       reserveResult: (bytes) => this.#period.reserveResult(call, bytes),
     };
   }
-}
-
-/**
- * Replaces the fields that a user could forge. Only calls from methods have a `chain` or a `timer`. Each call from a
- * user gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
- */
-function withoutClaims(call: ActorCall, user: string): ActorCall {
-  const conversation = conversationOf(user, call.conversation);
-  const place =
-    call.place && ([call.place[0], call.place[1], call.place[2] && conversationOf(user, call.place[2])] as const);
-  return { ...call, conversation, root: idOf({ conversation, number: call.number }), place, chain: [], timer: null };
 }
 
 /** Returns the answer for a user, who gets only the code of an error that might reveal details of the program. */

@@ -9,9 +9,7 @@ import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
-import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import type { Turns } from "../../shared/turns.ts";
-import { conversationOf } from "../machine/saved-calls.ts";
 import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, KEEP_ALIVE_MS, MOVED } from "../messages.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 import { encode } from "./encode.ts";
@@ -84,8 +82,8 @@ export class Streams {
     return stream;
   }
 
-  read({ name, user }: Pick<Forwarded, "name" | "user">, request: StreamRequest, send: SendItems): void {
-    const stream = this.#open.get(user === null ? request.stream : conversationOf(user, request.stream));
+  read(name: string, request: StreamRequest, send: SendItems): void {
+    const stream = this.#open.get(request.stream);
     if (stream?.run.call.name === name && stream.read(request, send)) return;
     if (request.action === "close") return;
     // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.
@@ -117,7 +115,7 @@ export class Stream {
   readonly #alarm: Alarm;
   /** Null until the caller's first `StreamRequest`. */
   #reader: { readonly id: string; readonly send: SendItems } | null = null;
-  /** The items that can be sent, from `#received` on. */
+  /** The items that can be sent, from `#consumed` on. */
   readonly #items: Uint8Array[] = [];
   /** The sizes of the items from `#consumed` on, including the items that still wait for a save. */
   readonly #sizes: number[] = [];
@@ -233,12 +231,14 @@ export class Stream {
    * deleted.
    */
   read({ stream: id, action, round, received, consumed }: StreamRequest, send: SendItems): boolean {
+    if (round < this.#round) return true; // Another gateway has continued the stream.
     if (action === "close") this.leave();
-    if (action === "close" || received < this.#received) return false;
+    if (action === "close" || received < this.#consumed) return false;
     this.#reader = { id, send };
     this.keepAlive();
-    this.#received += this.#items.splice(0, received - this.#received).length;
+    this.#received = Math.min(received, this.#consumed + this.#items.length);
     const freed = this.#sizes.splice(0, Math.max(0, Math.min(consumed, this.#received) - this.#consumed));
+    this.#items.splice(0, freed.length);
     this.#consumed += freed.length;
     for (const bytes of freed) this.#addBytes(-bytes);
     const canRepeat = round > this.#round && (this.run.call.usage?.waitMs ?? 0) <= 0;
@@ -317,7 +317,7 @@ export class Stream {
    * Ends the stream with an error. If that message is lost, the caller learns at its next request that the stream is
    * gone.
    */
-  #fail(end: ActorAnswer, items: readonly Uint8Array[] = this.#items): void {
+  #fail(end: ActorAnswer, items = this.#items.slice(this.#received - this.#consumed)): void {
     this.#reader
       ?.send({ stream: this.#reader.id, round: this.#round, start: this.#received, items, end })
       ?.catch(() => {});
@@ -333,9 +333,10 @@ export class Stream {
   #send(): void {
     this.#willSend = false;
     const start = this.#sent;
-    const items = this.#items.slice(start - this.#received);
+    const items = this.#items.slice(start - this.#consumed);
+    const isConfirmed = this.#received === this.#consumed + this.#items.length;
     // While items are unconfirmed, even a message without items is sent, because its `start` shows their loss.
-    if (this.#reader === null || this.hasLeft || (this.#items.length === 0 && this.#end === null)) return;
+    if (this.#reader === null || this.hasLeft || (isConfirmed && this.#end === null)) return;
     this.#sent += items.length;
     for (const { byteLength } of items) this.run.call.usage?.addBytes(byteLength);
     this.#reader.send({ stream: this.#reader.id, round: this.#round, start, items, end: this.#end })?.catch((error) => {

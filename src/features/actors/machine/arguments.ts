@@ -26,7 +26,7 @@ export const MAX_TYPES = 100;
 /** The maximum number of scheduled calls that one actor can have. */
 export const MAX_TIMERS = 100;
 const MAX_ACTOR_NAME_LENGTH = 1_024;
-const MAX_CONVERSATION_LENGTH = 300;
+export const MAX_CONVERSATION_LENGTH = 300;
 const MAX_ROOT_LENGTH = 512;
 
 const TYPE = matching<string>((type) => isName(type) && !type.includes("/"), 'a name without "/"');
@@ -45,13 +45,13 @@ const RELEASED_SLOT = fields({
   kept: v.optional(list(KEPT_SLOT, MAX_KEPT)),
 });
 const TIME = number(0, MAX_TIME_MS);
+const NO_ARGUMENTS = declare(v.undefined("there must be no arguments"));
 
-export const TIMER_FIELDS = { name: ACTOR, id: NAME, failures: COUNT };
 /**
  * The process that runs an actor also checks this schema before it runs a call, because an invalid value would fail a
  * save that includes other calls.
  */
-export const CALLING_TIMER = v.nullable(fields(TIMER_FIELDS));
+export const CALLING_TIMER = v.nullable(fields({ name: ACTOR, id: NAME, failures: COUNT }));
 
 const CALL = fields({
   conversation: text(MAX_CONVERSATION_LENGTH),
@@ -109,7 +109,7 @@ export const ACTOR_ARGS = {
   placement: args({ name: ACTOR }),
   load: args({ name: ACTOR }),
   pages: args({ name: ACTOR, start: text(MAX_ROW_KEY_LENGTH), maxBytes: integer(1, MAX_LOADED_BYTES) }),
-  generation: args({ name: ACTOR }),
+  generation: NO_ARGUMENTS,
   status: args({ name: ACTOR, call: CALL }),
   takeCalls: args({ executor: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),
   returnCalls: args({ executor: NAME, name: ACTOR, ids: list(NAME, MAX_TAKEN_CALLS) }),
@@ -117,7 +117,7 @@ export const ACTOR_ARGS = {
   setAside: args({ skip: COUNT }),
   revocations: args({ afterIndex: COUNT }),
   list: args({ name: ACTOR, slot: SLOT, after: v.optional(text(MAX_ACTOR_NAME_LENGTH)) }),
-  executors: declare(v.undefined("there must be no arguments")),
+  executors: NO_ARGUMENTS,
   sentCounts: declare(v.undefined("there must be no arguments")),
   counts: declare(v.undefined("there must be no arguments")),
 };

@@ -336,10 +336,8 @@ export const actors = defineMachine({
       return { ...state.rows.load(actor?.rowsId ?? NO_ROWS, start, maxBytes), saveId: actor?.saveId ?? null };
     },
 
-    /**
-     * Returns the `sinceMs` for new calls. The argument only lets the cluster check that the caller may use some actor.
-     */
-    generation: (state, _: Pick<SaveRequest, "name">): number => state.generations.youngMs,
+    /** Returns the `sinceMs` for new calls. */
+    generation: (state): number => state.generations.youngMs,
 
     /** Returns the status of an attempt of a call. The executor decides by it whether to run the method. */
     status: (state, { name, call }: CallRequest): CallStatus => statusOf(state, name, call),

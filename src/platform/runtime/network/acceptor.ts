@@ -8,7 +8,7 @@ import { type WebSocket, WebSocketServer } from "#ws";
 import { admit, type Channel } from "../../security/admission.ts";
 import type { ServerCertificate } from "../../security/encryption.ts";
 import { TLS_DEFAULTS } from "../../security/own-fields.ts";
-import type { AcceptedSocket, ListenOptions } from "../environment.ts";
+import type { AcceptedSocket, ListenOptions, SocketOptions } from "../environment.ts";
 import { warn } from "../process/warning.ts";
 import { getTlsGroups } from "./client-hello.ts";
 import { channelOf } from "./exposure.ts";
@@ -28,18 +28,32 @@ import {
 } from "./requests.ts";
 import { Strangers } from "./strangers.ts";
 import { acceptTls, NO_CERTIFICATE, TLS_PROTOCOL } from "./tls-upgrade.ts";
-import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
+import { attach, LINK_PROTOCOL, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
 
 /** The default of `ListenOptions.upgradeTimeoutMs`. */
 const UPGRADE_TIMEOUT_MS = 10_000;
 
 export type UpgradeListener = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
 
+/** Takes the WebSockets of pages. */
+export interface PageListener extends SocketOptions {
+  accept(socket: AcceptedSocket): void;
+}
+
+/** The parts of an `Acceptor` on the server of a program. */
+export interface SharedServer {
+  isClosing(): boolean;
+  /** Returns null while no gateway serves pages. */
+  getPages(): PageListener | null;
+  /** Called if other code of the program ends a connection that has become a WebSocket. */
+  onTaken(): void;
+}
+
 export class Acceptor {
   readonly strangers: Strangers;
   readonly #options: ListenOptions;
   readonly #accept: (socket: AcceptedSocket) => void;
-  readonly #isClosing: () => boolean;
+  readonly #shared: SharedServer | undefined;
   readonly #server: WebSocketServer;
   /** Reads the request that follows an upgrade to TLS. */
   readonly #withinTls = createHttpServer(breakConnection);
@@ -48,12 +62,12 @@ export class Acceptor {
   readonly #contexts = new WeakMap<ServerCertificate, SecureContext>();
   #authenticatedCount = 0;
 
-  constructor(options: ListenOptions, accept: (socket: AcceptedSocket) => void, isClosing = () => false) {
+  constructor(options: ListenOptions, accept: (socket: AcceptedSocket) => void, shared?: SharedServer) {
     this.strangers = new Strangers(options.upgradeTimeoutMs ?? UPGRADE_TIMEOUT_MS);
     this.#options = options;
     this.#accept = accept;
-    this.#isClosing = isClosing;
-    this.#server = new WebSocketServer({ ...SOCKET_OPTIONS, noServer: true, maxPayload: options.maxMessageBytes });
+    this.#shared = shared;
+    this.#server = new WebSocketServer({ ...SOCKET_OPTIONS, noServer: true });
     this.#withinTls.on("upgrade", this.onUpgrade);
   }
 
@@ -81,7 +95,19 @@ export class Acceptor {
     const rejection = this.#findRejection(request, channel);
     if (rejection !== null) rejectUpgrade(stream, ...rejection);
     else if (upgradeOf(request) === TLS_PROTOCOL && channel.tls === "none") this.#startTls(connection, channel);
-    else this.#server.handleUpgrade(request, stream, head, (socket) => this.#open(socket, connection, channel));
+    else {
+      const receiver = this.#isPage(request) ? this.#shared?.getPages() : null;
+      const { maxMessageBytes, accept } = receiver ?? { ...this.#options, accept: this.#accept };
+      // `ws` reads this option during `handleUpgrade`, which completes at once.
+      this.#server.options.maxPayload = maxMessageBytes;
+      const open = (socket: WebSocket): void => accept(this.#open(socket, connection, channel, maxMessageBytes));
+      this.#server.handleUpgrade(request, stream, head, open);
+    }
+  }
+
+  #isPage(request: IncomingMessage): boolean {
+    const isLink = headerOf(request, "sec-websocket-protocol") === LINK_PROTOCOL || upgradeOf(request) === TLS_PROTOCOL;
+    return this.#shared !== undefined && !isLink;
   }
 
   /** Starts the closing handshake on every WebSocket. */
@@ -111,13 +137,16 @@ export class Acceptor {
     if (this.#authenticatedCount >= maxConnections) return [503, "too many connections"];
     const admission = admit(security, channel);
     // A browser tells the page no reason, so only this warning shows it.
-    if (admission.type === "plain-text" && origin !== null) warn("page-without-tls", describePlainText(channel));
+    if (admission.type === "plain-text" && this.#isPage(request)) warn("page-without-tls", describePlainText(channel));
     if (admission.type !== "admitted") return [REJECTION_STATUS[admission.type], admission.reason];
     // With `insecure`, skip the check of `Host` for programs, which can use any name, such as that of a service.
     // Browsers are recognized by the header `Origin`.
     const hostDenial = security?.isInsecure && origin === null ? null : findHostDenial(request, this.#options);
     if (hostDenial !== null) return [403, hostDenial];
-    return this.#isClosing() ? [503, "the server is closing"] : null;
+    if (this.#shared?.isClosing()) return [503, "the server is closing"];
+    if (!this.#isPage(request) || this.#shared?.getPages() !== null) return null;
+    if (security?.verifier === undefined) warn("page-without-secret", PAGES_NEED_SECRET);
+    return [503, "the server serves no pages now"];
   }
 
   #startTls(connection: Socket, channel: Channel): void {
@@ -138,10 +167,17 @@ export class Acceptor {
     this.#withinTls.emit("connection", secure);
   }
 
-  #open(socket: WebSocket, connection: Socket, channel: Channel): void {
+  #open(socket: WebSocket, connection: Socket, channel: Channel, maxMessageBytes: number): AcceptedSocket {
     this.strangers.cancelTimeout(connection);
     upgraded.add(connection);
-    const liftLimit = limitInput(connection, socket, this.#options);
+    const liftLimit = limitInput(connection, socket, { ...this.#options, maxMessageBytes });
+    if (this.#shared !== undefined) {
+      // `ws` has left the state OPEN before it ends a connection itself.
+      const check = (hadError = false): void => {
+        if (socket.readyState === socket.OPEN && !hadError && !connection.readableEnded) this.#shared?.onTaken();
+      };
+      connection.on("finish", check).prependListener("close", check);
+    }
     const handle: AcceptedSocket["handle"] = (handlers) => attach(socket, handlers);
     const endHandshake: AcceptedSocket["endHandshake"] = (addIncomplete) => {
       liftLimit(addIncomplete);
@@ -149,9 +185,7 @@ export class Acceptor {
       this.#authenticatedCount++;
       socket.once("close", () => this.#authenticatedCount--);
     };
-    this.#accept(
-      Object.assign(wrap(socket), { handle, endHandshake, certificate: fingerprintOf(connection), channel }),
-    );
+    return Object.assign(wrap(socket), { handle, endHandshake, certificate: fingerprintOf(connection), channel });
   }
 }
 
@@ -159,6 +193,10 @@ const describePlainText = ({ address }: Channel): string =>
   `A page was rejected, because its connection from ${address ?? "a Unix socket"} is not encrypted. If that is a proxy ` +
   "that decrypts connections, pass its IP address or its range in the option `proxies` of join. Otherwise use an HTTPS " +
   "server, or pass `insecure: true` if the network is secure by other means.";
+
+const PAGES_NEED_SECRET =
+  "A page was rejected, because this process has no secret to check its token. Set CONCLAVE_SECRET in all processes to " +
+  'the output of "npx --no-install conclave secret".';
 
 /** `close` follows each error. Without a listener, an error would end the process. */
 const ignore = (): void => {};

@@ -12,7 +12,7 @@ import type { Socket, SocketHandlers, SocketOptions } from "../environment.ts";
 import { getTlsGroups } from "./client-hello.ts";
 import { connectFailure, isUntrusted, mayBePlainText } from "./connect-failure.ts";
 import { requestTls } from "./tls-upgrade.ts";
-import { attach, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
+import { attach, LINK_PROTOCOL, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
 
 /**
  * Whether WebSocket frames can be sent with a zero mask, which saves both sides a pass over every byte. Masking only
@@ -83,7 +83,7 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
     // The types of `ws` lack the form of `createConnection` that has a callback.
     const route: object = { agent: undefined, createConnection: protection === "upgrade" ? upgrade : undefined };
     const settings = { ...SOCKET_OPTIONS, ...mask, ...tls, ...route, maxPayload: maxMessageBytes };
-    const socket = new WebSocket(address, { ...settings, finishRequest });
+    const socket = new WebSocket(address, LINK_PROTOCOL, { ...settings, finishRequest });
     let hasOpened = false;
     let failure: Error | undefined;
     socket.once("error", (error) => (failure = error));

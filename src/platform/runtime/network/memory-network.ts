@@ -146,7 +146,7 @@ export function connectInMemory(
   clock: Clock,
   options: SocketOptions,
   handlers: SocketHandlers,
-  listener: MemoryListener | null,
+  listener: (Pick<MemoryListener, "accept"> & { readonly options: SocketOptions }) | null,
   isCut: () => boolean = () => false,
 ): MemoryConnection {
   const near = new SocketEnd(clock, options.maxMessageBytes, isCut);

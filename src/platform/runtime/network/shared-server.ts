@@ -10,7 +10,7 @@ import { ownFields } from "../../security/own-fields.ts";
 import { runSoon, standardClock } from "../clock.ts";
 import type { ListenOptions, Network, Timer } from "../environment.ts";
 import { warn } from "../process/warning.ts";
-import { Acceptor, type UpgradeListener } from "./acceptor.ts";
+import { Acceptor, type PageListener, type UpgradeListener } from "./acceptor.ts";
 import { connect } from "./connect.ts";
 import { findExposure, usesTls } from "./exposure.ts";
 import { addressOf } from "./network.ts";
@@ -25,6 +25,8 @@ const CLOSE_CHECK_MS = 100;
 export interface SharedNetwork extends Network {
   /** Answers a request for one of the node's pages. Returns false for all other requests. */
   handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
+  /** Passes the WebSockets of web pages to a gateway. Until then, they are rejected. */
+  servePages(pages: PageListener): void;
 }
 
 /**
@@ -34,8 +36,16 @@ export interface SharedNetwork extends Network {
  */
 export function acceptOn(server: Server, path: string, onClose = async (): Promise<void> => {}): SharedNetwork {
   let router: Router | null = null;
+  let pageListener: PageListener | null = null;
+  const onTaken = (): void => {
+    if (!listUpgradePaths(server).includes(undefined)) return;
+    warn("upgrade-taken", `Conclave can't accept connections at ${path}. ${UPGRADE_IS_TAKEN}`);
+  };
   return {
     connect,
+    servePages: (given) => {
+      pageListener = given;
+    },
     handleRequest: (request, response) => {
       if (upgrades.has(request)) return true;
       if (!router?.hasRoute(request)) return false;
@@ -49,11 +59,15 @@ export function acceptOn(server: Server, path: string, onClose = async (): Promi
       const closing = watchClosing(server, () => {
         void onClose().then(() => sockets.closeSockets(GOING_AWAY, "the server is closing"));
       });
-      const sockets = new Acceptor(options, accept, closing.isClosing);
+      const sockets = new Acceptor(options, accept, {
+        isClosing: closing.isClosing,
+        getPages: () => pageListener,
+        onTaken,
+      });
       const pages = Object.entries(guardPages(options, sockets.strangers)).map(([at, page]) => [path + at, page]);
       // A node at the path "/" has no pages, because they would hide the pages of the program.
       if (path !== "/") router = new Router(path, Object.fromEntries(pages));
-      const stopUpgrades = listenForUpgrades(server, path, sockets.onUpgrade);
+      const stopUpgrades = listenForUpgrades(server, path, sockets.onUpgrade, onTaken);
       return {
         port: addressOf(server).port ?? options.port,
         close: () => {
@@ -121,7 +135,7 @@ const listUpgradePaths = (server: Server): unknown[] =>
 const upgrades = new WeakSet<IncomingMessage>();
 
 /** Passes the requests for an upgrade at `path` to `accept`. Returns a function that removes the listener. */
-function listenForUpgrades(server: Server, path: string, accept: UpgradeListener): () => void {
+function listenForUpgrades(server: Server, path: string, accept: UpgradeListener, onTaken: () => void): () => void {
   const ownPath = withoutSlash(path);
   const listener: UpgradeListener = (request, stream, head) => {
     const requested = pathOf(request);
@@ -133,8 +147,7 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
       runSoon(() => {
         if (stream.writable && request.socket.bytesWritten === bytesWritten) return accept(request, stream, head);
         stream.destroy();
-        if (!listUpgradePaths(server).includes(undefined)) return;
-        warn("upgrade-taken", `Conclave can't accept connections at ${path}. ${UPGRADE_IS_TAKEN}`);
+        onTaken();
       });
     } else if (stream.writable && listUpgradePaths(server).every((one) => one !== undefined && one !== requested)) {
       // The server has given the connection up, and no other listener would close it.
@@ -183,4 +196,5 @@ const H2C_IS_REJECTED =
 
 const UPGRADE_IS_TAKEN =
   'Another listener for the event "upgrade" of the server answers or closes them. Let that listener ignore this path. ' +
-  "With the package ws, use `noServer: true` and `handleUpgrade`.";
+  "With the package ws, use `noServer: true` and `handleUpgrade`. If the listener belongs to a framework, let the " +
+  "framework upgrade this path, and pass its sockets to `createGateway`, or pass a second server as `server`.";

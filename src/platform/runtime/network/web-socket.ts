@@ -15,6 +15,12 @@ export const SOCKET_OPTIONS = {
   autoPong: false,
 } as const;
 
+/**
+ * The WebSocket subprotocol of links. On the server of a program, it tells them from pages. Pages state none, because
+ * a browser would fail the connection unless the server repeats it, which `Deno.serve` does not do by default.
+ */
+export const LINK_PROTOCOL = "conclave";
+
 /** The time limit for the other side to answer a WebSocket closing handshake. After it, the connection is broken. */
 const CLOSE_TIMEOUT_MS = 1_000;
 

@@ -1,0 +1,81 @@
+/**
+ * The entry `conclave/browser`: the client for web pages, and for other devices of end users. It needs only a WebSocket.
+ * It connects to your own server, which passes itself to `join`, or its sockets to `createGateway`.
+ *
+ * @example
+ * ```ts
+ * import { connect } from "conclave/browser";
+ *
+ * const open = () => connect({ accessToken: () => fetch("/token").then((response) => response.text()) });
+ * ```
+ */
+
+import { checkArguments, PageClient } from "./pages/client/client.ts";
+import type { PageEnvironment } from "./pages/client/connection.ts";
+import { invalidArgument } from "./platform/errors.ts";
+import { standardClock, standardRandom } from "./platform/runtime/clock.ts";
+import { listenToPage, pageNetwork, toSocketUrl } from "./platform/runtime/network/page-network.ts";
+
+export type { Subscription } from "./client/topics.ts";
+export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/answers.ts";
+export { Rejection } from "./machine/typed/definition.ts";
+export type { PageActor, PageClient, PageSubscribeOptions } from "./pages/client/client.ts";
+export type { PageState } from "./pages/client/connection.ts";
+export { ConclaveError, type ErrorCode, hasCode } from "./platform/errors.ts";
+
+/** The options of `connect` in a page. */
+export interface PageOptions {
+  /**
+   * The user's token, from `client.accessToken` on your server, or a token that its option `authenticate` accepts. Pass a
+   * function, so that the page can get a new token: before the token expires, when it is rejected, and once when it does
+   * not allow a request. The function returns null if the user is logged out, and throws if it can't tell.
+   */
+  readonly accessToken: string | (() => string | null | Promise<string | null>);
+  /** The URLs at which your servers accept pages, which are tried in turn. Default: `["/conclave"]`, at the page's origin. */
+  readonly nodes?: readonly string[] | undefined;
+  /**
+   * The timeout of requests that have no `timeoutMs` of their own. Default: 30,000 ms for the calls of actors, and
+   * 10,000 ms for other requests. These defaults start again while a large message crosses a slow link.
+   */
+  readonly timeoutMs?: number | undefined;
+  /** @internal Replaces the clock, random numbers and network, for tests and the simulator. */
+  readonly environment?: PageEnvironment;
+}
+
+/**
+ * Creates the client of a page. Resolves at once, without waiting for the connection.
+ *
+ * @example
+ * ```ts
+ * import { connect } from "conclave/browser";
+ *
+ * const client = await connect({ nodes: ["wss://example.org/conclave"], accessToken: async () => null });
+ * console.log(client.state); // connecting
+ * await client.close();
+ * ```
+ *
+ * @throws ConclaveError `INVALID_ARGUMENT`
+ */
+export async function connect(options: PageOptions): Promise<PageClient> {
+  const { accessToken, nodes = ["/conclave"], timeoutMs, environment, ...rest }: Partial<PageOptions> = options ?? {};
+  checkArguments("connect", [], rest, ["accessToken", "nodes", "timeoutMs"]);
+  if (typeof accessToken !== "string" && typeof accessToken !== "function") {
+    throw invalidArgument("connect needs `accessToken`: a function that fetches a token from your server.");
+  }
+  const getToken = typeof accessToken === "string" ? () => accessToken : accessToken;
+  const settings = { urls: toUrls(nodes), getToken, timeoutMs };
+  if (environment !== undefined) return new PageClient({ ...settings, environment });
+  const standard = { clock: standardClock, random: standardRandom, network: pageNetwork };
+  return new PageClient({ ...settings, environment: standard }, listenToPage);
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function toUrls(nodes: readonly string[]): string[] {
+  try {
+    const urls = nodes.map(toSocketUrl);
+    if (urls.length > 0 && urls.every((url) => /^wss?:/.test(url))) return urls;
+  } catch {
+    // The error below has the remedy.
+  }
+  throw invalidArgument('`nodes` must list the URL of your server, as in ["wss://example.org/conclave"].');
+}

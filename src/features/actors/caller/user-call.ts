@@ -1,0 +1,125 @@
+/**
+ * A call that a gateway makes for a page. The page is the real caller: it names the call, and repeats it after a
+ * reconnect, perhaps at another gateway, while this gateway still sends its own attempts. Three rules make the call take
+ * effect once and in order:
+ *
+ * - Each repetition has higher attempt numbers than all earlier ones, so its answer closes those (`attempts.ts`).
+ * - A repetition has a generation from before the page's first attempt (`saved-calls.ts`).
+ * - The call stays in its sequence until the page has its outcome. A later call thus saves that outcome with its own
+ *   (`call-sequencer.ts`).
+ */
+
+import { ConclaveError } from "../../../platform/errors.ts";
+import { withResolvers } from "../../../platform/runtime/async/resolvers.ts";
+import { conversationOf } from "../machine/saved-calls.ts";
+import { type ActorAnswer, type CallingUser, type CallMessage, idOf } from "../messages.ts";
+import type { ActorCalls } from "./calls.ts";
+import { Call, type PagePart } from "./open-call.ts";
+import { StreamReceiver, type StreamSink } from "./stream-receiver.ts";
+
+export interface UserCall
+  extends Pick<CallMessage, "conversation" | "number" | "version" | "method" | "args" | "timeoutMs">,
+    Pick<PagePart, "page" | "isStreaming"> {
+  readonly user: CallingUser;
+  /** The actor, such as `room/lobby`. */
+  readonly name: string;
+  /** The number of earlier connections on which the page has sent this call. */
+  readonly repetition: number;
+  /** A generation that the page knew before its first attempt. Only a repetition uses it. */
+  readonly sinceMs: number;
+  /** The page has given up, and repeats the call only to be sure that it has ended. */
+  readonly isCancelled: boolean;
+  /** With `isStreaming`: how many items the page has received, and how many its program has read. */
+  readonly received: number;
+  readonly consumed: number;
+}
+
+export interface UserCallListener extends StreamSink {
+  onStream(): void;
+  /** Gets the answer of the executor, or an error of this process. No attempt is sent afterwards. */
+  onAnswer(answer: ActorAnswer | Error): void;
+}
+
+/** A gateway never makes this many attempts of a call, or rounds of a stream. */
+export const ATTEMPTS_PER_REPETITION = 2 ** 20;
+
+const CANCELLED = new ConclaveError("ABORTED", "The page has cancelled the call.");
+
+export class ForwardedCall {
+  readonly #calls: ActorCalls;
+  #call: Call | null = null;
+  #receiver: StreamReceiver | null = null;
+
+  constructor(calls: ActorCalls, given: UserCall, listener: UserCallListener) {
+    const { user, page, number, repetition, name, version, method, args, isStreaming, received, consumed } = given;
+    const conversation = conversationOf(user.subject, given.conversation);
+    const onBehalfOf = { subject: user.subject, secretIds: user.secretIds };
+    // Each call gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
+    const ids = {
+      conversation,
+      number,
+      root: idOf({ conversation, number }),
+      chain: [],
+      timer: null,
+      traceparent: null,
+    };
+    const fields = {
+      kind: given.isCancelled ? "cancel" : "call",
+      ...ids,
+      name,
+      version,
+      method,
+      args,
+      onBehalfOf,
+    } as const;
+    const attempt = repetition * ATTEMPTS_PER_REPETITION;
+    const released = withResolvers<void>();
+    const receiveStream: PagePart["receiveStream"] = (source) => {
+      this.#receiver = new StreamReceiver(source, listener, { round: attempt, received, consumed });
+      listener.onStream();
+      return this.#receiver;
+    };
+    this.#calls = calls;
+    const outcome = calls.open({ timeoutMs: given.timeoutMs }, !isStreaming, (start) => {
+      const call = new Call(start, calls, fields, null, undefined);
+      call.forPage = { page, isStreaming, receiveStream, onRelease: released.resolve };
+      if (repetition > 0) Object.assign(call, { attempt, sent: 1, sinceMs: given.sinceMs });
+      this.#call = call;
+      return call;
+    });
+    void outcome
+      .catch((error: unknown) => error)
+      .then(async (answer) => {
+        if (this.#call?.isReleased === false) await released.promise;
+        if (!(answer instanceof StreamReceiver)) listener.onAnswer(answer as ActorAnswer | Error);
+      });
+  }
+
+  /** Reports how many items of the stream the page's program has read. It also shows that the page knows of the stream. */
+  setConsumed(consumed: number): void {
+    if (this.#receiver === null) return;
+    this.#receiver.setConsumed(consumed, true);
+    this.#forget();
+  }
+
+  /** Cancels the call, or closes its stream. */
+  cancel(): void {
+    this.#receiver?.close();
+    if (this.#call?.hasEnded === false) this.#call.cancel(CANCELLED);
+  }
+
+  /** Forgets the call without cancelling it, because the page has its outcome, or will repeat it on a new connection. */
+  leave(): void {
+    this.#receiver?.detach();
+    this.#forget();
+  }
+
+  #forget(): void {
+    const call = this.#call;
+    if (call === null) return;
+    this.#call = null;
+    call.release();
+    call.reject(CANCELLED);
+    this.#calls.removeFromSequence(call);
+  }
+}

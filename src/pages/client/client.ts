@@ -1,0 +1,228 @@
+/** The client of a page. It talks only to the page's own server, which acts for it. */
+
+/// <reference lib="esnext.disposable" preserve="true" />
+
+import { callListener } from "../../client/call-listener.ts";
+import type { CallOptions, ListOptions } from "../../client/options.ts";
+import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import type { Actor, ActorClient } from "../../features/actors/definition.ts";
+import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/answers.ts";
+import { textBytes } from "../../platform/codec/bytes.ts";
+import { decodeValue } from "../../platform/codec/value-codec.ts";
+import { type ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
+import type { FromPage } from "../protocol.ts";
+import { Calls } from "./call.ts";
+import type { ConnectionOptions, PageState } from "./connection.ts";
+import { type RequestOptions, Requests } from "./requests.ts";
+import { watch } from "./watch.ts";
+
+/** The options of a page's `subscribe`. */
+export interface PageSubscribeOptions extends SubscribeOptions {
+  /**
+   * Called if the subscription ends although the page has not closed it: with `FORBIDDEN` if a new token does not allow
+   * it, or with `BUSY`. Default: the error is written to the console.
+   */
+  readonly onError?: (error: ConclaveError) => void;
+}
+
+/** The result of a page's `actor`: the methods of the actor, and `subscribe` for its broadcasts. */
+export type PageActor<M> = Omit<ActorClient<M>, "subscribe"> & {
+  subscribe<T = unknown>(onMessage: (message: T) => void, options?: PageSubscribeOptions): Promise<Subscription>;
+};
+
+const READ_TIMEOUT_MS = 10_000;
+const CALL_TIMEOUT_MS = 30_000;
+const DEFAULT_LIST_LIMIT = 100;
+const CALL_OPTIONS = ["timeoutMs", "signal"];
+
+/** Every runtime has this global, but the type check of JSR does not know it. */
+declare const console: { error(error: unknown): void };
+
+/**
+ * A page's connection to its server, as returned by `connect` of `conclave/browser`.
+ *
+ * A request fails with `FORBIDDEN` if neither the token nor a new token allows it. While the page is not connected,
+ * requests wait until their timeout. They fail at once with `SECRET_REQUIRED`, `WRONG_SECRET` or `SECRET_EXPIRED` if the
+ * page gets no valid token.
+ */
+export class PageClient {
+  readonly #requests: Requests;
+  readonly #calls: Calls;
+  readonly #timeoutMs: number | undefined;
+  readonly #listeners = new Set<(state: PageState) => void>();
+  readonly #stopListening: (() => void) | undefined;
+
+  /**
+   * @internal Use `connect`.
+   * @param listen calls its argument when the network might have changed, until its result is called
+   */
+  constructor(
+    options: Omit<ConnectionOptions, "onState"> & { readonly timeoutMs?: number | undefined },
+    listen?: (onChange: () => void) => () => void,
+  ) {
+    const onState = (state: PageState): void => {
+      for (const listener of [...this.#listeners]) callListener(listener, state);
+    };
+    this.#requests = new Requests({ ...options, onState });
+    this.#calls = new Calls(this.#requests, () => options.environment.random.id());
+    this.#timeoutMs = options.timeoutMs;
+    this.#stopListening = listen?.(() => this.#requests.connection.hurry());
+  }
+
+  /** The state of the connection. In every state but `connected`, the client keeps trying until it is closed. */
+  get state(): PageState {
+    return this.#requests.connection.state;
+  }
+
+  /** The reason why the state is `offline` or `unauthorized`; otherwise null. */
+  get error(): ConclaveError | null {
+    return this.#requests.connection.error;
+  }
+
+  /** Calls a listener with the current `state`, and after each change. Returns a function that removes the listener. */
+  on(event: "state", listener: (state: PageState) => void): () => void {
+    if (event !== "state") throw invalidArgument(`A page's client has only the event "state", and not "${event}".`);
+    const own = (state: PageState): void => listener(state);
+    this.#listeners.add(own);
+    callListener(own, this.state);
+    return () => void this.#listeners.delete(own);
+  }
+
+  /** Reads a key. Returns null if it does not exist. The default timeout is 10 seconds. */
+  async get(key: string, options: CallOptions = {}): Promise<KeyValueEntry | null> {
+    checkArguments("get", [key], options, CALL_OPTIONS);
+    return this.#read("get", key, options, (id) => ({ type: "get", id, key }));
+  }
+
+  /** Lists the keys with a prefix, in order, one page at a time. The default timeout is 10 seconds. */
+  async list(prefix: string, options: Omit<ListOptions, "consistency" | "node"> = {}): Promise<KeyValuePage> {
+    const { after = "", limit = DEFAULT_LIST_LIMIT } = options;
+    checkArguments("list", [prefix, after], options, [...CALL_OPTIONS, "limit", "after"]);
+    return this.#read("list", prefix + after, options, (id) => ({ type: "list", id, prefix, after, limit }));
+  }
+
+  /**
+   * Yields a `put` for each existing key with a prefix, and then each change. After a gap, such as a lost connection,
+   * it yields the puts and deletes that lead to the current values. Changes that belong together have `more: true`,
+   * except for the last one.
+   *
+   * @throws ConclaveError `TOO_LARGE` if the prefix has more than 10,000 keys or 2 MiB; `FORBIDDEN`, `BUSY`, `ABORTED`,
+   * `CLOSED`
+   */
+  watch(prefix: string, options: Pick<CallOptions, "signal"> = {}): AsyncIterableIterator<Change> {
+    return watch(this.#requests, prefix, options.signal, () => checkArguments("watch", [prefix], options, ["signal"]));
+  }
+
+  /**
+   * Calls a function for each message that the server publishes to a topic. When this resolves, the subscription is
+   * active. If messages might have been lost, `onGap` is called.
+   *
+   * @throws ConclaveError `FORBIDDEN`, `TIMEOUT`, `ABORTED`; `BUSY` if there are too many subscriptions
+   */
+  subscribe<T = unknown>(
+    topic: string,
+    onMessage: (message: T) => void,
+    options: PageSubscribeOptions = {},
+  ): Promise<Subscription> {
+    return this.#subscribe(topic, false, onMessage, options);
+  }
+
+  /**
+   * Returns an object whose methods call the actor with this type and id. Each call takes effect once, and in the order
+   * of this page's calls to the actor, also if the page connects to another server in between.
+   *
+   * @param definition needs only the names, as in `{ name: "room", methods: { say: null } }`
+   * @param options apply to each call; the default timeout is 30 seconds
+   * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw the `Rejection` of a method, `ACTOR_FAILED`, `FORBIDDEN`,
+   * `TIMEOUT` and `UNKNOWN_OUTCOME`
+   */
+  actor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): PageActor<M> {
+    const { name: type, methods, version = 1 }: Partial<Actor<State, M>> = definition ?? {};
+    if (typeof type !== "string" || typeof methods !== "object" || methods === null || Array.isArray(methods)) {
+      throw invalidArgument('A type of actors must have a name and methods: { name: "room", methods: { say: null } }.');
+    }
+    checkArguments("actor", [id], options, CALL_OPTIONS);
+    const name = `${type}/${id}`;
+    const settings = this.#optionsOf(options, CALL_TIMEOUT_MS);
+    const actor: Record<string, unknown> = {
+      subscribe: (onMessage: (message: unknown) => void, given = {}) => this.#subscribe(name, true, onMessage, given),
+    };
+    for (const method of Object.keys(methods)) {
+      actor[method] = (...args: unknown[]) => this.#calls.call({ name, version, method }, args, settings);
+    }
+    return actor as PageActor<M>;
+  }
+
+  /** Closes the connection. Open requests fail with `CLOSED`, and calls that were sent with `UNKNOWN_OUTCOME`. */
+  async close(): Promise<void> {
+    this.#stopListening?.();
+    this.#requests.close();
+  }
+
+  /** Closes the client at the end of a block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #optionsOf({ timeoutMs = this.#timeoutMs, signal }: CallOptions, defaultMs: number): RequestOptions {
+    return { timeoutMs: timeoutMs ?? defaultMs, hasDefaultTimeout: timeoutMs === undefined, signal };
+  }
+
+  #read<T>(title: string, text: string, options: CallOptions, toMessage: (id: number) => FromPage): Promise<T> {
+    return new Promise((resolve, onError) => {
+      const onResult = (value: Uint8Array): void => resolve(decodeValue(value) as T);
+      this.#requests.open(
+        { title, isCall: false, bytes: textBytes(text), toMessage: ({ id }) => toMessage(id), onResult, onError },
+        this.#optionsOf(options, READ_TIMEOUT_MS),
+      );
+    });
+  }
+
+  #subscribe<T>(
+    name: string,
+    isActor: boolean,
+    onMessage: (message: T) => void,
+    options: PageSubscribeOptions,
+  ): Promise<Subscription> {
+    return new Promise((resolve, reject) => {
+      checkArguments("subscribe", [name], options, [...CALL_OPTIONS, "onGap", "onError"]);
+      const { onGap = () => {}, onError = (error) => console.error(error) } = options;
+      let isActive = false;
+      const close = async (): Promise<void> => this.#requests.cancel(request, null);
+      const request = this.#requests.open(
+        {
+          title: "subscribe",
+          isCall: false,
+          bytes: textBytes(name),
+          toMessage: ({ id }) => ({ type: "subscribe", id, name, isActor }),
+          onOpened: () => {
+            if (isActive) callListener(onGap, undefined);
+            isActive = true;
+            resolve({ topic: name, close, [Symbol.asyncDispose]: close });
+          },
+          onItem: (value) => callListener(onMessage, decodeValue(value) as T),
+          onError: (error) => {
+            if (!isActive) reject(error);
+            else if (!hasCode(error, "ABORTED", "CLOSED")) callListener(onError, error as ConclaveError);
+          },
+        },
+        this.#optionsOf(options, READ_TIMEOUT_MS),
+      );
+    });
+  }
+}
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+export function checkArguments(
+  title: string,
+  texts: readonly unknown[],
+  options: object,
+  known: readonly string[],
+): void {
+  const wrong = texts.findIndex((text) => typeof text !== "string");
+  if (wrong >= 0)
+    throw invalidArgument(`${title} needs a string, and has got a value of the type ${typeof texts[wrong]}.`);
+  const [name] = Object.entries(options).find(([one, value]) => value !== undefined && !known.includes(one)) ?? [];
+  if (name === undefined) return;
+  throw invalidArgument(`In a page, ${title} has no option "${name}". Its options are: ${known.join(", ")}.`);
+}

@@ -1,0 +1,122 @@
+/**
+ * The subscriptions and watches of a gateway. All pages that follow one topic, actor or prefix share a *feed*, so the
+ * leader's work does not grow with their number, and each message is encoded once.
+ */
+
+import { splitName } from "../../features/actors/machine/state.ts";
+import type { GatewayContext } from "../../features/client.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, hasCode } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
+import type { ClusterView } from "./cluster-view.ts";
+
+export type FeedKind = "topic" | "actor" | "prefix";
+
+export interface FeedValue {
+  readonly bytes: Uint8Array;
+  /** 0 unless the value is a change of a key. */
+  readonly revision: number;
+  /** The number of pages that get the same bytes. */
+  readonly followerCount: number;
+}
+
+export interface Follower {
+  onValue(value: FeedValue): void;
+  /** The feed is active, and might have missed values before. */
+  onActive(): void;
+  onError(error: unknown): void;
+}
+
+interface Feed {
+  readonly followers: Set<Follower>;
+  readonly ending: AbortController;
+  isActive: boolean;
+}
+
+/**
+ * The program keeps a quarter of the 10,000 subscriptions of its client. The watches are a quarter of the default
+ * `maxWatches` of a node.
+ */
+const MAX_FEEDS = { subscriptions: 7_500, watches: 4_096 };
+
+export class Feeds {
+  readonly #context: GatewayContext;
+  readonly #cluster: ClusterView;
+  readonly #feeds = { subscriptions: new SeededMap<Feed>(), watches: new SeededMap<Feed>() };
+
+  constructor(context: GatewayContext, cluster: ClusterView) {
+    this.#context = context;
+    this.#cluster = cluster;
+  }
+
+  /** Returns the function that ends the following. @throws ConclaveError `BUSY` */
+  follow(kind: FeedKind, name: string, follower: Follower): () => void {
+    const group = kind === "prefix" ? "watches" : "subscriptions";
+    const feeds = this.#feeds[group];
+    const key = `${kind} ${name}`;
+    const known = feeds.get(key);
+    if (known === undefined && feeds.size >= MAX_FEEDS[group]) {
+      throw new ConclaveError("BUSY", `The pages of this server have too many different ${group}. Add a server.`);
+    }
+    const feed = known ?? { followers: new Set(), ending: new AbortController(), isActive: false };
+    feeds.set(key, feed);
+    feed.followers.add(follower);
+    if (feed.isActive) follower.onActive();
+    if (known === undefined) {
+      (kind === "prefix" ? this.#watch(name, feed) : this.#subscribe(kind, name, feed)).catch((error) => {
+        for (const other of feed.followers) other.onError(error);
+      });
+    }
+    return () => {
+      if (!feed.followers.delete(follower) || feed.followers.size > 0) return;
+      feeds.delete(key);
+      feed.ending.abort();
+    };
+  }
+
+  async #subscribe(kind: FeedKind, name: string, feed: Feed): Promise<void> {
+    const { client, environment } = this.#context;
+    const options = { signal: feed.ending.signal, onGap: () => activate(feed) };
+    const onMessage = (message: unknown): void => pass(feed, message, 0);
+    const [type, id] = splitName(name);
+    const subscribe = () =>
+      kind === "topic"
+        ? client.subscribe(name, onMessage, options)
+        : client.actor({ name: type, methods: {} } as never, id).subscribe(onMessage, options);
+    await retryUntilAvailable(environment, subscribe, options.signal);
+    activate(feed);
+  }
+
+  async #watch(prefix: string, feed: Feed): Promise<void> {
+    const { client, environment } = this.#context;
+    const { signal } = feed.ending;
+    for (;;) {
+      // A watch without `fromRevision` would delay the program's commands until it has started.
+      const { revision } = await retryUntilAvailable(
+        environment,
+        () => client.list(prefix, { limit: 1, signal }),
+        signal,
+      );
+      activate(feed);
+      try {
+        for await (const change of client.watch(prefix, { fromRevision: revision + 1, signal })) {
+          // A change can overtake the announcement of an earlier revocation.
+          void this.#cluster.refresh().then(() => pass(feed, change, change.revision));
+        }
+      } catch (error) {
+        if (!hasCode(error, "COMPACTED")) throw error;
+      }
+    }
+  }
+}
+
+function activate(feed: Feed): void {
+  feed.isActive = true;
+  for (const follower of feed.followers) follower.onActive();
+}
+
+function pass({ followers }: Feed, message: unknown, revision: number): void {
+  const value = { bytes: encodeValue(message), revision, followerCount: followers.size };
+  for (const follower of followers) follower.onValue(value);
+}

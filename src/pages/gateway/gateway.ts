@@ -1,0 +1,234 @@
+/**
+ * The gateway of pages: it verifies their tokens, checks each request against the token's rights and limits, and
+ * carries the request out with the client of this process. Behind the gateway there are only trusted programs.
+ */
+
+import type { Client, GatewayContext } from "../../features/client.ts";
+import { ConclaveError } from "../../platform/errors.ts";
+import { DEFAULT_LIMITS } from "../../platform/limits.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import { linkAbort } from "../../platform/runtime/async/abort.ts";
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
+import type { Security } from "../../platform/security/security.ts";
+import { TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/security/token-limits.ts";
+import { type Authenticate, TokenVerifier } from "../../platform/security/tokens.ts";
+import type { ActorEvent } from "../../transport/mailbox/index.ts";
+import { HEARTBEAT_MS } from "../protocol.ts";
+import { ClusterView } from "./cluster-view.ts";
+import { Feeds } from "./feeds.ts";
+import { Page } from "./page.ts";
+import { type Resource, SMALL_BYTES } from "./requests.ts";
+
+export interface PageGatewayOptions {
+  readonly authenticate?: Authenticate | undefined;
+  /** Checks the tokens. Default: the security from which the client derives its tokens. */
+  readonly security?: Security | undefined;
+  /** Pages get three quarters of these connections. */
+  readonly maxConnections?: number | undefined;
+  /** Gets the rejections of pages, and of their requests. It must not throw. */
+  readonly onEvent?: ((event: ActorEvent) => void) | undefined;
+}
+
+/** The parts of a gateway that all its pages use. */
+export type Shared = Omit<PageGateway, "acceptSocket" | "close" | "isReady">;
+
+/** The longest time for which the gateway works before it lets the program run. */
+const TURN_MS = 5;
+/** The interval at which pages that wait for a limit or for their socket are tried again. No event announces these. */
+const POLL_MS = 20;
+/** One timer serves all heartbeats within this time. */
+const BEAT_PRECISION_MS = 250;
+/** With more connections that have no accepted token, a new connection closes the oldest one. */
+const MAX_UNAUTHENTICATED = 1_000;
+/** The buffers of all pages together, without those up to `SMALL_BYTES`. Beyond this, the largest ones are closed. */
+const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
+const MAX_EVENTS_PER_MINUTE = 100;
+const MINUTE_MS = 60_000;
+
+const UNAVAILABLE = "The server can't reach its data now.";
+const CLOSING = "The server is closing.";
+
+export class PageGateway {
+  readonly context: GatewayContext;
+  readonly cluster: ClusterView;
+  readonly feeds: Feeds;
+  readonly verifier: TokenVerifier;
+  readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
+  /** The rate of requests. Above it, requests wait. */
+  readonly work: TokenRate;
+  /** The rate of input. It is separate from `work`, because input costs time even while its requests wait. */
+  readonly receiving: TokenRate;
+  /** The types of actors that a process of the cluster has run, as far as `readActorTypes` has seen. */
+  readonly actorTypes = new Set<string>();
+  readonly #onEvent: PageGatewayOptions["onEvent"];
+  readonly #closing = new AbortController();
+  /** All pages, in the order of their next heartbeats. */
+  readonly #pages = new Set<Page>();
+  readonly #unauthenticated = new Set<Page>();
+  /** The pages that have work for the next turn, and those that are tried again at the next poll. */
+  readonly #due = new Set<Page>();
+  readonly #blocked = new Set<Page>();
+  readonly #buffers = new Map<Page, number>();
+  readonly #beatAlarm: Alarm;
+  readonly #pollAlarm: Alarm;
+  #bufferedBytes = 0;
+  #hasTurn = false;
+  #events = { endMs: Number.NEGATIVE_INFINITY, count: 0 };
+
+  /** @throws ConclaveError `SECRET_REQUIRED` */
+  constructor(client: Client, options: PageGatewayOptions = {}) {
+    const { security, authenticate, maxConnections = DEFAULT_LIMITS.maxConnections, onEvent } = options;
+    const context = client.gatewayContext;
+    const getSecurity = () => security ?? context.getTokenSecurity();
+    if (getSecurity()?.verifyToken === undefined) throw new ConclaveError("SECRET_REQUIRED", NEEDS_SECRET);
+    const { clock } = context.environment;
+    const signal = linkAbort(this.#closing, context.closed);
+    this.context = { ...context, closed: signal };
+    this.verifier = new TokenVerifier(getSecurity, authenticate);
+    this.limits = {
+      connections: new TokenLimit(TOKEN_LIMITS.connections(maxConnections)),
+      requests: new TokenLimit(TOKEN_LIMITS.requests),
+      requestBytes: new TokenLimit(TOKEN_LIMITS.requestBytes),
+      reads: new TokenLimit(TOKEN_LIMITS.reads),
+      subscriptions: new TokenLimit(TOKEN_LIMITS.subscriptions),
+    };
+    this.work = new TokenRate(clock);
+    this.receiving = new TokenRate(clock);
+    this.#onEvent = onEvent;
+    this.#beatAlarm = new Alarm(clock, () => this.#beat());
+    this.#pollAlarm = new Alarm(clock, () => this.#wakeAll(this.#blocked));
+    const listener = {
+      // Each page checks its token before it sends anything.
+      onRevoked: () => this.#wakeAll(this.#pages),
+      onCurrent: () => this.#wakeAll(this.#due),
+      onLost: () => this.#closePages(UNAVAILABLE),
+    };
+    this.cluster = new ClusterView(this.context, listener, signal);
+    this.feeds = new Feeds(this.context, this.cluster);
+    signal.addEventListener("abort", () => this.#closePages(CLOSING));
+  }
+
+  /** Whether the gateway reaches the cluster. */
+  get isReady(): boolean {
+    return this.cluster.isCurrent;
+  }
+
+  acceptSocket(socket: AcceptedSocket): void {
+    const page = new Page(this, socket);
+    const isClosed = this.#closing.signal.aborted;
+    if (isClosed || this.cluster.isLost) {
+      page.close("UNREACHABLE", isClosed ? CLOSING : UNAVAILABLE);
+      return;
+    }
+    this.#planBeat(page);
+    this.#unauthenticated.add(page);
+    const [oldest] = this.#unauthenticated;
+    if (this.#unauthenticated.size > MAX_UNAUTHENTICATED) oldest?.terminate();
+  }
+
+  /** Closes the connections of all pages, which then connect to another server. */
+  close(): void {
+    this.#closing.abort();
+  }
+
+  handleAccepted(page: Page): void {
+    this.#unauthenticated.delete(page);
+  }
+
+  handleClosed(page: Page): void {
+    for (const pages of [this.#pages, this.#unauthenticated, this.#due, this.#blocked]) pages.delete(page);
+    this.#setBuffered(page, 0);
+    if (this.#pages.size > 0) return;
+    this.#beatAlarm.cancel();
+    this.#pollAlarm.cancel();
+  }
+
+  /** Calls `work` of a page soon. */
+  wake(page: Page): void {
+    this.#due.add(page);
+    if (this.#hasTurn) return;
+    this.#hasTurn = true;
+    this.context.environment.clock.defer(() => this.#takeTurn());
+  }
+
+  /** Records the buffers of a page. If all buffers are too large, closes pages until a quarter of the limit is free. */
+  updateBuffers(page: Page): void {
+    this.#setBuffered(page, page.bufferedBytes);
+    if (this.#bufferedBytes <= MAX_BUFFERED_BYTES) return;
+    for (const other of this.#buffers.keys()) this.#setBuffered(other, other.bufferedBytes);
+    for (const [largest] of [...this.#buffers].sort(([, a], [, b]) => b - a)) {
+      if (this.#bufferedBytes > (3 / 4) * MAX_BUFFERED_BYTES) largest.terminate();
+    }
+  }
+
+  /** Updates `actorTypes`. Never rejects. */
+  async readActorTypes(): Promise<void> {
+    const { environment, machine, closed: signal } = this.context;
+    const read = () => machine().executors(undefined, { signal });
+    const executors = await retryUntilAvailable(environment, read, signal).catch(() => []);
+    for (const { name } of executors.flatMap(({ types }) => types)) this.actorTypes.add(name);
+  }
+
+  /** Emits an event, unless pages have caused too many, so that they can't fill the log. */
+  report(event: ActorEvent): void {
+    const nowMs = this.context.environment.clock.nowMs();
+    if (nowMs >= this.#events.endMs) this.#events = { endMs: nowMs + MINUTE_MS, count: 0 };
+    if (++this.#events.count <= MAX_EVENTS_PER_MINUTE) this.#onEvent?.(event);
+  }
+
+  #wakeAll(pages: ReadonlySet<Page>): void {
+    for (const page of pages) this.wake(page);
+  }
+
+  /** Nothing is sent while a revocation might be missing. */
+  #takeTurn(): void {
+    const { clock } = this.context.environment;
+    const endMs = clock.nowMs() + TURN_MS;
+    // A page that wakes itself goes to the end of the set, and has to wait for the next turn.
+    let left = this.#due.size;
+    for (const page of this.#due) {
+      if (!this.cluster.isCurrent || left-- === 0 || clock.nowMs() >= endMs) break;
+      this.#due.delete(page);
+      if (page.work()) this.#blocked.add(page);
+      else this.#blocked.delete(page);
+    }
+    if (this.#blocked.size > 0) this.#pollAlarm.setFor(clock.nowMs() + POLL_MS);
+    this.#hasTurn = this.#due.size > 0 && this.cluster.isCurrent;
+    if (this.#hasTurn) clock.defer(() => this.#takeTurn());
+  }
+
+  #planBeat(page: Page): void {
+    page.beatAtMs = this.context.environment.clock.nowMs() + HEARTBEAT_MS;
+    this.#pages.delete(page);
+    this.#pages.add(page);
+    this.#beatAlarm.setFor(page.beatAtMs);
+  }
+
+  #beat(): void {
+    const nowMs = this.context.environment.clock.nowMs();
+    void this.cluster.refreshIfOld();
+    for (const page of this.#pages) {
+      if (page.beatAtMs > nowMs) break;
+      this.#planBeat(page);
+      page.beat();
+    }
+    const [next] = this.#pages;
+    if (next !== undefined) this.#beatAlarm.setFor(Math.max(next.beatAtMs, nowMs + BEAT_PRECISION_MS));
+  }
+
+  #setBuffered(page: Page, bytes: number): void {
+    const counted = bytes > SMALL_BYTES ? bytes : 0;
+    this.#bufferedBytes += counted - (this.#buffers.get(page) ?? 0);
+    if (counted > 0) this.#buffers.set(page, counted);
+    else this.#buffers.delete(page);
+  }
+
+  #closePages(reason: string): void {
+    for (const page of this.#pages) page.close("UNREACHABLE", reason);
+  }
+}
+
+const NEEDS_SECRET =
+  "A gateway checks the tokens of pages with the secret of its client. Set CONCLAVE_SECRET in all processes to the " +
+  'output of "npx --no-install conclave secret".';

@@ -1,0 +1,437 @@
+/**
+ * The connection of one page at its gateway. Messages only change its queues. The gateway calls `work` in turns, which
+ * starts the requests that the user's limits allow, and sends what the socket takes. So a page never gets an error for
+ * being fast, and no page can keep the process from its other work.
+ */
+
+import { splitName } from "../../features/actors/machine/state.ts";
+import { ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
+import { HANDLED_BYTES_PER_MS } from "../../platform/security/token-limits.ts";
+import { findDenial, type User } from "../../platform/security/tokens.ts";
+import {
+  CLOSE_CODES,
+  FROM_PAGE_CODEC,
+  type FromPage,
+  Inbox,
+  MAX_OPENING_BYTES,
+  MAX_REQUEST_BYTES,
+  Outbox,
+  PROTOCOL_VERSION,
+  REQUEST_WINDOW,
+  TO_PAGE_CODEC,
+  type ToPage,
+} from "../protocol.ts";
+import type { Shared } from "./gateway.ts";
+import {
+  accessOf,
+  encodeFailure,
+  type Following,
+  type OpenRequest,
+  PageCall,
+  type PageRequest,
+  type Requester,
+  type Resource,
+  SMALL_BYTES,
+  startRequest,
+} from "./requests.ts";
+
+/** With this much unsent, a page starts no requests, and its subscriptions and watches get a gap. */
+const CONGESTED_BYTES = 4 * 1024 * 1024;
+/** The rest waits in the outbox, where pages share their values. */
+const MAX_SOCKET_BYTES = 16 * 1024;
+const MAX_CHUNKS_PER_TURN = 16;
+/** The page sends a message about once in each interval of heartbeats. */
+const MAX_SILENT_BEATS = 2;
+/** The memory of a waiting request, besides its strings and its value. */
+const WAITING_BYTES = 256;
+/** Estimates of the time for a connection, a request, a WebSocket message and each message in it. */
+const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002 };
+const RECEIVED_BYTES_PER_MS = 256 * 1024;
+/** A user loses a connection if the user keeps sending until the rate is exceeded for longer than this. */
+const FLOODING_MS = 1_000;
+/** A connection can send this many WebSocket messages before its token is accepted, and after it was closed. */
+const MAX_UNCOUNTED_CHUNKS = 2 * REQUEST_WINDOW;
+
+const EXPIRED = "The token has expired.";
+const REVOKED = "The token was revoked.";
+const FLOODING = "This user has sent too much. The page connects again soon.";
+
+type Waiting = PageRequest | Extract<FromPage, { type: "token" }>;
+
+export class Page implements Requester {
+  readonly shared: Shared;
+  /** The time of the next heartbeat. */
+  beatAtMs = 0;
+  readonly #socket: AcceptedSocket;
+  readonly #inbox = new Inbox(FROM_PAGE_CODEC, MAX_REQUEST_BYTES);
+  readonly #outbox = new Outbox(TO_PAGE_CODEC);
+  /** Null until the gateway has accepted a token. */
+  #user: User | null = null;
+  /** The requests that have not started, in their order. */
+  #waiting: Waiting[] = [];
+  /** The memory of the waiting requests, and of the calls whose outcome the page has not confirmed. */
+  #heldBytes = 0;
+  /** The part of the outbox that counts toward other pages, which share its values. */
+  #sharedBytes = 0;
+  /** The request for which the types of actors were read most recently. */
+  #checked: Waiting | null = null;
+  /** True while a token or a type of actors is checked. The later requests wait for that. */
+  #isChecking = false;
+  readonly #open = new Map<number, OpenRequest>();
+  readonly #behind = new Set<Following>();
+  /** The input for which no user is charged. */
+  readonly #uncounted = { bytes: 0, chunks: 0 };
+  #hasHello = false;
+  #silentBeats = 0;
+  #isClosed = false;
+
+  constructor(shared: Shared, socket: AcceptedSocket) {
+    this.shared = shared;
+    this.#socket = socket;
+    socket.handle({
+      onMessage: (chunk) => this.#guard(() => this.#receiveChunk(chunk)),
+      onText: () => this.close("BAD_MESSAGE", "This path is for the client of conclave/browser."),
+      onClose: () => this.#end(),
+    });
+  }
+
+  get isCongested(): boolean {
+    return this.#outbox.bufferedBytes > CONGESTED_BYTES;
+  }
+
+  get canCatchUp(): boolean {
+    return this.#outbox.bufferedBytes <= CONGESTED_BYTES / 4;
+  }
+
+  /** The estimated memory that this connection buffers outside of its socket. */
+  get bufferedBytes(): number {
+    return this.#inbox.bufferedBytes + this.#heldBytes + this.#outbox.bufferedBytes - this.#sharedBytes;
+  }
+
+  send(message: ToPage, pageCount = 1): void {
+    if (this.#isClosed) return;
+    this.#outbox.add(message);
+    if ("value" in message) this.#sharedBytes += Math.floor(message.value.length * (1 - 1 / pageCount));
+    this.shared.wake(this);
+  }
+
+  setBehind(request: Following, isBehind: boolean): void {
+    if (isBehind) this.#behind.add(request);
+    else this.#behind.delete(request);
+    if (isBehind) this.shared.wake(this);
+  }
+
+  hold(bytes: number): () => void {
+    this.#heldBytes += bytes;
+    return () => {
+      this.#heldBytes -= bytes;
+    };
+  }
+
+  use(resource: Resource, amount = 1): () => void {
+    const [limit, subject] = [this.shared.limits[resource], this.#user?.subject ?? null];
+    limit.add(subject, amount);
+    return () => limit.add(subject, -amount);
+  }
+
+  addBytes(bytes: number): void {
+    if (this.#user !== null) this.shared.work.add(this.#user.subject, COST_MS.request + bytes / HANDLED_BYTES_PER_MS);
+  }
+
+  remove(id: number): void {
+    this.#open.delete(id);
+  }
+
+  /** Starts and sends what it can. Returns true if something is left that no message will announce. Never throws. */
+  work(): boolean {
+    this.#guard(() => {
+      if (this.#isClosed || !this.#checkToken()) return;
+      while (!this.#isChecking && this.#startNext());
+      for (const request of this.#behind) {
+        if (!this.canCatchUp) break;
+        if (!request.isWatch || this.#canUse("reads")) request.catchUp();
+      }
+      this.#flush();
+    });
+    if (this.#isClosed) return false;
+    this.shared.updateBuffers(this);
+    return this.#outbox.byteLength + this.#behind.size > 0 || (this.#waiting.length > 0 && !this.#isChecking);
+  }
+
+  #flush(): void {
+    let count = 0;
+    while (
+      this.#outbox.byteLength > 0 &&
+      this.#socket.bufferedBytes < MAX_SOCKET_BYTES &&
+      count++ < MAX_CHUNKS_PER_TURN
+    ) {
+      const chunk = this.#outbox.takeChunk();
+      this.#sharedBytes = Math.max(0, this.#sharedBytes - chunk.length);
+      this.#socket.send(chunk);
+    }
+    if (count > 0 && this.#outbox.byteLength > 0) this.shared.wake(this);
+  }
+
+  /** Closes the connection, and returns false, if its token has expired or is revoked. */
+  #checkToken(): boolean {
+    const problem = this.#user && this.#findEnd(this.#user);
+    if (problem !== null) this.close("SECRET_EXPIRED", problem);
+    return problem === null;
+  }
+
+  /** Sends a heartbeat, or breaks the connection of a page that is silent, or has not sent a valid token in time. */
+  beat(): void {
+    if (this.#user === null || ++this.#silentBeats > MAX_SILENT_BEATS) this.terminate();
+    else this.#sendHeartbeat(false);
+  }
+
+  /** The page gets the reason, which must have at most 120 bytes. */
+  close(code: keyof typeof CLOSE_CODES, reason: string): void {
+    if (this.#isClosed) return;
+    const { address } = this.#socket.channel;
+    const event = { peer: address === null ? "a page" : `a page at ${address}`, code: CLOSE_CODES[code], reason };
+    if (code === "BAD_MESSAGE") this.shared.report({ type: "protocol-error", ...event });
+    else if (this.#user === null && code !== "UNREACHABLE") this.shared.report({ type: "link-rejected", ...event });
+    this.#end();
+    this.#socket.close(event.code, reason);
+  }
+
+  terminate(): void {
+    this.#end();
+    this.#socket.terminate();
+  }
+
+  /** Nothing that a page sends may throw into the program. */
+  #guard(run: () => void): void {
+    try {
+      run();
+    } catch (error) {
+      this.close("BAD_MESSAGE", `The server can't read a message of the page: ${shorten(messageOf(error), 60)}.`);
+    }
+  }
+
+  #receiveChunk(chunk: Uint8Array): void {
+    if (this.#user === null || this.#isClosed) {
+      const uncounted = this.#uncounted;
+      uncounted.bytes += chunk.length;
+      // Breaking the connection at the first late message could discard the reason of the close.
+      if (uncounted.bytes > MAX_OPENING_BYTES || ++uncounted.chunks > MAX_UNCOUNTED_CHUNKS) this.terminate();
+      if (this.#isClosed) return;
+    }
+    if (!this.#isChecking) this.#silentBeats = 0;
+    const messages = this.#inbox.add(chunk);
+    if (this.#user !== null) {
+      const { receiving } = this.shared;
+      receiving.add(
+        this.#user.subject,
+        COST_MS.chunk + messages.length * COST_MS.message + chunk.length / RECEIVED_BYTES_PER_MS,
+      );
+      if (receiving.ownWaitMs(this.#user.subject) > FLOODING_MS) this.close("BUSY", FLOODING);
+      if (this.#inbox.isReceiving) this.#sendHeartbeat(true);
+    }
+    for (const message of messages) if (!this.#isClosed) this.#receive(message);
+    if (!this.#isClosed) this.shared.updateBuffers(this);
+  }
+
+  /** @throws RangeError if the page breaks the protocol */
+  #receive(message: FromPage): void {
+    if ((message.type === "hello") === this.#hasHello) throw new RangeError("one hello has to come first");
+    this.#hasHello = true;
+    switch (message.type) {
+      case "hello":
+        if (message.version === PROTOCOL_VERSION) void this.#check(this.#acceptToken(message.token));
+        else this.close("NOT_SUPPORTED", "The page and the server are from different releases. Reload the page.");
+        break;
+      case "heartbeat":
+        if (message.needsResponse) this.#sendHeartbeat(false);
+        break;
+      case "consumed": {
+        const request = this.#open.get(message.id);
+        if (request instanceof PageCall) request.call.setConsumed(message.consumed);
+        break;
+      }
+      case "end":
+        this.#endRequest(message.id);
+        break;
+      default:
+        if (this.#waiting.push(message) > 2 * REQUEST_WINDOW) throw new RangeError("it has too many requests");
+        this.#heldBytes += sizeOf(message);
+        this.shared.wake(this);
+    }
+  }
+
+  #endRequest(id: number): void {
+    const open = this.#open.get(id);
+    open?.end();
+    const index = open ? -1 : this.#waiting.findIndex((other) => other.type !== "token" && other.id === id);
+    const request = this.#waiting[index];
+    // An earlier attempt of a call might run, so the executor has to cancel it.
+    if (request?.type === "call") this.#waiting[index] = { ...request, isCancelled: true, isStreaming: false };
+    else if (request !== undefined) this.#heldBytes -= sizeOf(this.#waiting.splice(index, 1)[0] ?? request);
+  }
+
+  /** A heartbeat is needless while other messages wait, because each message is a sign of life. */
+  #sendHeartbeat(isReceiving: boolean): void {
+    if (this.#user === null || this.#outbox.byteLength > 0) return;
+    this.send({ type: "heartbeat", sinceMs: this.shared.cluster.sinceMs, isReceiving });
+  }
+
+  /** Starts the first waiting request. Returns false if it has to wait. */
+  #startNext(): boolean {
+    const [request] = this.#waiting;
+    const user = this.#user;
+    if (request === undefined || user === null || !this.#canStart(request)) return false;
+    const actorType = request.type === "token" ? null : findUnnamedType(user, request);
+    if (actorType !== null && !this.shared.actorTypes.has(actorType) && this.#checked !== request) {
+      this.#checked = request;
+      this.addBytes(0);
+      void this.#check(this.shared.readActorTypes());
+      return false;
+    }
+    this.#waiting.shift();
+    this.#checked = null;
+    this.#heldBytes -= sizeOf(request);
+    this.addBytes(sizeOf(request));
+    if (request.type === "token") void this.#check(this.#acceptToken(request.token));
+    else this.#start(user, request, actorType);
+    return true;
+  }
+
+  #canStart(request: Waiting): boolean {
+    if (request.type === "token") return this.#canUse(null);
+    if (this.isCongested) return false;
+    if (request.type !== "call") return this.#canUse(request.type === "subscribe" ? null : "reads");
+    return this.#canUse("requests") && (request.value.length <= SMALL_BYTES || this.#canUse("requestBytes"));
+  }
+
+  #canUse(resource: Resource | null): boolean {
+    const { limits, work } = this.shared;
+    const subject = this.#user?.subject ?? "";
+    return work.waitMs(subject) <= 0 && (resource === null || limits[resource].hasRoom(subject));
+  }
+
+  /** @throws RangeError if the page breaks the protocol */
+  #start(user: User, request: PageRequest, actorType: string | null): void {
+    const { id } = request;
+    if (id === 0 || this.#open.has(id)) throw new RangeError("a request has the id of another");
+    const reason = findDenial(user, ...accessOf(request));
+    if (reason !== null) {
+      const { address: remoteAddress } = this.#socket.channel;
+      const caller = user.subject;
+      this.shared.report({
+        type: "access-denied",
+        actor: "gateway",
+        peer: "page",
+        caller,
+        remoteAddress,
+        reason,
+        count: 1,
+      });
+      this.send({ type: "forbidden", id, reason });
+      return;
+    }
+    const isFollowing = request.type === "subscribe" || request.type === "watch";
+    try {
+      if (actorType !== null && !this.shared.actorTypes.has(actorType)) {
+        throw invalidArgument(`The server runs no actors of the type ${JSON.stringify(shorten(actorType, 64))}.`);
+      }
+      if (isFollowing && !this.shared.limits.subscriptions.hasRoom(user.subject)) {
+        throw new ConclaveError("BUSY", "This user, or all users together, have too many subscriptions and watches.");
+      }
+      this.#open.set(id, startRequest(this, user, request));
+    } catch (error) {
+      const mayHaveRun = request.type === "call" && request.repetition > 0;
+      const failure = mayHaveRun ? new ConclaveError("UNKNOWN_OUTCOME", messageOf(error)) : error;
+      this.send({ type: "failed", id, value: encodeFailure(failure, failure instanceof ConclaveError) });
+    }
+  }
+
+  async #check(checking: Promise<void>): Promise<void> {
+    this.#isChecking = true;
+    await checking;
+    this.#isChecking = false;
+    this.shared.wake(this);
+  }
+
+  /** Never rejects. */
+  async #acceptToken(token: string): Promise<void> {
+    const { verifier, cluster, limits, receiving, context } = this.shared;
+    try {
+      const user = await verifier.verify(token);
+      await cluster.refreshIfOld();
+      if (this.#isClosed) return;
+      const { subject } = user;
+      const problem = this.#findEnd(user);
+      if (problem !== null) throw new ConclaveError("SECRET_EXPIRED", problem);
+      if (subject !== this.#user?.subject) {
+        if (receiving.ownWaitMs(subject) > FLOODING_MS) throw new ConclaveError("BUSY", FLOODING);
+        if (!limits.connections.hasRoom(subject)) {
+          throw new ConclaveError("BUSY", "This user, or all users together, have too many connections to the server.");
+        }
+        receiving.add(subject, COST_MS.connection);
+      }
+      this.#setUser(user);
+      const expiresInMs = user.expiresAt - context.environment.clock.timeMs();
+      this.send({ type: "accepted", subject, expiresInMs, sinceMs: cluster.sinceMs });
+    } catch (error) {
+      const code = hasCode(error, "WRONG_SECRET", "SECRET_EXPIRED", "BUSY") ? error.code : "UNREACHABLE";
+      if (this.#user === null) this.close(code as keyof typeof CLOSE_CODES, messageOf(error));
+      else this.send({ type: "failed", id: 0, value: encodeFailure(error, true) });
+    }
+  }
+
+  /** Ends the requests that the new token does not allow, and the calls of another user. */
+  #setUser(user: User): void {
+    const before = this.#user;
+    if (before === null) {
+      this.#socket.endHandshake();
+      this.shared.handleAccepted(this);
+    }
+    this.shared.limits.connections.add(before?.subject ?? null, -1);
+    this.shared.limits.connections.add(user.subject, 1);
+    this.#user = user;
+    for (const [id, request] of [...this.#open].reverse()) {
+      const reason = findDenial(user, ...request.access);
+      if (request instanceof PageCall && before?.subject !== user.subject) {
+        request.leave();
+        this.#open.delete(id);
+      } else if (reason !== null) request.deny(encodeFailure(new ConclaveError("FORBIDDEN", reason), true));
+    }
+  }
+
+  #findEnd({ expiresAt, secretIds }: User): string | null {
+    const { context, cluster } = this.shared;
+    return context.environment.clock.timeMs() >= expiresAt ? EXPIRED : cluster.isRevoked(secretIds) ? REVOKED : null;
+  }
+
+  #end(): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    // Begins with the newest request, because the end of a call can send the next one.
+    for (const request of [...this.#open.values()].reverse()) request.leave();
+    this.#open.clear();
+    this.#waiting = [];
+    this.#outbox.clear();
+    this.#inbox.clear();
+    this.shared.limits.connections.add(this.#user?.subject ?? null, -1);
+    this.shared.handleClosed(this);
+  }
+}
+
+function sizeOf(request: Waiting): number {
+  let bytes = WAITING_BYTES;
+  for (const field of Object.values(request)) bytes += (field as { length?: number }).length ?? 0;
+  return bytes;
+}
+
+/**
+ * Returns the type of the request's actor if the token allows that actor only by the name "". The client of this process
+ * watches each type for good, so such a token must not make up types.
+ */
+function findUnnamedType({ names }: User, request: PageRequest): string | null {
+  const [action, name] = accessOf(request);
+  return (action === "callActor" || action === "subscribeToActor") && names[action].includes("")
+    ? splitName(name)[0]
+    : null;
+}

@@ -1,0 +1,304 @@
+/** Carries out the requests of a page with the client of this process. The page's token has allowed each of them. */
+
+import { ATTEMPTS_PER_REPETITION, type ForwardedCall } from "../../features/actors/caller/user-call.ts";
+import type { ActorAnswer } from "../../features/actors/messages.ts";
+import type { GatewayContext } from "../../features/client.ts";
+import { MAX_LIST_LIMIT } from "../../features/key-value/commands.ts";
+import { Rejection } from "../../machine/typed/definition.ts";
+import { encodeValue } from "../../platform/codec/value-codec.ts";
+import { ConclaveError, type ErrorCode, hasCode, invalidArgument, messageOf } from "../../platform/errors.ts";
+import { MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
+import { isRetryable, retryUntilAvailable } from "../../platform/retry.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
+import type { Action, User } from "../../platform/security/tokens.ts";
+import { type Failure, type FromPage, NO_VALUE, type ToPage } from "../protocol.ts";
+import type { ClusterView } from "./cluster-view.ts";
+import type { FeedKind, Feeds, FeedValue, Follower } from "./feeds.ts";
+
+export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
+export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions";
+
+/** The parts of a page that its requests need. */
+export interface Requester {
+  readonly shared: { readonly context: GatewayContext; readonly cluster: ClusterView; readonly feeds: Feeds };
+  /** True while so much waits to be sent that subscriptions and watches get no further values. */
+  readonly isCongested: boolean;
+  /** True when so little waits to be sent that they can open again. */
+  readonly canCatchUp: boolean;
+  /** @param pageCount the number of pages that share the memory of the message's value */
+  send(message: ToPage, pageCount?: number): void;
+  /** Asks for a call of `catchUp` as soon as the page can catch up, and its limits allow it. */
+  setBehind(request: Following, isBehind: boolean): void;
+  /** Counts memory toward the buffers of the page, until the result is called. */
+  hold(bytes: number): () => void;
+  /** Counts a resource toward the user's limits, until the result is called. */
+  use(resource: Resource, amount?: number): () => void;
+  /** Counts the size of a response toward the user's rate. */
+  addBytes(bytes: number): void;
+  remove(id: number): void;
+}
+
+export interface OpenRequest {
+  readonly access: Access;
+  /** Handles the page's message `end`. */
+  end(): void;
+  /** Ends the request without a message, because its connection has ended. */
+  leave(): void;
+  /** Ends the request, because a new token does not allow it. */
+  deny(failure: Uint8Array): void;
+}
+
+export type Access = readonly [action: Action, name: string];
+
+export function accessOf(request: PageRequest): Access {
+  if (request.type === "get") return ["readKey", request.key];
+  if (request.type === "call") return ["callActor", request.name];
+  if (request.type !== "subscribe") return ["readPrefix", request.prefix];
+  return [request.isActor ? "subscribeToActor" : "subscribeToTopic", request.name];
+}
+
+/** Matches `TYPE/ID`. The processes of a program use other names among themselves. */
+const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
+const MAX_CONVERSATION_LENGTH = 64;
+/** The memory of a call, besides its arguments and its result. */
+const CALL_BYTES = 2 * 1024;
+/** The arguments of a call up to this size do not count as `requestBytes`. */
+export const SMALL_BYTES = 16 * 1024;
+
+/** @throws ConclaveError `INVALID_ARGUMENT`, `BUSY` */
+export function startRequest(page: Requester, user: User, request: PageRequest): OpenRequest {
+  const { client } = page.shared.context;
+  const access = accessOf(request);
+  const [action, name] = access;
+  if (action.endsWith("Actor") && !(ACTOR_NAME.test(name) && name.length <= MAX_TOPIC_LENGTH)) {
+    throw invalidArgument(`An actor needs a type and an id, with at most ${MAX_TOPIC_LENGTH} characters together.`);
+  }
+  if (request.type === "call") return new PageCall(page, user, request);
+  if (request.type === "watch") return new Following(page, request.id, "prefix", access);
+  if (request.type === "subscribe") return new Following(page, request.id, request.isActor ? "actor" : "topic", access);
+  const { id } = request;
+  const stop = read(
+    page,
+    (signal): Promise<unknown> =>
+      request.type === "get"
+        ? client.get(name, { signal })
+        : client.list(name, { limit: request.limit, after: request.after, signal }),
+    (outcome) => {
+      page.remove(id);
+      page.send({ id, ...outcome });
+    },
+  );
+  const end = (): void => {
+    stop();
+    page.remove(id);
+  };
+  const deny = (value: Uint8Array): void => {
+    end();
+    page.send({ type: "failed", id, value });
+  };
+  return { access, end, leave: stop, deny };
+}
+
+type Outcome = { readonly type: "result" | "failed"; readonly value: Uint8Array };
+
+/** Reads from the cluster until it answers. Returns a function after which `onOutcome` is not called. */
+function read(
+  page: Requester,
+  query: (signal: AbortSignal) => Promise<unknown>,
+  onOutcome: (outcome: Outcome) => void,
+) {
+  const { context, cluster } = page.shared;
+  const release = page.use("reads");
+  // Stopping does not abort a query that was sent, so that a page can't avoid its limits by cancelling.
+  const stopping = new AbortController();
+  const run = async (): Promise<Outcome> => {
+    const value = encodeValue(
+      await retryUntilAvailable(context.environment, () => query(context.closed), stopping.signal),
+    );
+    page.addBytes(value.length);
+    return { type: "result", value };
+  };
+  void run()
+    .catch((error): Outcome => ({ type: "failed", value: encodeFailure(error) }))
+    .then(async (outcome) => {
+      await cluster.refresh(); // The token might have been revoked before the value was written.
+      release();
+      if (!stopping.signal.aborted) onOutcome(outcome);
+    });
+  return (): void => stopping.abort();
+}
+
+/** A subscription or a watch. After each gap it opens again, and a watch then reads all its entries. */
+export class Following implements OpenRequest, Follower {
+  readonly access: Access;
+  readonly isWatch: boolean;
+  readonly #page: Requester;
+  readonly #id: number;
+  readonly #stop: (() => void)[];
+  /** `open` has the revision of a watch's entries. `reading` collects the changes that arrive before its entries. */
+  #phase:
+    | { readonly type: "starting" | "behind" | "ended" }
+    | { readonly type: "reading"; readonly changes: FeedValue[]; stop(): void }
+    | { readonly type: "open"; readonly revision: number } = { type: "starting" };
+
+  /** @throws ConclaveError `BUSY` */
+  constructor(page: Requester, id: number, kind: FeedKind, access: Access) {
+    this.access = access;
+    this.isWatch = kind === "prefix";
+    this.#page = page;
+    this.#id = id;
+    this.#stop = [page.shared.feeds.follow(kind, access[1], this), page.use("subscriptions")];
+  }
+
+  onActive(): void {
+    if (this.#phase.type === "reading") this.#phase.stop();
+    this.#phase = { type: "behind" };
+    this.#page.setBehind(this, true);
+  }
+
+  onValue(value: FeedValue): void {
+    const page = this.#page;
+    if (!this.isWatch && this.#phase.type === "behind" && page.canCatchUp) this.catchUp();
+    const phase = this.#phase;
+    if (phase.type === "reading") phase.changes.push(value);
+    if (phase.type !== "open" || (this.isWatch && value.revision <= phase.revision)) return;
+    if (page.isCongested) this.onActive();
+    else page.send({ type: "item", id: this.#id, value: value.bytes }, value.followerCount);
+  }
+
+  onError(error: unknown): void {
+    this.deny(encodeFailure(error));
+  }
+
+  deny(value: Uint8Array): void {
+    this.end();
+    this.#page.send({ type: "failed", id: this.#id, value });
+  }
+
+  catchUp(): void {
+    this.#page.setBehind(this, false);
+    if (this.isWatch) this.#readEntries();
+    else this.#open(NO_VALUE, 0);
+  }
+
+  #readEntries(): void {
+    const changes: FeedValue[] = [];
+    let revision = 0;
+    const list = async (signal: AbortSignal) => {
+      const page = await this.#page.shared.context.client.list(this.access[1], { limit: MAX_LIST_LIMIT, signal });
+      ({ revision } = page);
+      if (!page.more) return page;
+      this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + value.length, 0));
+      throw new ConclaveError("TOO_LARGE", "A page can watch at most 10,000 keys with 2 MiB. Watch a longer prefix.");
+    };
+    const stop = read(this.#page, list, ({ type, value }) => {
+      if (type === "failed") return this.deny(value);
+      this.#open(value, revision, changes);
+    });
+    this.#phase = { type: "reading", changes, stop };
+  }
+
+  end(): void {
+    this.leave();
+    this.#page.remove(this.#id);
+  }
+
+  leave(): void {
+    if (this.#phase.type === "reading") this.#phase.stop();
+    this.#phase = { type: "ended" };
+    this.#page.setBehind(this, false);
+    for (const stop of this.#stop.splice(0)) stop();
+  }
+
+  #open(value: Uint8Array, revision: number, changes: readonly FeedValue[] = []): void {
+    this.#phase = { type: "open", revision };
+    this.#page.send({ type: "opened", id: this.#id, value });
+    for (const change of changes) this.onValue(change);
+  }
+}
+
+/** The call of an actor. It stays open after its outcome, until the page says that it will not repeat it. */
+export class PageCall implements OpenRequest {
+  readonly access: Access;
+  readonly call: ForwardedCall;
+  readonly #page: Requester;
+  readonly #id: number;
+  readonly #release: (() => void)[];
+  readonly #argumentBytes: number;
+  #isStreaming = false;
+  #hasOutcome = false;
+
+  /** @throws ConclaveError `INVALID_ARGUMENT` */
+  constructor(page: Requester, user: User, request: Extract<PageRequest, { type: "call" }>) {
+    const { id, name, value: args, conversation, method, repetition } = request;
+    const isValid = conversation.length <= MAX_CONVERSATION_LENGTH && repetition < ATTEMPTS_PER_REPETITION;
+    if (!isValid || method.length > MAX_TOPIC_LENGTH) throw invalidArgument("The name of the call is too long.");
+    this.access = ["callActor", name];
+    this.#page = page;
+    this.#id = id;
+    this.#argumentBytes = args.length;
+    this.#release = [page.use("requests"), page.use("requestBytes", args.length > SMALL_BYTES ? args.length : 0)];
+    this.call = page.shared.context.forward(
+      { ...request, user, page, number: id, args },
+      {
+        onStream: () => {
+          this.#isStreaming = true;
+          page.send({ type: "opened", id, value: NO_VALUE });
+        },
+        onItem: (value) => page.send({ type: "item", id, value }),
+        onEnd: (error) => this.#finish(error === null ? "result" : "failed", error && encodeFailure(error, true)),
+        onAnswer: (answer: ActorAnswer | Error) => {
+          if (answer instanceof Error) this.#finish("failed", encodeFailure(answer, hasCode(answer, ...CALL_CODES)));
+          else if (answer.type === "done") this.#finish("result", answer.result);
+          else if (answer.type === "failed") this.#finish("failed", encodeValue(answer.error));
+        },
+      },
+    );
+  }
+
+  end(): void {
+    this.call.cancel();
+    if (!this.#hasOutcome && !this.#isStreaming) return;
+    // The page might have cancelled the call before it knew of the stream, and then waits for an outcome.
+    this.#finish("result", null);
+    this.leave();
+    this.#page.remove(this.#id);
+  }
+
+  /** A call that has no stream is cancelled, and gets its usual outcome. */
+  deny(failure: Uint8Array): void {
+    if (this.#isStreaming) this.#finish("failed", failure);
+    this.call.cancel();
+  }
+
+  leave(): void {
+    this.#hasOutcome = true;
+    for (const release of this.#release.splice(0)) release();
+    this.call.leave();
+  }
+
+  #finish(type: "result" | "failed", value: Uint8Array | null): void {
+    if (this.#hasOutcome) return;
+    this.#hasOutcome = true;
+    for (const release of this.#release.splice(0)) release();
+    this.#release.push(this.#page.hold(CALL_BYTES + this.#argumentBytes + (value?.length ?? 0)));
+    this.#page.send({ type, id: this.#id, value: value ?? NO_VALUE });
+  }
+}
+
+/** The errors whose messages speak only of the request. Others can name nodes, addresses or files. */
+const PUBLIC_CODES: readonly ErrorCode[] = ["INVALID_ARGUMENT", "TOO_LARGE", "ABORTED"];
+const CALL_CODES: readonly ErrorCode[] = ["TIMEOUT", "UNKNOWN_OUTCOME"];
+
+/** Returns an error as a page gets it. */
+export function encodeFailure(error: unknown, isPublic = false): Uint8Array {
+  const isKnown = error instanceof ConclaveError || error instanceof Rejection;
+  if (isKnown && (isPublic || hasCode(error, ...PUBLIC_CODES))) {
+    const isRejection = error instanceof Rejection;
+    const { code, message, details } = error;
+    return encodeValue({ isRejection, code, message, details: isRejection ? details : {} } satisfies Failure);
+  }
+  if (!isRetryable(error) && !hasCode(error, "CLOSED"))
+    warn("page-request-failed", `The request of a page has failed: ${messageOf(error)}`);
+  return encodeValue({ code: "BUSY", message: "The server can't carry out the request now." } satisfies Failure);
+}
