@@ -218,10 +218,8 @@ export class Connection {
       try {
         messages = inbox.add(chunk as Uint8Array);
       } catch {
-        return fail(
-          "BAD_MESSAGE",
-          `The server at ${url} is not Conclave. Check that no other code answers at this path.`,
-        );
+        fail("BAD_MESSAGE", `The server at ${url} is not Conclave. Check that no other code answers at this path.`);
+        return;
       }
       if (inbox.isReceiving) this.transferMs = this.#nowMs;
       for (const message of messages) if (attempt === this.#attempt) this.#receive(attempt, message);

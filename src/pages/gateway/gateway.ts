@@ -17,8 +17,8 @@ import type { ActorEvent } from "../../transport/mailbox/index.ts";
 import { HEARTBEAT_MS } from "../protocol.ts";
 import { ClusterView } from "./cluster-view.ts";
 import { Feeds } from "./feeds.ts";
-import { Page } from "./page.ts";
-import { type Resource, SMALL_BYTES } from "./requests.ts";
+import { Page, type Shared } from "./page.ts";
+import { SMALL_BYTES } from "./requests.ts";
 
 export interface PageGatewayOptions {
   readonly authenticate?: Authenticate | undefined;
@@ -29,9 +29,6 @@ export interface PageGatewayOptions {
   /** Gets the rejections of pages, and of their requests. It must not throw. */
   readonly onEvent?: ((event: ActorEvent) => void) | undefined;
 }
-
-/** The parts of a gateway that all its pages use. */
-export type Shared = Omit<PageGateway, "acceptSocket" | "close" | "isReady">;
 
 /** The longest time for which the gateway works before it lets the program run. */
 const TURN_MS = 5;
@@ -49,17 +46,15 @@ const MINUTE_MS = 60_000;
 const UNAVAILABLE = "The server can't reach its data now.";
 const CLOSING = "The server is closing.";
 
-export class PageGateway {
+/** `Shared` documents the members that are for its pages. */
+export class PageGateway implements Shared {
   readonly context: GatewayContext;
   readonly cluster: ClusterView;
   readonly feeds: Feeds;
   readonly verifier: TokenVerifier;
-  readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
-  /** The rate of requests. Above it, requests wait. */
+  readonly limits: Shared["limits"];
   readonly work: TokenRate;
-  /** The rate of input. It is separate from `work`, because input costs time even while its requests wait. */
   readonly receiving: TokenRate;
-  /** The types of actors that a process of the cluster has run, as far as `readActorTypes` has seen. */
   readonly actorTypes = new Set<string>();
   readonly #onEvent: PageGatewayOptions["onEvent"];
   readonly #closing = new AbortController();
@@ -144,7 +139,6 @@ export class PageGateway {
     this.#pollAlarm.cancel();
   }
 
-  /** Calls `work` of a page soon. */
   wake(page: Page): void {
     this.#due.add(page);
     if (this.#hasTurn) return;
@@ -152,7 +146,7 @@ export class PageGateway {
     this.context.environment.clock.defer(() => this.#takeTurn());
   }
 
-  /** Records the buffers of a page. If all buffers are too large, closes pages until a quarter of the limit is free. */
+  /** If all buffers are too large, closes pages until a quarter of the limit is free. */
   updateBuffers(page: Page): void {
     this.#setBuffered(page, page.bufferedBytes);
     if (this.#bufferedBytes <= MAX_BUFFERED_BYTES) return;
@@ -162,7 +156,6 @@ export class PageGateway {
     }
   }
 
-  /** Updates `actorTypes`. Never rejects. */
   async readActorTypes(): Promise<void> {
     const { environment, machine, closed: signal } = this.context;
     const read = () => machine().executors(undefined, { signal });
@@ -170,7 +163,6 @@ export class PageGateway {
     for (const { name } of executors.flatMap(({ types }) => types)) this.actorTypes.add(name);
   }
 
-  /** Emits an event, unless pages have caused too many, so that they can't fill the log. */
   report(event: ActorEvent): void {
     const nowMs = this.context.environment.clock.nowMs();
     if (nowMs >= this.#events.endMs) this.#events = { endMs: nowMs + MINUTE_MS, count: 0 };

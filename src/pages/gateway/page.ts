@@ -7,8 +7,9 @@
 import { splitName } from "../../features/actors/machine/state.ts";
 import { ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
-import { HANDLED_BYTES_PER_MS } from "../../platform/security/token-limits.ts";
-import { findDenial, type User } from "../../platform/security/tokens.ts";
+import { HANDLED_BYTES_PER_MS, type TokenLimit, type TokenRate } from "../../platform/security/token-limits.ts";
+import { findDenial, type TokenVerifier, type User } from "../../platform/security/tokens.ts";
+import type { ActorEvent } from "../../transport/mailbox/index.ts";
 import {
   CLOSE_CODES,
   FROM_PAGE_CODEC,
@@ -22,7 +23,6 @@ import {
   TO_PAGE_CODEC,
   type ToPage,
 } from "../protocol.ts";
-import type { Shared } from "./gateway.ts";
 import {
   accessOf,
   encodeFailure,
@@ -32,6 +32,7 @@ import {
   type PageRequest,
   type Requester,
   type Resource,
+  type Services,
   SMALL_BYTES,
   startRequest,
 } from "./requests.ts";
@@ -58,6 +59,28 @@ const REVOKED = "The token was revoked.";
 const FLOODING = "This user has sent too much. The page connects again soon.";
 
 type Waiting = PageRequest | Extract<FromPage, { type: "token" }>;
+
+/** The parts of a gateway that all its pages use. */
+export interface Shared extends Services {
+  readonly verifier: TokenVerifier;
+  readonly limits: Readonly<Record<Resource | "connections", TokenLimit>>;
+  /** The rate of requests. Above it, requests wait. */
+  readonly work: TokenRate;
+  /** The rate of input. It is separate from `work`, because input costs time even while its requests wait. */
+  readonly receiving: TokenRate;
+  /** The types of actors that processes have run, as far as `readActorTypes` has seen. */
+  readonly actorTypes: ReadonlySet<string>;
+  /** Never rejects. */
+  readActorTypes(): Promise<void>;
+  /** Calls `work` of the page soon. */
+  wake(page: Page): void;
+  /** Records `bufferedBytes` of the page. */
+  updateBuffers(page: Page): void;
+  /** Emits an event, unless pages have caused too many, so that they can't fill the log. */
+  report(event: ActorEvent): void;
+  handleAccepted(page: Page): void;
+  handleClosed(page: Page): void;
+}
 
 export class Page implements Requester {
   readonly shared: Shared;

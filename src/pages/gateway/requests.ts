@@ -18,9 +18,16 @@ import type { FeedKind, Feeds, FeedValue, Follower } from "./feeds.ts";
 export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
 export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions";
 
+/** The ways from a gateway to the cluster. */
+export interface Services {
+  readonly context: GatewayContext;
+  readonly cluster: ClusterView;
+  readonly feeds: Feeds;
+}
+
 /** The parts of a page that its requests need. */
 export interface Requester {
-  readonly shared: { readonly context: GatewayContext; readonly cluster: ClusterView; readonly feeds: Feeds };
+  readonly shared: Services;
   /** True while so much waits to be sent that subscriptions and watches get no further values. */
   readonly isCongested: boolean;
   /** True when so little waits to be sent that they can open again. */

@@ -5,7 +5,7 @@ import { WITHOUT_SECRETS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
-import { identityOf, parseGrant, parseGrants } from "./grant.ts";
+import { identityOf, parseGrant } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import { parseProxies } from "./proxies.ts";
 import { RevokedIds } from "./revoked-ids.ts";
@@ -120,10 +120,7 @@ export function createSecurity(
     isProxy,
     caller: identityOf(newest.grants.map(parseGrant)).caller,
     deriveSecret: (grant) => deriveSecret(newest, grant),
-    verifyToken: (token) => {
-      const grants = verifyAccessSecret(token, secrets);
-      return grants && parseGrants(grants);
-    },
+    verifyToken: (token) => verifyAccessSecret(token, secrets),
     encryption: encryptionWith(tls, authorities, allowsNoSecret || isInsecure, read),
   };
 }

@@ -3,7 +3,6 @@
 import { invalidArgument } from "../errors.ts";
 import type { Authenticator, Verifier } from "./authenticator.ts";
 import type { Encryption } from "./encryption.ts";
-import type { CheckedGrant } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import type { RevokedIds } from "./revoked-ids.ts";
 import type { Grant } from "./rights.ts";
@@ -43,10 +42,10 @@ export interface Security {
    */
   readonly deriveSecret: ((grant: Grant) => string) | undefined;
   /**
-   * Returns the grants of a token that was derived from a secret of this process, and otherwise null. Throws if a grant
-   * is not valid. Undefined if the process has no secret.
+   * Returns the grants of a token that was derived from a secret of this process, and otherwise null. Undefined
+   * if the process has no secret.
    */
-  readonly verifyToken: ((token: string) => readonly CheckedGrant[] | null) | undefined;
+  readonly verifyToken: ((token: string) => readonly string[] | null) | undefined;
 }
 
 /** The fields of a process that admits no connection, and has no certificates. */

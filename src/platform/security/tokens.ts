@@ -3,7 +3,7 @@
 import { ConclaveError, messageOf, shorten } from "../errors.ts";
 import { warn } from "../runtime/process/warning.ts";
 import { MAX_SECRET_LENGTH } from "./authenticator.ts";
-import { type CheckedGrant, checkGrant, identityOf } from "./grant.ts";
+import { type CheckedGrant, checkGrant, identityOf, parseGrants } from "./grant.ts";
 import { type Grant, hasRight, NOT_FOR_TOKENS, type Permission } from "./rights.ts";
 import { hasSecretPrefix } from "./secret.ts";
 import type { Security } from "./security.ts";
@@ -52,7 +52,7 @@ export class TokenVerifier {
 
   #readOwn(token: string): readonly CheckedGrant[] {
     try {
-      return this.#getSecurity()?.verifyToken?.(token) ?? [];
+      return parseGrants(this.#getSecurity()?.verifyToken?.(token) ?? []);
     } catch {
       return []; // The holder of a token or a secret has appended a grant that is not valid.
     }

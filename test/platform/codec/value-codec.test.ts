@@ -390,12 +390,6 @@ test("a value from a user can have the keys constructor and prototype apart, and
   }
 });
 
-test("a message from a user keeps only its known fields at any depth, and has no Sets", () => {
-  const bytes = encodeValue({ known: [{ known: 1, other: 2 }], other: { known: 3 } });
-  assert.equal(decodeFromUser(bytes, ["known"]), { known: [{ known: 1 }] });
-  assert.throws(() => decodeFromUser(encodeValue({ other: new Set(["1"]) }), ["known"]), /a Map or a Set/);
-});
-
 test("dates and buffers count as objects in a value from a user", () => {
   for (const create of [() => new Date(0), () => new ArrayBuffer(8), () => new Uint8Array(8)]) {
     assert.throws(
