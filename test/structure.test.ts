@@ -41,10 +41,8 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "server/ui/build-page.ts": ["node:*"],
   "server/ui/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],
   "features/schedule/cron.ts": ["croner"],
-  "features/queue/worker/threads/pool.ts": ["#environment"],
   "features/queue/worker/threads/conclave-job.ts": ["node:worker_threads"],
   "features/": ["valibot"],
-  "client.ts": ["#environment"],
   "backup.ts": ["node:path"],
   "join/": ["node:*"],
   "backends/postgres/driver.ts": ["pg"],
@@ -138,8 +136,7 @@ function loadedWith(file: string): Map<string, string> {
   for (const [loaded] of importedBy) {
     if (!files.includes(loaded)) continue;
     for (const { target } of importsOf(loaded)) {
-      const next = target === "#environment" ? "platform/runtime/browser-environment.ts" : target;
-      if (!importedBy.has(next)) importedBy.set(next, loaded);
+      if (!importedBy.has(target)) importedBy.set(target, loaded);
     }
   }
   return importedBy;

@@ -233,8 +233,6 @@ function handle(step: Step, event: SearchEvent): void {
       const { url, closing } = event;
       const source = sources.get(url);
       if (source?.isWanted !== true) return;
-      // Compares the reasons, because one cause can have two close codes: an expired token first ends its link, and is
-      // then rejected.
       const isRepeated = source.failure?.reason === closing.reason;
       source.failure = closing;
       if (!isRepeated) step.effects.push({ type: "link-failed", failure: { url, reason: closing.reason } });

@@ -6,7 +6,6 @@
 import { ConclaveError } from "../platform/errors.ts";
 import { Alarm } from "../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import { TokenAuthenticator } from "../platform/security/token-authenticator.ts";
 import type { Closing, Routes } from "../transport/link/index.ts";
 import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/mailbox/index.ts";
 import { DIRECTORY_ACTOR, type DirectoryAnswer, directoryProtocol } from "../transport/protocol/directory.ts";
@@ -33,7 +32,7 @@ import {
   type Source,
   stepSearch,
 } from "./leader-search.ts";
-import { isRejectedForGood, noLeaderError, type SecretState } from "./no-leader.ts";
+import { isRejectedForGood, noLeaderError } from "./no-leader.ts";
 import { ClientRoutes } from "./routes.ts";
 
 export type { LeaderInfo, LinkFailure };
@@ -105,7 +104,7 @@ export class LeaderTracker {
     this.#options = options;
     this.#search = createSearch(directories.map(normalUrl), nodes.map(normalUrl), ownNode && normalUrl(ownNode));
     const isHeld = (url: string): boolean => (this.#links.get(url)?.holds ?? 0) > 0;
-    this.#routes = new ClientRoutes(this.#search, options.environment.network.isOfPage === true, isHeld);
+    this.#routes = new ClientRoutes(this.#search, isHeld);
     this.#alarm = new Alarm(options.environment.clock, () => this.#step({ type: "tick" }));
   }
 
@@ -211,17 +210,11 @@ export class LeaderTracker {
     if (this.#leader !== null) return timeoutError(timeoutMs);
     const links = [this.#links.get(this.#search.ownNode ?? ""), ...this.#links.values()];
     const reason = links.find((link) => link?.peer && link.reason !== undefined)?.reason;
-    return noLeaderError(timeoutMs, { sources: this.#dialedSources }, this.#secret, reason);
+    return noLeaderError(timeoutMs, { sources: this.#dialedSources }, this.#hadLink, reason);
   }
 
   get #dialedSources(): Map<string, Source> {
     return new Map([...this.#search.sources].filter(([url]) => this.#routes.isWorthDialing(url)));
-  }
-
-  get #secret(): SecretState {
-    const { network, security } = this.#options.environment;
-    const needsToken = network.isOfPage === true || security?.authenticator instanceof TokenAuthenticator;
-    return { wasAccepted: this.#hadLink, canChange: security?.authenticator.canChange === true, needsToken };
   }
 
   /**
@@ -309,7 +302,7 @@ export class LeaderTracker {
   /** A client of a shared node is exempt, because it learns the secret only from the process that runs the node. */
   #reportRejection(): void {
     if (this.#leader !== null || this.#options.explainTimeout !== undefined) return;
-    if (isRejectedForGood([...this.#dialedSources.values()], this.#secret))
+    if (isRejectedForGood([...this.#dialedSources.values()], this.#hadLink))
       this.#options.onRejected(this.timeoutError(0));
   }
 

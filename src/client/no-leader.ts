@@ -5,15 +5,6 @@ import { warn } from "../platform/runtime/process/warning.ts";
 import { isRejectionCode, REJECTION_CODES, REVOKED, type RejectionCode } from "../platform/security/security.ts";
 import type { Search, Source } from "./leader-search.ts";
 
-export interface SecretState {
-  /** True if the cluster has accepted this client before. */
-  readonly wasAccepted: boolean;
-  /** True if the client fetches a new token for each connection, so that a rejection might be temporary. */
-  readonly canChange: boolean;
-  /** True for a page, and for any other client that sends a token. */
-  readonly needsToken?: boolean;
-}
-
 /** The maximum number of addresses that an error lists. */
 const MAX_LISTED = 10;
 
@@ -22,12 +13,13 @@ const MAX_LISTED = 10;
  * is `TIMEOUT` if a node knows a leader that this client can't reach.
  *
  * @param sources the sources that the client dials
+ * @param wasAccepted true if the cluster has accepted this client before
  * @param explanation a node's own explanation of why it has no leader
  */
 export function noLeaderError(
   timeoutMs: number,
   { sources }: Pick<Search, "sources">,
-  secret: SecretState,
+  wasAccepted: boolean,
   explanation?: string,
 ): ConclaveError {
   const all = [...sources.values()];
@@ -35,10 +27,10 @@ export function noLeaderError(
   const listed = attempts.slice(0, MAX_LISTED).map(({ url, reason }) => `${url}: ${reason.replace(/\.$/, "")}`);
   if (attempts.length > MAX_LISTED) listed.push(`and ${attempts.length - MAX_LISTED} more`);
   const tried = `Tried ${listed.join("; ")}.`;
-  const code = findRejection(all, secret);
+  const code = findRejection(all, wasAccepted);
   if (code !== undefined) {
-    const isFinal = isRejectedForGood(all, secret);
-    const message = describeRejection(code, tried, secret);
+    const isFinal = isRejectedForGood(all, wasAccepted);
+    const message = describeRejection(code, tried);
     if (!isFinal) warn("client-rejected", `${message} The client keeps trying.`);
     return new ConclaveError(code, message, { details: { attempts, isFinal } });
   }
@@ -69,8 +61,8 @@ function findRemedy(all: readonly Source[]): string {
 }
 
 /** Whether the sources have rejected the client's secret, and waiting can't change that. */
-export function isRejectedForGood(all: readonly Source[], secret: SecretState): boolean {
-  const code = findRejection(all, secret);
+export function isRejectedForGood(all: readonly Source[], wasAccepted: boolean): boolean {
+  const code = findRejection(all, wasAccepted);
   if (code === undefined) return false;
   // One report of a revocation is proof. An expiry is certain only if all sources report it, because a single node
   // might have a wrong clock.
@@ -78,16 +70,15 @@ export function isRejectedForGood(all: readonly Source[], secret: SecretState): 
     code !== "SECRET_EXPIRED" || all.some(reportsRevocation) || all.every((source) => hasRejected(source, code));
   // A client that was accepted before keeps trying after a "wrong secret", because any process can answer that, such as
   // a node that was started with the wrong secret. Only the real cluster can report an expired secret.
-  return isCertain && !secret.canChange && (code === "SECRET_EXPIRED" || !secret.wasAccepted);
+  return isCertain && (code === "SECRET_EXPIRED" || !wasAccepted);
 }
 
 const CODES = Object.keys(REJECTION_CODES).filter(isRejectionCode);
 
-function describeRejection(code: RejectionCode, tried: string, { needsToken }: SecretState): string {
+function describeRejection(code: RejectionCode, tried: string): string {
   if (code === "SECRET_EXPIRED")
     return `The secret of this client has expired, or was revoked. ${tried} Get a new one.`;
-  const setting = needsToken ? "the token in the option `accessToken`" : "CONCLAVE_SECRET or the option `secret`";
-  return `No address has accepted this client. ${tried} Check these URLs, and ${setting}.`;
+  return `No address has accepted this client. ${tried} Check these URLs, and CONCLAVE_SECRET or the option \`secret\`.`;
 }
 
 function reasonOf({ linkedTo, view, failure }: Source): string {
@@ -112,10 +103,10 @@ const hasRejected = ({ linkedTo, failure }: Source, code: RejectionCode): boolea
 const reportsRevocation = (source: Source): boolean =>
   hasRejected(source, "SECRET_EXPIRED") && source.failure?.reason === REVOKED;
 
-function findRejection(all: readonly Source[], { canChange, wasAccepted }: SecretState): RejectionCode | undefined {
+function findRejection(all: readonly Source[], wasAccepted: boolean): RejectionCode | undefined {
   // One report of a revocation is enough, because directories (name servers) and cut-off nodes do not know of
   // revocations.
-  if (!canChange && all.some(reportsRevocation)) return "SECRET_EXPIRED";
+  if (all.some(reportsRevocation)) return "SECRET_EXPIRED";
   const isAccepted = all.some(({ isDirectory, linkedTo }) => !isDirectory && linkedTo !== null);
   if (!isAccepted && all.some((source) => hasRejected(source, "SECRET_EXPIRED"))) return "SECRET_EXPIRED";
   // A node that is down can't report a missing secret, but it would need that secret too.

@@ -15,9 +15,8 @@ export interface ConnectOptions {
    */
   readonly directories?: readonly string[];
   /**
-   * The URLs of nodes, or of a load balancer or a tunnel that leads to them. One URL that answers is enough, and a page
-   * dials no other URLs. If there are `directories`, these nodes are asked only while the directories know no leader
-   * that answers.
+   * The URLs of nodes, or of a load balancer or a tunnel that leads to them. One URL that answers is enough. If there
+   * are `directories`, these nodes are asked only while the directories know no leader that answers.
    */
   readonly nodes?: readonly string[];
   /** @internal The URL of the node in this process. */
@@ -33,12 +32,6 @@ export interface ConnectOptions {
    * variable CONCLAVE_SECRET, or the file that CONCLAVE_SECRET_FILE names.
    */
   readonly secret?: string | undefined;
-  /**
-   * An access token, which users and browsers pass in place of `secret`. It comes from `client.accessToken`, or is a
-   * token that the nodes' option `authenticate` accepts. If you pass a function, it is called for each connection, so
-   * it can fetch a fresh token from your server.
-   */
-  readonly accessToken?: string | (() => Promise<string>) | undefined;
   /**
    * The TLS files of this client: the authority that has signed the nodes' certificates, and for mutual TLS the
    * client's own certificate.

@@ -1,6 +1,6 @@
 /**
- * Decides when a client reaches a node through a gateway: a process at one of the URLs that the client was given. A
- * page dials no other URLs. A program first tries the node's own URL.
+ * Decides when a client reaches a node through a gateway: a process at one of the URLs that the client was given.
+ * The client first tries the node's own URL.
  */
 
 import type { Routes } from "../transport/link/index.ts";
@@ -8,21 +8,19 @@ import type { Search } from "./leader-search.ts";
 
 export class ClientRoutes implements Routes {
   readonly #search: Search;
-  readonly #isPage: boolean;
   readonly #isHeld: (url: string) => boolean;
   /** Counts the choices, so that the gateways take turns. */
   #turn = 0;
 
   /** @param isHeld returns whether a request waits for the node at a URL */
-  constructor(search: Search, isPage: boolean, isHeld: (url: string) => boolean) {
+  constructor(search: Search, isHeld: (url: string) => boolean) {
     this.#search = search;
-    this.#isPage = isPage;
     this.#isHeld = isHeld;
   }
 
   /**
-   * Whether the search should dial a node. A link through a gateway costs two handshakes, and perhaps a token, so the
-   * search opens such a link only to the leader.
+   * Whether the search should dial a node. A link through a gateway costs two handshakes, so the search opens such
+   * a link only to the leader.
    */
   isWorthDialing(url: string): boolean {
     return this.#isDirect(url) || this.#findReporters(url).length > 0;
@@ -44,7 +42,7 @@ export class ClientRoutes implements Routes {
 
   /** A node that several processes share reports a URL with port 0, and is reachable only through these processes. */
   #isDirect(url: string): boolean {
-    return this.#search.sources.get(url)?.isSeed === true || !(this.#isPage || url.endsWith(":0"));
+    return this.#search.sources.get(url)?.isSeed === true || !url.endsWith(":0");
   }
 
   /** Returns the given URLs at which a process currently says that the node at `url` leads. */

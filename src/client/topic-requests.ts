@@ -4,7 +4,6 @@ import { hasCode, retryAfterMs } from "../platform/errors.ts";
 import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import { warn } from "../platform/runtime/process/warning.ts";
 import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
 import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
 import { type CallStart, Calls, type CallsOptions, type OpenOptions } from "./call.ts";
@@ -74,16 +73,9 @@ export class TopicRequests {
   }
 
   /** Repeats a subscription or join at a new leader. Retries until a leader has accepted it. */
-  async restore(request: RequestFields, signal: AbortSignal): Promise<number> {
+  restore(request: RequestFields, signal: AbortSignal): Promise<number> {
     const ask = (): Promise<number> => this.ask(request, { signal, timeoutMs: Number.POSITIVE_INFINITY });
-    try {
-      return await retryUntilAvailable(this.#options.environment, ask, signal);
-    } catch (error) {
-      // Warns, because this runs in the background, and no caller gets the error.
-      if (hasCode(error, "FORBIDDEN"))
-        warn("subscription-paused", `A subscription is paused until a token allows it again. ${error.message}`);
-      throw error;
-    }
+    return retryUntilAvailable(this.#options.environment, ask, signal);
   }
 
   /**

@@ -1,6 +1,7 @@
 /** The options of `connect`, and of the tokens that a client creates. */
 
 import type { ConnectOptions as ClientOptions } from "../client/options.ts";
+import { invalidArgument } from "../platform/errors.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { TLS_OPTIONS } from "../platform/security/encryption.ts";
 import type { Grant } from "../platform/security/rights.ts";
@@ -22,7 +23,6 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   explainTimeout: "function?",
   explainBusy: "function?",
   secret: "string?",
-  accessToken: "string or function?",
   tls: TLS_OPTIONS,
   insecure: "boolean?",
   cluster: "string?",
@@ -36,6 +36,12 @@ export const CONNECT_OPTIONS: OptionTypes<ConnectOptions> = {
   actors: { "[]": ACTOR_OPTIONS },
   zone: "string?",
 };
+
+/** @throws ConclaveError `INVALID_ARGUMENT` if these are the options of a page's `connect` */
+export function rejectAccessToken(options: object): void {
+  if (!Object.hasOwn(Object(options), "accessToken")) return;
+  throw invalidArgument('For `accessToken`, use `connect` of "conclave/browser". Programs connect with a `secret`.');
+}
 
 /** The options of `client.accessToken`. */
 export interface AccessTokenOptions extends Omit<Grant, "expiresAt"> {

@@ -1,7 +1,7 @@
 /** Unlike the `connect` of "conclave/client", the `connect` of "conclave" also accepts `dataDir` and `storage`. */
 
 import { type Client, connect as connectToAddresses } from "../client.ts";
-import { CONNECT_OPTIONS, type ConnectOptions } from "../features/options.ts";
+import { CONNECT_OPTIONS, type ConnectOptions, rejectAccessToken } from "../features/options.ts";
 import { nameCaller } from "../platform/caller.ts";
 import { invalidArgument } from "../platform/errors.ts";
 import { checkOptions } from "../platform/options.ts";
@@ -24,7 +24,7 @@ export interface ScriptOptions extends FollowOptions {
 const ALL_OPTIONS = { ...CONNECT_OPTIONS, dataDir: "string?", storage: "unknown?" };
 
 /** These options conflict with `dataDir` and `storage`, which already say where the node is. */
-const ADDRESS_OPTIONS = ["nodes", "directories", "cluster", "accessToken"];
+const ADDRESS_OPTIONS = ["nodes", "directories", "cluster"];
 /** These options conflict with `dataDir`, because the client gets its secret from the process that runs the node. */
 const NETWORK_OPTIONS = ["secret", "tls", "insecure", "environment"];
 
@@ -47,6 +47,7 @@ const NETWORK_OPTIONS = ["secret", "tls", "insecure", "environment"];
  * `storage` also `DATABASE_UNREACHABLE`, `DATABASE_REJECTED` and `DATA_TOO_NEW`
  */
 export async function connect(options: ConnectOptions | ScriptOptions): Promise<Client> {
+  rejectAccessToken(options);
   checkOptions<object>("connect", options, ALL_OPTIONS);
   const { dataDir, storage, ...rest } = options as ScriptOptions;
   if (dataDir === undefined && storage === undefined) return connectToAddresses(rest);

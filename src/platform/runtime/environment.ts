@@ -52,7 +52,7 @@ export type WrapHandler = <Args extends unknown[], T>(
  */
 export type Warn = (kind: string, text: string, detail?: string) => void;
 
-/** The environment of a client, which has no disk: it might run in a browser. */
+/** The environment of a client, which has no disk. */
 export interface ClientEnvironment extends Omit<Environment, "disk" | "memoryBytes"> {
   /** Set by the client, and aborted when it is closed. This ends its calls, and the waits between retries. */
   readonly closed?: AbortSignal;
@@ -120,13 +120,6 @@ export const NOTHING_LISTENS = "nothing listens there";
 
 /** The part of the WebSocket protocol (RFC 6455) that Conclave uses. */
 export interface Network {
-  /**
-   * The longest time by which the runtime delays a new connection after earlier attempts have failed, as browsers do.
-   * Default: 0.
-   */
-  readonly maxConnectDelayMs?: number;
-  /** True in a browser, whose client dials only the URLs that it was given. Default: false. */
-  readonly isOfPage?: boolean;
   /** Opens a connection. A failure to connect is reported by `onClose`. */
   connect(url: string, options: SocketOptions, handlers: SocketHandlers): Socket;
   /** @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
@@ -243,13 +236,8 @@ export interface AcceptedSocket extends Socket {
    */
   readonly channel: Channel;
   handle(handlers: Omit<SocketHandlers, "onOpen">): void;
-  /**
-   * Lifts `maxHandshakeBytes`. Call it once the other side is authenticated.
-   *
-   * @param addIncomplete is called with each change in the number of bytes that are buffered for an incomplete message.
-   * If it returns false, the connection is broken
-   */
-  endHandshake(addIncomplete?: (bytes: number) => boolean): void;
+  /** Lifts `maxHandshakeBytes`. Call it once, when the other side is authenticated. */
+  endHandshake(): void;
 }
 
 export interface SocketHandlers {

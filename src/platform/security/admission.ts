@@ -85,15 +85,15 @@ const NOTHING = new Uint8Array(0);
  */
 const orAnyone = (verifier: Verifier | undefined): Verifier => ({
   answer: (offer, exchange) => verifier?.answer(offer, exchange) ?? NOTHING,
-  identify: async (proof, answer, exchange) => {
-    if (proof.byteLength === 0) return UNRESTRICTED;
-    if (verifier !== undefined) return verifier.identify(proof, answer, exchange);
-    throw new ConclaveError(
-      "WRONG_SECRET",
-      "it has no secret to check a token with. Start it with the secret of the cluster",
-    );
-  },
+  identify: async (proof, answer, exchange) =>
+    proof.byteLength === 0 ? UNRESTRICTED : requireVerifier(verifier).identify(proof, answer, exchange),
+  identifyBearer: (secret) => (secret === null ? UNRESTRICTED : requireVerifier(verifier).identifyBearer(secret)),
 });
+
+function requireVerifier(verifier: Verifier | undefined): Verifier {
+  if (verifier !== undefined) return verifier;
+  throw new ConclaveError("WRONG_SECRET", "it has no secret. Start it with the secret of the cluster");
+}
 
 /** Matches the host names and IP addresses of the loopback interface. */
 export const LOOPBACK = /^(localhost|\[?::1\]?|127(\.\d+){3})$/;

@@ -7,7 +7,7 @@
 
 import type { Identity } from "./rights.ts";
 
-/** The longest secret or token that fits into a proof. */
+/** The longest secret or token. It has to fit into a handshake. */
 export const MAX_SECRET_LENGTH = 15 * 1024;
 
 /** The data that both sides have exchanged before a proof, which covers all of it. */
@@ -22,8 +22,6 @@ export interface Exchange {
 
 /** The dialer's side. `prove` throws a ConclaveError, such as `WRONG_SECRET`, if the acceptor is not a node. */
 export interface Authenticator {
-  /** True if the next connection might use a new token, so that a rejection of the current token is not final. */
-  readonly canChange?: boolean;
   /** Returns the authentication data for the dialer's hello message. */
   offer(): Uint8Array;
   /** Checks the acceptor's answer, and proves which secret this process has. */
@@ -36,6 +34,8 @@ export interface Verifier {
   answer(offer: Uint8Array, exchange: Exchange): Uint8Array;
   /** Checks the dialer's proof. */
   identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity>;
+  /** Checks a derived secret that an HTTP request contains as it is; null if the request has none. */
+  identifyBearer(secret: string | null): Identity;
 }
 
 const NOTHING = new Uint8Array(0);

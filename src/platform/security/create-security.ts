@@ -1,15 +1,14 @@
-/** Creates the secrets and certificates of a process from the options of its program, on Node, Deno and Bun. */
+/** Creates the secrets and certificates of a process from the options of its program. */
 
 import { ConclaveError, invalidArgument } from "../errors.ts";
 import { WITHOUT_SECRETS } from "./authenticator.ts";
 import { authorityCertificate, type CertificateAuthority, createServerCertificate } from "./certificate.ts";
 import { CertificateFiles } from "./certificate-files.ts";
 import type { Encryption, TlsFiles } from "./encryption.ts";
-import { identityOf, parseGrant } from "./grant.ts";
+import { identityOf, isToken, parseGrant } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import { parseProxies } from "./proxies.ts";
 import { RevokedIds } from "./revoked-ids.ts";
-import type { Grant } from "./rights.ts";
 import { deriveSecret, parseSecret, verifyAccessSecret } from "./secret.ts";
 import { SecretAuthenticator } from "./secret-authenticator.ts";
 import { loadSecretFiles, readSecretFile, type SecretReader } from "./secret-files.ts";
@@ -45,11 +44,6 @@ export interface SecurityOptions {
    * nodes stay encrypted.
    */
   readonly insecure?: boolean | undefined;
-  /**
-   * Checks a token that Conclave has not issued, for example a session token of your users. Returns what the sender is
-   * allowed to do, or null if the token is not valid.
-   */
-  readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
 }
 
 /** Returns the options without inherited fields, also within `tls`. */
@@ -73,7 +67,7 @@ export async function loadSecurityFiles(options: SecurityOptions): Promise<Secre
 /**
  * Returns undefined if there is no secret, and no other option.
  *
- * @param timeMs returns the time of day by which tokens expire. Default: that of the system
+ * @param timeMs returns the time of day by which secrets expire. Default: that of the system
  * @throws ConclaveError `SECRET_INVALID`, `SECRET_REQUIRED`, `INVALID_ARGUMENT`
  */
 export function createSecurity(
@@ -82,7 +76,7 @@ export function createSecurity(
   timeMs?: () => number,
 ): Security | undefined {
   const options = ownOptions(given);
-  const { insecure: isInsecure = false, tls, authenticate, proxies = [] } = options;
+  const { insecure: isInsecure = false, tls, proxies = [] } = options;
   const isProxy = proxies.length === 0 ? undefined : parseProxies(proxies);
   if (isInsecure && tls?.requestCertificates) throw invalidArgument(INSECURE_CERTIFICATES);
   const texts =
@@ -92,22 +86,18 @@ export function createSecurity(
   const secrets = texts.filter((text) => text !== NO_SECRET).map((text) => parseSecret(text));
   const [newest] = secrets;
   if (newest === undefined) {
-    if (authenticate !== undefined || proxies.length > 0) {
-      const problem = `Without a secret, \`${authenticate === undefined ? "proxies" : "authenticate"}\` has no effect.`;
-      throw new ConclaveError(
-        "SECRET_REQUIRED",
-        `${problem} Set CONCLAVE_SECRET to the output of "npx --no-install conclave secret".`,
-      );
-    }
+    if (proxies.length > 0) throw new ConclaveError("SECRET_REQUIRED", PROXIES_NEED_SECRET);
     if (tls === undefined && !isInsecure) return undefined;
     const encryption = tls === undefined ? undefined : encryptionWith(tls, [], isInsecure, read);
     return { ...SECURITY_DEFAULTS, authenticator: WITHOUT_SECRETS, allowsNoSecret: true, isInsecure, encryption };
   }
+  if (secrets.some(({ grants }) => isToken(grants.map(parseGrant))))
+    throw new ConclaveError("SECRET_INVALID", IS_TOKEN);
   const authorities = secrets.map(({ authority }) => authority);
   const allowsNoSecret = texts.includes(NO_SECRET);
   if (allowsNoSecret && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_SECRET);
   const revokedSecrets = new RevokedIds(timeMs ?? (() => Date.now()));
-  const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, authenticate, timeMs });
+  const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, timeMs });
   // Only the cluster's own secret can verify peers. With a derived secret, this process would treat every other holder
   // of that secret as a node.
   const isNode = secrets.every(({ grants }) => grants.length === 0);
@@ -124,6 +114,13 @@ export function createSecurity(
     encryption: encryptionWith(tls, authorities, allowsNoSecret || isInsecure, read),
   };
 }
+
+const IS_TOKEN =
+  'This is an access token, and not a secret. Pass it as `accessToken` to `connect` of "conclave/browser", or create a ' +
+  'secret for a program with "npx --no-install conclave secret --client".';
+
+const PROXIES_NEED_SECRET =
+  'Without a secret, `proxies` has no effect. Set CONCLAVE_SECRET to the output of "npx --no-install conclave secret".';
 
 const PROXIES_WITHOUT_SECRET =
   '`proxies` has no effect while "none" is among the secrets: everyone who can connect may do everything. Leave out one of them.';

@@ -98,24 +98,25 @@ export const parseGrant = (json: string): CheckedGrant => checkGrant(JSON.parse(
 export function parseGrants(texts: readonly string[]): CheckedGrant[] {
   const grants: CheckedGrant[] = [];
   for (const json of texts) {
-    if (grants.some(({ names }) => names !== null)) throw invalidArgument("Nothing can be derived from a token.");
+    if (isToken(grants)) throw invalidArgument("Nothing can be derived from a token.");
     grants.push(parseGrant(json));
   }
   if (new Set(grants.flatMap(({ subject }) => subject ?? [])).size <= 1) return grants;
   throw invalidArgument("subject: a secret with a subject can't be used to derive one with another subject.");
 }
 
+/** Whether these are the grants of an access token, and not of a derived secret. */
+export const isToken = (grants: readonly CheckedGrant[]): boolean => grants.some(({ names }) => names !== null);
+
 /** Returns the identity of a secret or token with these grants. Its right is the lowest right of any grant. */
 export function identityOf(grants: readonly CheckedGrant[]): Identity {
   const last = grants.at(-1);
   if (last === undefined) return UNRESTRICTED;
   const subject = grants.find((grant) => grant.subject !== null)?.subject ?? null;
-  const token = last.names && { subject: subject ?? last.id ?? "anonymous", names: last.names };
   return {
     right: RIGHTS.find((right) => grants.some((grant) => grant.right === right)) ?? "none",
-    caller: token?.subject ?? subject,
+    caller: last.names === null ? subject : (subject ?? last.id ?? "anonymous"),
     secretIds: grants.flatMap(({ id }) => id ?? []),
     expiresAt: Math.min(...grants.map(({ expiresAt }) => expiresAt)),
-    token,
   };
 }

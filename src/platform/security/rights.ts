@@ -92,10 +92,8 @@ export interface Token {
 /** The process at the other end of a connection. No field is optional, so that none can be inherited. */
 export interface Identity extends Principal {
   readonly right: Right;
-  /** The time of day at which the secret or token expires; infinite if it never does. */
+  /** The time of day at which the secret expires; infinite if it never does. */
   readonly expiresAt: number;
-  /** Null for a trusted program. */
-  readonly token: Token | null;
 }
 
 /** The identity of a node, and of every process in a cluster that has no secret. */
@@ -104,7 +102,6 @@ export const UNRESTRICTED: Identity = {
   caller: null,
   secretIds: [],
   expiresAt: Number.POSITIVE_INFINITY,
-  token: null,
 };
 
 /** The reason for `FORBIDDEN` if no token can make a call. */
@@ -118,9 +115,7 @@ export const hasRight = ({ right }: Pick<Identity, "right">, required: Right): b
 /** Returns why a process lacks a right, or null if it has it. */
 export function findMissingRight(identity: Identity, required: Right): string | null {
   if (hasRight(identity, required)) return null;
-  const { right, token } = identity;
-  const problem = `This requires the right "${required}", and the ${token === null ? "secret" : "token"} has "${right}".`;
-  return token === null ? problem : `${problem} ${NOT_FOR_TOKENS}`;
+  return `This requires the right "${required}", and the secret has "${identity.right}".`;
 }
 
 /** Returns the name of the process in logs: its subject, or the id of its secret. */

@@ -1,16 +1,13 @@
-/**
- * Authentication with secrets, on Node, Deno and Bun. Browsers have access tokens instead (`token-authenticator.ts`).
- */
+/** Authentication with the secret of the cluster, or with a secret that is derived from it. */
 
 import { createHash, createHmac, randomBytes, sign, timingSafeEqual, verify } from "node:crypto";
 import * as v from "valibot";
 import { ConclaveError, messageOf } from "../errors.ts";
-import { warn } from "../runtime/process/warning.ts";
-import { type Authenticator, type Exchange, MAX_SECRET_LENGTH, type Verifier } from "./authenticator.ts";
-import { type CheckedGrant, checkGrant, identityOf, parseGrants } from "./grant.ts";
+import type { Authenticator, Exchange, Verifier } from "./authenticator.ts";
+import { type CheckedGrant, identityOf, isToken, parseGrants } from "./grant.ts";
 import { ownFields } from "./own-fields.ts";
 import type { RevokedIds } from "./revoked-ids.ts";
-import { type Grant, type Identity, NOT_FOR_TOKENS } from "./rights.ts";
+import type { Identity } from "./rights.ts";
 import { deriveBytes, isAccessSecret, MAX_GRANTS, type Secret, verifyAccessSecret } from "./secret.ts";
 import { REVOKED } from "./security.ts";
 import { parseSmallJson } from "./small-json.ts";
@@ -25,17 +22,12 @@ export interface SecretAuthenticatorOptions {
   readonly allowsNoSecret?: boolean;
   /** The time of day. Default: that of the system. */
   readonly timeMs?: (() => number) | undefined;
-  /** Checks a token that was not created by this cluster. Returns null if it is not valid. */
-  readonly authenticate?: ((token: string) => Promise<Grant | null>) | undefined;
   /** The ids of revoked secrets. Their owner can add ids at any time. */
   readonly revokedSecrets?: Pick<RevokedIds, "has"> | undefined;
 }
 
 /** This encoding gives all signatures the same length. */
 const SIGNATURE = { dsaEncoding: "ieee-p1363" } as const;
-
-/** The limit for unfinished calls of `authenticate`. A call keeps its memory even after its connection has closed. */
-const MAX_OPEN_CHECKS = 500;
 
 const offerSchema = v.object({
   nonce: v.string(),
@@ -50,14 +42,10 @@ const statementSchema = v.object({
   /** The certificate that the acceptor uses; null if another program encrypts its connections. */
   certificate: v.nullable(v.string()),
 });
-const proofSchema = v.union([
-  v.object({ grants: v.pipe(v.array(v.string()), v.maxLength(MAX_GRANTS)), mac: v.string() }),
-  v.object({ token: v.pipe(v.string(), v.maxLength(MAX_SECRET_LENGTH)) }),
-]);
+const proofSchema = v.object({ grants: v.pipe(v.array(v.string()), v.maxLength(MAX_GRANTS)), mac: v.string() });
 
 export class SecretAuthenticator implements Authenticator, Verifier {
   readonly #options: SecretAuthenticatorOptions;
-  #openChecks = 0;
 
   constructor(options: SecretAuthenticatorOptions) {
     this.#options = ownFields(options);
@@ -104,60 +92,38 @@ export class SecretAuthenticator implements Authenticator, Verifier {
   }
 
   async identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity> {
-    const { timeMs = Date.now, revokedSecrets } = this.#options;
-    if (proof.byteLength === 0) throw new ConclaveError("SECRET_REQUIRED", "this cluster requires a secret");
+    if (proof.byteLength === 0) throw secretRequired();
     const proven = decode(proofSchema, proof);
     if (proven === null) throw new ConclaveError("WRONG_SECRET", "the proof of the secret is not valid");
-    const grants =
-      "token" in proven ? await this.#grantsOfToken(proven.token) : this.#provenGrants(proven, answer, exchange);
+    const { grants, mac } = proven;
+    const isProven = this.#options.secrets.some(({ bytes, parent }) =>
+      isSame(mac, macOf(grants.length === 0 ? bytes : deriveBytes(parent, grants), exchange, answer)),
+    );
+    if (!isProven) throw new ConclaveError("WRONG_SECRET", "the secret belongs to another cluster");
+    return this.#accept(grants);
+  }
+
+  identifyBearer(secret: string | null): Identity {
+    if (secret === null) throw secretRequired();
+    const grants = isAccessSecret(secret) ? verifyAccessSecret(secret, this.#options.secrets) : null;
+    if (grants === null) throw new ConclaveError("WRONG_SECRET", "the secret is not valid");
+    return this.#accept(grants);
+  }
+
+  /** Returns the identity of a secret whose HMAC is verified, unless its grants rule it out. */
+  #accept(texts: readonly string[]): Identity {
+    const { timeMs = Date.now, revokedSecrets } = this.#options;
+    const grants = readGrants(texts);
+    // The holder of a token can compute a valid proof too, and nodes do not check the names that a token allows.
+    if (isToken(grants)) throw new ConclaveError("WRONG_SECRET", "an access token is not a secret");
     const identity = identityOf(grants);
     if (identity.expiresAt <= timeMs()) throw new ConclaveError("SECRET_EXPIRED", "the secret has expired");
     if (identity.secretIds.some((id) => revokedSecrets?.has(id))) throw new ConclaveError("SECRET_EXPIRED", REVOKED);
     return identity;
   }
-
-  #provenGrants(
-    { grants, mac }: { readonly grants: readonly string[]; readonly mac: string },
-    answer: Uint8Array,
-    exchange: Exchange,
-  ): readonly CheckedGrant[] {
-    const isProven = this.#options.secrets.some(({ bytes, parent }) =>
-      isSame(mac, macOf(grants.length === 0 ? bytes : deriveBytes(parent, grants), exchange, answer)),
-    );
-    if (!isProven) throw new ConclaveError("WRONG_SECRET", "the secret belongs to another cluster");
-    return readGrants(grants);
-  }
-
-  async #grantsOfToken(token: string): Promise<readonly CheckedGrant[]> {
-    if (isAccessSecret(token)) {
-      const grants = verifyAccessSecret(token, this.#options.secrets);
-      if (grants !== null) return readGrants(grants);
-    } else {
-      const grant = await this.#authenticate(token);
-      if (grant !== null) return [grant];
-    }
-    throw new ConclaveError("WRONG_SECRET", "the token is not valid");
-  }
-
-  /**
-   * Calls the program's `authenticate`. If that throws, only the operator sees the error's text, and not the sender of
-   * the token.
-   */
-  async #authenticate(token: string): Promise<CheckedGrant | null> {
-    try {
-      if (++this.#openChecks > MAX_OPEN_CHECKS) throw new Error(`${MAX_OPEN_CHECKS} earlier calls have not returned.`);
-      const grant = (await this.#options.authenticate?.(token)) ?? null;
-      const checked = grant === null ? null : checkGrant(grant);
-      if (checked?.names === null) throw new TypeError(`\`allow\` must list names. ${NOT_FOR_TOKENS}`);
-      return checked;
-    } catch (cause) {
-      warn("authenticate-failed", `\`authenticate\` has failed: ${messageOf(cause)}`);
-      throw new Error("the token can't be checked", { cause });
-    } finally {
-      this.#openChecks--;
-    }
-  }
 }
+
+const secretRequired = (): ConclaveError => new ConclaveError("SECRET_REQUIRED", "this cluster requires a secret");
 
 /** @throws ConclaveError `WRONG_SECRET` if the holder of a secret has appended a grant that is not valid */
 function readGrants(texts: readonly string[]): readonly CheckedGrant[] {

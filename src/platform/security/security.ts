@@ -34,12 +34,9 @@ export interface Security {
   readonly isProxy: ((address: string) => boolean) | undefined;
   /** The ids of derived secrets that are no longer accepted. */
   readonly revokedSecrets: RevokedIds | undefined;
-  /** The `Principal.caller` of this process. Undefined if the process connects with a token that it can't parse. */
-  readonly caller: string | null | undefined;
-  /**
-   * Derives a secret with fewer rights from this process's secret. Undefined if the process has no secret, and in
-   * browsers.
-   */
+  /** The `Principal.caller` of this process. */
+  readonly caller: string | null;
+  /** Derives a secret with fewer rights from this process's secret. Undefined if the process has no secret. */
   readonly deriveSecret: ((grant: Grant) => string) | undefined;
   /**
    * Returns the grants of a token that was derived from a secret of this process, and otherwise null. Undefined
@@ -56,12 +53,12 @@ export const SECURITY_DEFAULTS: Omit<Security, "authenticator"> = {
   encryption: undefined,
   isProxy: undefined,
   revokedSecrets: undefined,
-  caller: undefined,
+  caller: null,
   deriveSecret: undefined,
   verifyToken: undefined,
 };
 
-const OPTION_NAMES = ["secret", "accessToken", "tls", "proxies", "insecure", "authenticate"] as const;
+const OPTION_NAMES = ["secret", "tls", "proxies", "insecure"] as const;
 
 /**
  * Whether the options of `join` or `connect` include a security option, so that a new `Security` has to be created.

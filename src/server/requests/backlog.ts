@@ -20,7 +20,7 @@ export interface BacklogOptions {
 }
 
 /** The connection on which a request came; null if it is the node's own. */
-export type Origin = Pick<Peer, "usage" | "identity" | "send"> | null;
+export type Origin = Pick<Peer, "identity" | "send"> | null;
 
 interface Request {
   readonly link: Origin;

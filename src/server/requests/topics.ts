@@ -309,7 +309,7 @@ export class Topics {
       const topic = this.#getTopic(kind, name);
       topic.subscribers.add(subscriber);
       subscriber.topics.add(topic);
-      this.#count(subscriber, 1);
+      this.#entries++;
     }
     return this.#subscribers.size;
   }
@@ -323,7 +323,7 @@ export class Topics {
   #removeSubscription(subscriber: Subscriber, topic: Topic): void {
     topic.subscribers.delete(subscriber);
     subscriber.topics.delete(topic);
-    this.#count(subscriber, -1);
+    this.#entries--;
     this.#removeIfEmpty(topic);
   }
 
@@ -348,7 +348,7 @@ export class Topics {
     const member: Member = { id, topic, owner, joined: encode("joined", name, id, value) };
     topic.members.set(id, member);
     owner.members.add(member);
-    this.#count(owner, 1);
+    this.#entries++;
     yield* this.#broadcast(topic, member.joined);
   }
 
@@ -361,7 +361,7 @@ export class Topics {
     const { id, topic, owner } = member;
     topic.members.delete(id);
     owner.members.delete(member);
-    this.#count(owner, -1);
+    this.#entries--;
     this.#removeIfEmpty(topic);
   }
 
@@ -389,19 +389,13 @@ export class Topics {
   }
 
   /** @throws ConclaveError `BUSY` */
-  #checkRoom({ peer, topics, members }: Subscriber): void {
+  #checkRoom({ topics, members }: Subscriber): void {
     if (topics.size + members.size >= MAX_CLIENT_ENTRIES) {
       throw new ConclaveError("BUSY", `A client can have ${MAX_CLIENT_ENTRIES} subscriptions.`);
     }
     if (this.#entries >= MAX_ENTRIES) {
       throw new ConclaveError("BUSY", `The cluster has ${MAX_ENTRIES} subscriptions, which is the limit.`);
     }
-    peer.usage?.checkRoom("subscriptions");
-  }
-
-  #count({ peer }: Subscriber, change: 1 | -1): void {
-    this.#entries += change;
-    peer.usage?.add("subscriptions", change);
   }
 
   *#removeSubscriber(peer: Peer): Work {
@@ -425,7 +419,6 @@ export class Topics {
     this.#slow.clear();
     const steppedDown = encode("stepped-down");
     for (const subscriber of subscribers.values()) {
-      subscriber.peer.usage?.add("subscriptions", -subscriber.topics.size);
       this.#sendNow(subscriber, steppedDown);
       if (this.#isTurnOver) yield;
     }

@@ -45,7 +45,7 @@ export interface AdvancedCluster {
   readonly clock: TestClock;
   /** The `nowMs` of the most recent kill, restart, partition or repair of the network. */
   getFaultMs(): number;
-  /** Whether a client was created with `secret` or `accessToken`, which can both hold a secret that expires. */
+  /** Whether a client was created with its own `secret`, which can expire. */
   readonly hasOwnSecrets: boolean;
   /** Returns the replicated state of the leader; without a leader, that of any running node. Null if no node runs. */
   findState(): { readonly replicated: ReplicatedState; readonly isLeader: boolean } | null;

@@ -34,8 +34,6 @@ export const CloseCode = {
   secretRequired: REJECTION_CODES.SECRET_REQUIRED,
   wrongSecret: REJECTION_CODES.WRONG_SECRET,
   secretExpired: REJECTION_CODES.SECRET_EXPIRED,
-  /** The secret has expired while the link was open: connect again with a new one. */
-  renewSecret: 4011,
 } as const;
 
 /** How a link ended. */

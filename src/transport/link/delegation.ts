@@ -13,17 +13,14 @@ export interface Delegation {
   readonly address: string | null;
 }
 
-const texts = v.array(v.string());
-const names = v.object({ readKey: texts, subscribeToTopic: texts, subscribeToActor: texts, callActor: texts });
 const schema = v.object({
   address: v.nullable(v.string()),
   identity: v.object({
     right: v.picklist(RIGHTS),
     caller: v.nullable(v.string()),
-    secretIds: texts,
+    secretIds: v.array(v.string()),
     // JSON writes Infinity as null.
     expiresAt: v.nullable(v.number(), Number.POSITIVE_INFINITY),
-    token: v.nullable(v.object({ subject: v.string(), names })),
   }),
 });
 
@@ -33,7 +30,6 @@ const schema = v.object({
  */
 export const describeRevocation = (index: number): string => `${REVOKED}: id ${index}`;
 
-/** Uses JSON, because JSON keeps lone surrogates. UTF-8 would replace them, and the token would allow other names. */
 export const encodeDelegation = (delegation: Delegation): Uint8Array => encodeText(JSON.stringify(delegation));
 
 /** @throws MalformedFrame */

@@ -74,8 +74,6 @@ export interface FlowControlOptions {
   send(frame: Uint8Array): void;
   /** Ends the current message, so that its frames arrive without waiting for later frames. */
   flush(): void;
-  /** Reports the memory that incomplete frames have taken, or freed if `bytes` is negative. */
-  onIncomplete(bytes: number): void;
 }
 
 /** The frames of one traffic class, which stay in order. */
@@ -189,13 +187,12 @@ export class FlowControl {
   receive(frame: Frame): Frame | null {
     const queue = this.#queueOf(frame.traffic);
     if (frame.traffic === TrafficClass.control || (queue.incomplete === null && !frame.hasMore)) return frame;
-    const { clock, maxFrameBytes, onIncomplete } = this.#options;
+    const { clock, maxFrameBytes } = this.#options;
     const nowMs = clock.nowMs();
     if (queue.incomplete === null) {
       const bytes = frame.correlation;
       if (bytes > maxFrameBytes) throw new MalformedFrame("a frame in parts is too large");
       queue.incomplete = { body: new ByteWriter(bytes), bytes, sinceMs: nowMs };
-      onIncomplete(bytes);
     }
     const { body, bytes, sinceMs } = queue.incomplete;
     if (body.length + frame.body.byteLength > bytes) throw new MalformedFrame("a frame in parts is too large");
@@ -205,7 +202,6 @@ export class FlowControl {
     // Otherwise a few bytes could make this side allocate a large frame again and again.
     if (body.length < bytes) throw new MalformedFrame("a frame in parts is shorter than announced");
     queue.incomplete = null;
-    onIncomplete(-bytes);
     return { ...frame, body: body.finish() };
   }
 

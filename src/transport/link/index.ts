@@ -15,5 +15,5 @@ export {
   type Watermark,
 } from "./hello.ts";
 export { DEFAULT_LINK_LIMITS, type LinkLimits } from "./limits.ts";
-export { Link, type LinkAdmission, type LinkOwner, type LinkUsage, MAX_HANDSHAKE_MESSAGE_BYTES } from "./link.ts";
+export { Link, type LinkAdmission, type LinkOwner, MAX_HANDSHAKE_MESSAGE_BYTES } from "./link.ts";
 export { Relay, type RelayRoute } from "./relay.ts";

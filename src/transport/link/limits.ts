@@ -5,15 +5,9 @@ export interface LinkLimits {
   readonly maxMessageBytes: number;
   /** A link is closed if it has buffered more than this for a slow reader. */
   readonly maxSendBufferBytes: number;
-  /**
-   * The timeout for the TCP connection, in addition to `Network.maxConnectDelayMs`. A host that does not answer delays
-   * the next attempt by this time.
-   */
+  /** The timeout for the TCP connection. A host that does not answer delays the next attempt by this time. */
   readonly connectTimeoutMs: number;
-  /**
-   * The timeout for TLS and the WebSocket upgrade. The link's own handshake (see `link.ts`) gets this time again,
-   * because a client might have to fetch a token.
-   */
+  /** The timeout for TLS and the WebSocket upgrade. The link's own handshake (see `link.ts`) gets this time again. */
   readonly handshakeTimeoutMs: number;
   /** A ping is sent if nothing was received for this long. */
   readonly pingAfterMs: number;

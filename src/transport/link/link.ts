@@ -14,7 +14,7 @@
  * finish within `handshakeTimeoutMs`.
  *
  * A gateway connects a client to a node with two links (`relay.ts`). It dials the node after the client's proof. The node
- * answers the gateway's proof by asking for the `Delegation`, which can be long, and the gateway sends it. The gateway's
+ * answers the gateway's proof by asking for the `Delegation`, and the gateway sends it. The gateway's
  * `accepted` to the client then contains the hello of the node.
  */
 
@@ -59,19 +59,9 @@ import {
 } from "./hello.ts";
 import type { LinkLimits } from "./limits.ts";
 
-/** Counts the messages and buffers of a link whose other side has an access token (see `mailbox/token-usage.ts`). */
-export interface LinkUsage {
-  /** Returns why the link has to be closed, or null. */
-  handleReceived(bytes: number, frames: number): string | null;
-  handleSent(): void;
-  /** See `AcceptedSocket.endHandshake`. */
-  addIncomplete(bytes: number): boolean;
-}
-
 export type LinkAdmission =
   /** A "relayed" link does not open yet. Its `Relay` opens or closes it. */
-  | { readonly type: "admitted" | "relayed"; readonly usage: LinkUsage | null }
-  | ({ readonly type: "rejected" } & LinkRejection);
+  { readonly type: "admitted" | "relayed" } | ({ readonly type: "rejected" } & LinkRejection);
 
 export interface LinkOwner {
   readonly clock: Clock;
@@ -97,7 +87,7 @@ export interface LinkOwner {
 type State = "connecting" | HandshakeMessage | "verifying" | "open" | "closing" | "closed";
 type HandshakeMessage = "hello" | "proof" | "delegation" | "accepted";
 
-/** The largest message of a handshake. It can contain a token. */
+/** The largest message of a handshake. It can contain the grants of a derived secret. */
 export const MAX_HANDSHAKE_MESSAGE_BYTES = MAX_SECRET_LENGTH + 1024;
 /** Frames of one turn of the event loop are joined to messages of up to this size. Longer frames are split. */
 const MAX_JOINED_BYTES = 64 * 1024;
@@ -116,7 +106,7 @@ export class Link {
   readonly isDialer: boolean;
   readonly #owner: LinkOwner;
   readonly #socket: Socket;
-  /** The same socket, if this side has accepted it, until the other side is authenticated. */
+  /** The same socket, if this side has accepted it. */
   #accepted: AcceptedSocket | null = null;
   /** Null unless this side has accepted the connection, and admitted it. */
   #verifier: Verifier | null = null;
@@ -129,7 +119,6 @@ export class Link {
   #identity: Identity = UNRESTRICTED;
   #hasProof = false;
   #remoteAddress: string | null = null;
-  #usage: LinkUsage | null = null;
   /** Receives all messages in place of this link. See `divert`. */
   #diverted: ((message: Uint8Array) => void) | null = null;
   #isConnected = false;
@@ -159,7 +148,6 @@ export class Link {
       send: (frame) => this.#post(frame),
       isBatched: () => this.#socket.isBatched === true,
       flush: () => this.#flush(),
-      onIncomplete: (bytes) => void this.#usage?.addIncomplete(bytes),
     });
     this.#timer = this.#openWithin(timeoutMs);
     this.#socket = open(this);
@@ -184,7 +172,7 @@ export class Link {
       link.#exchange = { ...link.#exchange, dialerHello, certificate: link.#socket.certificate ?? null };
       link.#socket.send(linkFrame(LinkKind.hello, 0, dialerHello));
     };
-    return new Link(owner, true, owner.limits.connectTimeoutMs + (network.maxConnectDelayMs ?? 0), (link) =>
+    return new Link(owner, true, owner.limits.connectTimeoutMs, (link) =>
       network.connect(url, options, {
         ...link.#handlers(),
         onConnect: () => onConnect(link),
@@ -225,7 +213,7 @@ export class Link {
     return this.#identity;
   }
 
-  /** Whether the side that has dialed has shown a secret or token. Only the side that has accepted knows that. */
+  /** Whether the side that has dialed has shown a secret. Only the side that has accepted knows that. */
   get hasProof(): boolean {
     return this.#hasProof;
   }
@@ -264,7 +252,6 @@ export class Link {
     if (this.#state !== "open" || frame.byteLength > maxMessageBytes) return false;
     if (trafficOf(frame) === TrafficClass.control) this.#post(frame);
     else this.#data.push(frame);
-    this.#usage?.handleSent();
     if (this.bufferedBytes > maxSendBufferBytes)
       this.#shut(CloseCode.sendBufferFull, "the other side reads too slowly");
     return this.isOpen;
@@ -327,12 +314,7 @@ export class Link {
 
   /** Handles a message. An exception closes this link and nothing else. */
   #receive(message: Uint8Array): void {
-    if (this.#state === "closed") return;
-    if (this.#state === "closing" && !this.#isReplaced) {
-      // Reading takes time even now, so a user who floods the link can't use the whole wait for the close frame.
-      if (this.#usage?.handleReceived(message.byteLength, 1)) this.#socket.terminate();
-      return;
-    }
+    if (this.#state === "closed" || (this.#state === "closing" && !this.#isReplaced)) return;
     const nowMs = this.#owner.clock.nowMs();
     // These two messages respond to what this side has sent after the previous message. A gateway's proof does not show
     // the round trip to its client.
@@ -436,7 +418,6 @@ export class Link {
       if (!ownField(remote, "isDelegated")) return this.#admit(remote, identity);
       if (identity.right !== "node") return NO_DELEGATION;
       if (this.#state !== "verifying") return null;
-      this.#endHandshake();
       this.#state = "delegation";
       this.#socket.send(linkFrame(LinkKind.delegation));
       return null;
@@ -468,18 +449,11 @@ export class Link {
     this.#identity = identity;
     const admission = this.#owner.admit?.(this, remote);
     if (admission?.type === "rejected") return admission;
-    this.#usage = admission?.usage ?? null;
-    this.#endHandshake();
+    this.#accepted?.endHandshake();
     if (admission?.type === "relayed") return null;
     this.#socket.send(linkFrame(LinkKind.accepted));
     this.#open();
     return null;
-  }
-
-  /** Lifts the limits for strangers. Only the first call has an effect. */
-  #endHandshake(): void {
-    this.#accepted?.endHandshake((bytes) => this.#usage?.addIncomplete(bytes) ?? true);
-    this.#accepted = null;
   }
 
   /** @param body the hello of the node behind a gateway; empty if the dialed process serves the link itself */
@@ -527,7 +501,7 @@ export class Link {
     const { expiresAt } = this.#identity;
     if (expiresAt === Number.POSITIVE_INFINITY) return;
     const leftMs = expiresAt - clock.timeMs();
-    if (leftMs <= 0) this.#shut(CloseCode.renewSecret, "the secret has expired");
+    if (leftMs <= 0) this.#shut(CloseCode.secretExpired, "the secret has expired");
     else {
       const timers = clock.test ?? clock;
       this.#expiryTimer = timers.setTimer(Math.min(leftMs, EXPIRY_CHECK_MS), () => this.#checkExpiry());
@@ -535,15 +509,9 @@ export class Link {
   }
 
   #deliver(message: Uint8Array): void {
-    const frames = parseFrames(message);
-    const excess = this.#usage?.handleReceived(message.byteLength, frames.length) ?? null;
-    if (excess !== null) {
-      this.close(CloseCode.tryAgainLater, excess);
-      return;
-    }
     const forOwner: Frame[] = [];
     let [isPinged, isMarked] = [false, false];
-    for (const frame of frames) {
+    for (const frame of parseFrames(message)) {
       switch (frame.kind) {
         case LinkKind.ping:
           isPinged = true;
@@ -565,9 +533,7 @@ export class Link {
         }
       }
     }
-    // Does not respond to an end user while data is buffered, because the responses would pile up if the peer never
-    // reads. The buffered data is a sign of life too, and the next frame takes the acknowledgement along.
-    if ((isPinged || isMarked) && (this.#usage === null || this.#socket.bufferedBytes === 0)) {
+    if (isPinged || isMarked) {
       this.#acknowledge();
       if (isPinged) this.#post(linkFrame(LinkKind.pong));
     }
@@ -654,8 +620,7 @@ export class Link {
 
 /** The body of a handshake message. @throws MalformedFrame if it is too long, or another message */
 function handshakeBody(message: Uint8Array, kind: HandshakeMessage): Uint8Array {
-  // A delegation lists all names of a token, and its sender is authenticated.
-  if (kind !== "delegation" && message.byteLength > MAX_HANDSHAKE_MESSAGE_BYTES) {
+  if (message.byteLength > MAX_HANDSHAKE_MESSAGE_BYTES) {
     throw new MalformedFrame(`the handshake message "${kind}" was expected, and not ${message.byteLength} bytes`);
   }
   const [frame, ...others] = parseFrames(message);

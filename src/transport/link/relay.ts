@@ -2,7 +2,7 @@
  * Connects a client to a node that the client can't dial. The process that the client has dialed (the gateway)
  * authenticates the client, opens a second link to the node with its own secret, and delegates that link to the client.
  * From then on, the gateway copies messages without reading them. Pings and acknowledgements pass too, so the client and
- * the node see each other's silence and speed, and the node applies the client's rights, limits and expiry.
+ * the node see each other's silence and speed, and the node applies the client's rights and expiry.
  */
 
 import type { Network, Socket, Timer } from "../../platform/runtime/environment.ts";
@@ -12,7 +12,7 @@ import { CloseCode, type Closing } from "./close.ts";
 import { describeRevocation } from "./delegation.ts";
 import { MalformedFrame } from "./frame.ts";
 import type { Hello } from "./hello.ts";
-import { Link, type LinkOwner, type LinkUsage } from "./link.ts";
+import { Link, type LinkOwner } from "./link.ts";
 
 /** Says how a gateway reaches a node. */
 export interface RelayRoute {
@@ -65,7 +65,7 @@ export class Relay {
   }
 
   /** The estimated memory of the messages that wait to be sent, in both directions. */
-  get bufferedBytes(): number {
+  get #bufferedBytes(): number {
     let bytes = 0;
     for (const { socket, queuedCount } of this.#outputs) {
       if (socket.bufferedBytes > 0) bytes += socket.bufferedBytes + queuedCount * MESSAGE_COST_BYTES;
@@ -74,7 +74,7 @@ export class Relay {
   }
 
   /** Dials the node. The client's link opens when the node has accepted the client, and otherwise closes. */
-  start({ url, network, security, target }: RelayRoute, hello: Hello, usage: LinkUsage | null): void {
+  start({ url, network, security, target }: RelayRoute, hello: Hello): void {
     if (this.#isClosed) return;
     const { clock, limits } = this.#owner;
     const owner: LinkOwner = {
@@ -85,7 +85,7 @@ export class Relay {
       hello: { ...hello, url: null, target, isDelegated: true },
       delegation: { identity: this.#client.identity, address: this.#client.remoteAddress },
       verify: async () => null, // The client verifies the node.
-      onOpen: (node) => this.#open(node, usage),
+      onOpen: (node) => this.#open(node),
       onFrames: () => {},
       onClose: (node, closing) => this.#handleNodeLost(node, closing),
     };
@@ -103,21 +103,18 @@ export class Relay {
     this.#isClosed = true;
     this.#timer?.cancel();
     // No limit counts the buffer from now on, so a large buffer must not stay.
-    if (this.bufferedBytes > MAX_LEFT_BYTES) this.#node?.terminate("the client has left");
+    if (this.#bufferedBytes > MAX_LEFT_BYTES) this.#node?.terminate("the client has left");
     else this.#node?.close(CloseCode.normal, "the client has left");
   }
 
-  #open(node: Link, usage: LinkUsage | null): void {
+  #open(node: Link): void {
     const client = this.#client;
     const fromClient = (message: Uint8Array): void => {
       // The limits for buffers would not notice empty messages that wait for a slow node.
       if (message.byteLength === 0) throw new MalformedFrame("the message is empty");
-      // Counts one frame for each message, because the gateway does not read the frames.
-      const excess = usage?.handleReceived(message.byteLength, 1) ?? null;
-      if (excess === null) this.#copy(message, toNode, usage);
-      else client.close(CloseCode.tryAgainLater, excess);
+      this.#copy(message, toNode);
     };
-    const fromNode = (message: Uint8Array): void => this.#copy(message, toClient, usage);
+    const fromNode = (message: Uint8Array): void => this.#copy(message, toClient);
     const toNode = createOutput(node, node.divert(fromNode));
     const toClient = createOutput(client, client.divert(fromClient));
     this.#outputs = [toNode, toClient];
@@ -125,15 +122,14 @@ export class Relay {
     this.#checkSilence();
   }
 
-  #copy(message: Uint8Array, output: Output, usage: LinkUsage | null): void {
+  #copy(message: Uint8Array, output: Output): void {
     const { link, socket } = output;
     if (!link.isOpen) return;
     output.isActive = true;
     output.queuedCount = socket.bufferedBytes === 0 ? 1 : output.queuedCount + 1;
     // A small view would keep the whole chunk in which it has arrived in memory.
     socket.send(message.buffer.byteLength > 2 * message.byteLength + MESSAGE_COST_BYTES ? message.slice() : message);
-    usage?.handleSent();
-    if (this.bufferedBytes > this.#owner.limits.maxSendBufferBytes) this.terminate("the other side reads too slowly");
+    if (this.#bufferedBytes > this.#owner.limits.maxSendBufferBytes) this.terminate("the other side reads too slowly");
   }
 
   /**
@@ -154,7 +150,7 @@ export class Relay {
 
   #handleNodeLost(node: Link, { code, reason, byUs }: Closing): void {
     const hasOpened = node.remote !== null;
-    const isForClient = !byUs && (CLIENT_CODES.includes(code) || (hasOpened && code === CloseCode.renewSecret));
+    const isForClient = !byUs && CLIENT_CODES.includes(code);
     const revokedId = this.#client.identity.secretIds.find((_, index) => reason === describeRevocation(index));
     if (isForClient && code === CloseCode.secretExpired && revokedId !== undefined) this.#owner.onRevoked(revokedId);
     else if (isForClient) this.#client.close(code, reason);

@@ -3,11 +3,10 @@
  * `directory`, and not the virtual actors of `features/actors`.
  */
 
-import type { Identity, Token } from "../../platform/security/rights.ts";
+import type { Identity } from "../../platform/security/rights.ts";
 import type { Hello } from "../link/index.ts";
 import type { Answer } from "./answer.ts";
 import type { Protocol } from "./protocol.ts";
-import type { TokenUsage } from "./token-usage.ts";
 
 /** Sends messages to an actor, in this process or in another one. */
 export interface ActorRef<M, A> {
@@ -44,8 +43,6 @@ export interface Peer {
   readonly url: string | null;
   /** The rights of the process. */
   readonly identity: Identity;
-  /** Limits the peer's use of this process; null unless the peer has an access token. */
-  readonly usage: TokenUsage | null;
   /** The IP address from which the process has connected; null if this side has connected. */
   readonly remoteAddress: string | null;
   /** How many bytes wait in this process to be sent over the link. It grows if the other side reads slowly. */
@@ -77,14 +74,6 @@ export type Delivery<M, A, I = never> =
  * `ACTOR_FAILED`.
  */
 export type Behaviour<M, A, I = never> = (batch: readonly Delivery<M, A, I>[]) => void | Promise<void>;
-
-/** Opens some messages of an actor to end users. Otherwise a token can send only the messages that need no right. */
-export interface TokenAccess<M> {
-  /** Returns why the token does not allow a message, or null. @throws if the message is not valid */
-  findDenial(message: M, token: Token): string | null;
-  /** Whether a request stays open until something changes. Such requests have a limit of their own. */
-  isWatch(message: M): boolean;
-}
 
 export interface ActorContext<I = never> {
   readonly name: string;

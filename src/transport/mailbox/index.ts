@@ -5,4 +5,4 @@ export type { Answer } from "./answer.ts";
 export { routeTo } from "./links.ts";
 export { type Codec, isUrl, NO_ANSWER, normalUrl, type Protocol, packed, variants } from "./protocol.ts";
 export { encodeTell } from "./remote.ts";
-export { type ActorEvent, ActorSystem, harmless, reasonFor, type SystemOptions } from "./system.ts";
+export { type ActorEvent, ActorSystem, harmless, type SystemOptions } from "./system.ts";

@@ -29,7 +29,6 @@ import type { Peer } from "./actor.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { createPages, type PageSources } from "./pages.ts";
 import { normalUrl } from "./protocol.ts";
-import { TokenPool, TokenUsage } from "./token-usage.ts";
 
 export type LinkEvent =
   | { readonly type: "link-up"; readonly peer: string }
@@ -61,7 +60,7 @@ export interface LinksOptions {
   /** Decides whether to talk to a process. `dialedUrl` is null if the process has connected to this one. */
   verify(remote: Hello, dialedUrl: string | null): Promise<LinkRejection | null>;
   /** @param url the URL that this side has dialed, otherwise the URL in the peer's hello */
-  peerOf(link: Link, url: string | null, usage: TokenUsage | null): Peer;
+  peerOf(link: Link, url: string | null): Peer;
   onFrames(link: Link, peer: Peer, frames: readonly Frame[]): void;
   /** Questions that were sent over `carrier`, a link or an endpoint, will not be answered. */
   onLost(carrier: object, reason: string): void;
@@ -78,7 +77,6 @@ export interface ListenAt extends PageSources {
   readonly port: number;
   readonly allowedOrigins?: readonly string[];
   readonly maxConnections?: number;
-  readonly maxWatches?: number;
 }
 
 interface OpenLink {
@@ -103,10 +101,7 @@ const CLOSE_TIMEOUT_MS = 1_000;
 const MAX_PREFERRED_DIAL_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const MAX_REJECTIONS = 256;
-/**
- * The maximum number of events per minute that unauthenticated peers and end users cause, so that they can't
- * fill the log.
- */
+/** The maximum number of events per minute that unauthenticated peers cause, so that they can't fill the log. */
 const MAX_STRANGERS_REPORTED = 100;
 const MINUTE_MS = 60_000;
 /** A gateway asks the node again after this time, because it does not learn when a revocation ends. */
@@ -126,9 +121,9 @@ export class Links {
   readonly #links = new Map<Link, Peer | null>();
   readonly #openLinks = new Map<Link, OpenLink>();
   readonly #byPeer = new Map<Peer, OpenLink>();
-  #tokens: TokenPool;
+  #maxConnections = DEFAULT_LIMITS.maxConnections;
   /** The accepted links that count for `maxConnections`. */
-  readonly #admitted = new Map<Link, TokenUsage | null>();
+  readonly #admitted = new Set<Link>();
   readonly #relays = new Map<Link, { readonly relay: Relay; readonly left: AbortController }>();
   /**
    * The ids of revoked secrets. A process without a secret needs them too, because gateways delegate to it. A gateway
@@ -146,7 +141,6 @@ export class Links {
   constructor(options: LinksOptions) {
     this.#options = options;
     this.#revokedIds = new RevokedIds(() => options.environment.clock.timeMs());
-    this.#tokens = new TokenPool(options.environment.clock, DEFAULT_LIMITS);
     this.#acceptingOwner = this.#owner(null, (link) => {
       const url = link.remote?.url ?? null;
       return url === null ? null : this.#endpoint(url);
@@ -156,13 +150,12 @@ export class Links {
   /** Accepts links. Returns the port. @throws ConclaveError `ADDRESS_IN_USE`, `LISTEN_FAILED` */
   async listen(at: ListenAt): Promise<number> {
     const { environment, link } = this.#options;
-    const { maxConnections = DEFAULT_LIMITS.maxConnections, maxWatches = DEFAULT_LIMITS.maxWatches } = at;
-    this.#tokens = new TokenPool(environment.clock, { ...link.limits, maxConnections, maxWatches });
+    this.#maxConnections = at.maxConnections ?? this.#maxConnections;
     const options = {
       host: at.host,
       port: at.port,
       allowedOrigins: ownField(at, "allowedOrigins") ?? [],
-      maxConnections,
+      maxConnections: this.#maxConnections,
       maxMessageBytes: link.limits.maxMessageBytes,
       // Before the link opens, the dialer sends a hello and a proof.
       maxHandshakeBytes: 2 * MAX_HANDSHAKE_MESSAGE_BYTES + WEBSOCKET_BYTES,
@@ -193,12 +186,11 @@ export class Links {
     return processes;
   }
 
-  /** Returns the highest cluster version that all connected programs support. Pages and end users do not count. */
+  /** Returns the highest cluster version that all connected programs support. */
   getVersionOfProcesses(): number {
     let version = Number.POSITIVE_INFINITY;
     for (const { peer } of this.#openLinks.values()) {
-      const isProgram = peer.hello.processName !== undefined && peer.usage === null;
-      if (isProgram) version = Math.min(version, peer.hello.versions.highest);
+      if (peer.hello.processName !== undefined) version = Math.min(version, peer.hello.versions.highest);
     }
     return version;
   }
@@ -337,21 +329,19 @@ export class Links {
 
   #admit(link: Link, remote: Hello): LinkAdmission {
     const { environment, findRelay, link: settings } = this.#options;
-    const { identity } = link;
     const rejection = this.#findRevocation(link) ?? this.#findShortage(link);
     if (rejection !== null) return { type: "rejected", ...rejection };
     const target = ownField(remote, "target");
     const left = new AbortController();
     const route = findRelay?.(target, left.signal) ?? null;
     if (route === null && target !== undefined && target !== settings.hello.url) return NO_ROUTE;
+    this.#admitted.add(link);
+    if (route === null) return { type: "admitted" };
     const onRevoked = (id: string): void => this.#learnRevocation(id);
-    const relay = route && new Relay(link, { clock: environment.clock, limits: settings.limits, onRevoked });
-    const usage = identity.token && new TokenUsage(this.#tokens, identity.token.subject, relay ?? link);
-    this.#admitted.set(link, usage);
-    if (relay === null) return { type: "admitted", usage };
+    const relay = new Relay(link, { clock: environment.clock, limits: settings.limits, onRevoked });
     this.#relays.set(link, { relay, left });
-    route?.then((found) => relay.start(found, remote, usage)).catch((error) => relay.terminate(messageOf(error)));
-    return { type: "relayed", usage };
+    route.then((found) => relay.start(found, remote)).catch((error) => relay.terminate(messageOf(error)));
+    return { type: "relayed" };
   }
 
   /** Handles the report of a node that an id of a relayed client is revoked. The links of a known id are closed already. */
@@ -361,12 +351,9 @@ export class Links {
   }
 
   #findShortage({ identity }: Link): LinkRejection | null {
-    const isFull = this.#admitted.size >= this.#tokens.settings.maxConnections * (1 - RESERVED_SHARE);
-    const reason =
-      isFull && !hasRight(identity, "admin")
-        ? "it has too many connections"
-        : identity.token && this.#tokens.findShortage(identity.token.subject);
-    return reason === null ? null : { code: CloseCode.tryAgainLater, reason };
+    const isFull = this.#admitted.size >= this.#maxConnections * (1 - RESERVED_SHARE);
+    if (!isFull || hasRight(identity, "admin")) return null;
+    return { code: CloseCode.tryAgainLater, reason: "it has too many connections" };
   }
 
   #opened(link: Link, endpoint: Endpoint | null): void {
@@ -374,7 +361,7 @@ export class Links {
       link.close(CloseCode.goingAway, STOPPING);
       return;
     }
-    const peer = this.#options.peerOf(link, endpoint?.url ?? null, this.#admitted.get(link) ?? null);
+    const peer = this.#options.peerOf(link, endpoint?.url ?? null);
     this.#links.set(link, peer);
     const existing = endpoint?.link ?? null;
     if (existing !== null && this.#isPreferred(existing, link)) {
@@ -412,7 +399,6 @@ export class Links {
 
   #lost(link: Link, closing: Closing, dialedFor: Endpoint | null): void {
     this.#links.delete(link);
-    this.#admitted.get(link)?.close();
     this.#admitted.delete(link);
     this.#relays.get(link)?.relay.close();
     this.#relays.get(link)?.left.abort();
@@ -438,9 +424,9 @@ export class Links {
   }
 
   #reportLoss(link: Link, { code, reason, byUs }: Closing, peer: string, endpoint: Endpoint | null): void {
-    const isStranger = !link.isDialer && (link.remote === null || link.identity.token !== null);
+    const isStranger = !link.isDialer && link.remote === null;
     const onEvent = (event: LinkEvent): void => {
-      if (!isStranger || this.canReportStranger()) this.#options.onEvent(event);
+      if (!isStranger || this.#canReportStranger()) this.#options.onEvent(event);
     };
     const name = link.remoteAddress === null ? peer : `${peer} at ${link.remoteAddress}`;
     if (byUs && (code === CloseCode.protocolError || code === CloseCode.unsupportedData || code === CloseCode.tooBig)) {
@@ -459,8 +445,8 @@ export class Links {
     }
   }
 
-  /** Counts an event that a stranger or an end user has caused. Returns false if there are too many. */
-  canReportStranger(): boolean {
+  /** Counts an event that an unauthenticated peer has caused. Returns false if there are too many. */
+  #canReportStranger(): boolean {
     const nowMs = this.#options.environment.clock.nowMs();
     if (nowMs - this.#strangers.sinceMs >= MINUTE_MS) this.#strangers = { sinceMs: nowMs, reported: 0 };
     return ++this.#strangers.reported <= MAX_STRANGERS_REPORTED;

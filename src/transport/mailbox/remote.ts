@@ -16,7 +16,6 @@ import type { ActorRef, AskOptions, Peer } from "./actor.ts";
 import type { Answer } from "./answer.ts";
 import { type Asks, unreachable } from "./asks.ts";
 import { type Envelope, encodeError, type Protocol, writeEnvelope } from "./protocol.ts";
-import type { TokenUsage } from "./token-usage.ts";
 
 export const Kind = {
   tell: FIRST_FREE_KIND,
@@ -75,17 +74,15 @@ export class LinkPeer implements Peer {
   readonly hello: Hello;
   readonly url: string | null;
   readonly identity: Identity;
-  readonly usage: TokenUsage | null;
   readonly remoteAddress: string | null;
   readonly #link: Link;
   readonly #route: Route;
 
-  constructor(link: Link, url: string | null, usage: TokenUsage | null, shared: Omit<Route, "send">) {
+  constructor(link: Link, url: string | null, shared: Omit<Route, "send">) {
     if (link.remote === null) throw new Error("the link has not opened");
     this.hello = link.remote;
     this.url = url;
     this.identity = link.identity;
-    this.usage = usage;
     this.remoteAddress = link.remoteAddress;
     this.#link = link;
     this.#route = { ...shared, send: (frame) => (link.send(frame) ? link : null) };

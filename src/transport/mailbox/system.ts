@@ -1,11 +1,11 @@
 /** The actors of one process, and the messages between them and the actors of other processes. */
 
 import { ByteReader } from "../../platform/codec/bytes.ts";
-import { busy, ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import { busy, ConclaveError, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { ownField } from "../../platform/security/own-fields.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
-import { findMissingRight, NOT_FOR_TOKENS, nameOf } from "../../platform/security/rights.ts";
+import { findMissingRight, nameOf } from "../../platform/security/rights.ts";
 import {
   CLUSTER_VERSIONS,
   CloseCode,
@@ -22,7 +22,7 @@ import {
   type RedialDelays,
   type Routes,
 } from "../link/index.ts";
-import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Sender, TokenAccess } from "./actor.ts";
+import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
 import type { Answer } from "./answer.ts";
 import { Asks } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
@@ -30,7 +30,6 @@ import { type FindRelay, type LinkEvent, Links, type ListenAt } from "./links.ts
 import { Mailbox } from "./mailbox.ts";
 import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
 import { answerOver, Kind, LinkPeer, RemoteRef, type Route, sendError } from "./remote.ts";
-import { FLOODING } from "./token-usage.ts";
 
 export type ActorEvent =
   | LinkEvent
@@ -99,9 +98,6 @@ const REJECTIONS_PER_EVENT = 1_024;
 /** The reason why a message is invalid is truncated to this length, because it might quote the message. */
 const MAX_REASON_LENGTH = 300;
 const MAX_PROCESS_NAME_LENGTH = 200;
-/** A larger message from an end user is dropped unless it expects an answer, because only answers slow a sender down. */
-const MAX_TOKEN_TELL_BYTES = 4 * 1024;
-const CLOSED_TO_TOKENS: TokenAccess<unknown> = { findDenial: () => NOT_FOR_TOKENS, isWatch: () => false };
 
 /** Delivers to an actor, whatever its protocol. */
 interface Inbox extends LinkWatcher {
@@ -167,7 +163,7 @@ export class ActorSystem {
       findRelay: ownField(options, "findRelay"),
       link: { limits, hello },
       verify: options.verify ?? (() => Promise.resolve(null)),
-      peerOf: (link, url, usage) => new LinkPeer(link, url, usage, this.#routes),
+      peerOf: (link, url) => new LinkPeer(link, url, this.#routes),
       onFrames: (link, peer, frames) => this.#received(link, peer, frames),
       onLost: (carrier, reason) => this.#asks.lost(carrier, reason, !(carrier instanceof Endpoint)),
       onConnectFailed: options.onConnectFailed ?? (() => {}),
@@ -195,7 +191,6 @@ export class ActorSystem {
     name: string,
     protocol: Protocol<M, A>,
     create: (context: ActorContext<I>) => Behaviour<M, A, I>,
-    access: TokenAccess<M> = CLOSED_TO_TOKENS,
   ): ActorRef<M, A> {
     if (this.#actors.has(name)) {
       throw invalidArgument(`This process already has an actor named "${name}".`);
@@ -205,7 +200,7 @@ export class ActorSystem {
     const mailbox: Mailbox<Delivery<M, A, I>> = new Mailbox(clock, capacity, (batch) =>
       this.#handle(name, behaviour, batch),
     );
-    const inbox = this.#inbox(name, protocol, access, mailbox);
+    const inbox = this.#inbox(name, protocol, mailbox);
     const behaviour = create({
       name,
       ref: (address, other) => this.#ref(name, address, other),
@@ -280,17 +275,10 @@ export class ActorSystem {
     this.#options.onEvent?.(event);
   }
 
-  #inbox<M, A, I>(
-    name: string,
-    protocol: Protocol<M, A>,
-    access: TokenAccess<M>,
-    mailbox: Mailbox<Delivery<M, A, I>>,
-  ): Inbox {
+  #inbox<M, A, I>(name: string, protocol: Protocol<M, A>, mailbox: Mailbox<Delivery<M, A, I>>): Inbox {
     let rejected = 0;
     const put = (message: M, sender: Sender, answer: Answer<A> | null): boolean => {
-      // All tokens count as one sender, so that together they leave room in the mailbox.
-      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer?.usage?.pool ?? sender.peer))
-        return true;
+      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer)) return true;
       if (rejected++ % REJECTIONS_PER_EVENT === 0) this.#emit({ type: "mailbox-full", actor: name, rejected });
       answer?.fail(busy(`The mailbox of "${name}" is full.`, MAILBOX_RETRY_MS));
       return false;
@@ -299,19 +287,10 @@ export class ActorSystem {
       remote: (content, sender, link, frame) => {
         const answer = frame.kind === Kind.ask ? answerOver(link, frame, protocol, content) : null;
         try {
-          const { identity, usage } = sender.peer;
-          const right = protocol.rightOf(content);
-          const missingRight = findMissingRight(identity, right);
-          if (missingRight !== null) return this.#deny(name, sender.peer, missingRight, answer);
-          const message = protocol.message.decode(content);
-          const denial =
-            identity.token === null || right === "none" ? null : access.findDenial(message, identity.token);
-          if (denial !== null) return this.#deny(name, sender.peer, denial, answer);
-          const counted =
-            answer && usage?.open(access.isWatch(message) ? "watches" : "requests", content.length, answer);
-          put(message, sender, counted ?? answer);
+          const missingRight = findMissingRight(sender.peer.identity, protocol.rightOf(content));
+          if (missingRight === null) put(protocol.message.decode(content), sender, answer);
+          else this.#deny(name, sender.peer, missingRight, answer);
         } catch (error) {
-          if (hasCode(error, "BUSY")) return answer?.fail(error);
           const reason = shorten(messageOf(error), MAX_REASON_LENGTH);
           answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${reason}`));
         }
@@ -329,7 +308,6 @@ export class ActorSystem {
     // Emit the event only at the 1st, 2nd, 4th, 8th, … rejection, so that a peer can't flood the log.
     if ((count & (count - 1)) !== 0) return;
     const { hello, identity, remoteAddress } = peer;
-    if (identity.token !== null && !this.#links.canReportStranger()) return;
     this.#emit({
       type: "access-denied",
       actor,
@@ -348,8 +326,7 @@ export class ActorSystem {
       this.#emit({ type: "handler-failed", actor: name, error: messageOf(error), count });
       for (const delivery of batch) {
         if (delivery.type !== "message") continue;
-        const reason = reasonFor(delivery.sender.peer, error);
-        delivery.answer?.fail(new ConclaveError("ACTOR_FAILED", `"${name}" failed: ${reason}`));
+        delivery.answer?.fail(new ConclaveError("ACTOR_FAILED", `"${name}" failed: ${messageOf(error)}`));
       }
     };
     try {
@@ -386,7 +363,7 @@ export class ActorSystem {
       switch (frame.kind) {
         case Kind.tell:
         case Kind.ask:
-          if (!this.#deliverWithinRate(link, peer, frame)) return;
+          if (!this.#deliver(link, peer, frame)) return;
           break;
         case Kind.answer:
           this.#asks.answered(frame.correlation, link, frame.body);
@@ -399,21 +376,6 @@ export class ActorSystem {
           return;
       }
     }
-  }
-
-  /** Like `#deliver`, but rejects a question without decoding it if its sender exceeds the rate of tokens. */
-  #deliverWithinRate(link: Link, peer: Peer, frame: Frame): boolean {
-    const { usage } = peer;
-    if (usage === null) return this.#deliver(link, peer, frame);
-    const bytes = frame.body.byteLength;
-    if (frame.kind === Kind.tell && bytes > MAX_TOKEN_TELL_BYTES) return true;
-    if (frame.kind === Kind.ask && usage.waitMs > 0) {
-      sendError(link, frame, usage.reject(bytes));
-      return link.isOpen;
-    }
-    const isOpen = usage.measure(() => this.#deliver(link, peer, frame), bytes);
-    if (usage.isFlooding) link.close(CloseCode.tryAgainLater, FLOODING);
-    return isOpen && link.isOpen;
   }
 
   /** Returns false if the frame was malformed, and the link is closed. */
@@ -432,10 +394,6 @@ export class ActorSystem {
     return true;
   }
 }
-
-/** Returns the text of an internal error for a peer. An end user gets no details. */
-export const reasonFor = (peer: Pick<Peer, "identity"> | null, error: unknown): string =>
-  peer === null || peer.identity.token === null ? messageOf(error) : "the reason is hidden from access tokens.";
 
 /**
  * Wraps an event listener so that it never throws. Peers can trigger events, and a listener that fails must not end the

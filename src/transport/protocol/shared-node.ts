@@ -19,8 +19,7 @@ export interface SharedNodeStatus {
   readonly holder: string;
   /**
    * The 100 processes that have been connected for longest. `connectedAt` is in milliseconds since 1970, by the node's
-   * clock. Each process chooses its own name, so escape the name before you show it. Browsers have no name, and are
-   * left out.
+   * clock. Each process chooses its own name, so escape the name before you show it.
    */
   readonly processes: readonly { readonly name: string; readonly connectedAt: number }[];
   /** The number of all connected processes. */

@@ -1,6 +1,6 @@
 /**
  * The target of a command or query: a header that names the machine, the command and its keys. The keys are encoded
- * only in this header, so a query reads only the keys that the node has compared with the names in a token.
+ * only in this header.
  *
  *     u8         type: see `KINDS`
  *     short text machine

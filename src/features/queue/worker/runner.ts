@@ -12,7 +12,7 @@ import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import type { TakenJob } from "./taken-job.ts";
-import { createThreadPool, type ThreadPool } from "./threads/pool.ts";
+import { ThreadPool } from "./threads/pool.ts";
 import type { WorkOptions } from "./work-options.ts";
 
 type Outcome = EncodedResult | Thrown;
@@ -50,7 +50,7 @@ export class Runner<T> {
           : callFunction(job, run);
       this.#call = wrapHandler(bindContext(call));
     } else {
-      const threads = createThreadPool(options.environment, run);
+      const threads = new ThreadPool(options.environment, run);
       this.threads = threads;
       this.loadThread = wrapHandler((signal: AbortSignal) => threads.ready(signal));
       this.#call = wrapHandler((job: TakenJob<T>) => threads.run(job as TakenJob<unknown>).catch(toThrown));

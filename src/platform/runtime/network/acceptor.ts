@@ -179,8 +179,8 @@ export class Acceptor {
       connection.on("finish", check).prependListener("close", check);
     }
     const handle: AcceptedSocket["handle"] = (handlers) => attach(socket, handlers);
-    const endHandshake: AcceptedSocket["endHandshake"] = (addIncomplete) => {
-      liftLimit(addIncomplete);
+    const endHandshake: AcceptedSocket["endHandshake"] = () => {
+      liftLimit();
       this.strangers.remove(connection);
       this.#authenticatedCount++;
       socket.once("close", () => this.#authenticatedCount--);

@@ -38,9 +38,7 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
   const text = textOf(error);
   if (/Unexpected server response: 426/.test(text)) {
     if (isFallback) return { reason: "it requires TLS, and the connection with TLS was closed" };
-    const reason =
-      "it requires TLS and a secret. Set CONCLAVE_SECRET, CONCLAVE_SECRET_FILE or the option `secret`. " +
-      "With `accessToken`, check that it is a token of this cluster; a token of another issuer needs wss://";
+    const reason = "it requires TLS and a secret. Set CONCLAVE_SECRET, CONCLAVE_SECRET_FILE or the option `secret`";
     return { closeCode: REJECTION_CODES.SECRET_REQUIRED, reason };
   }
   if (expectsNode && text.includes(`Unexpected server response: ${NO_CERTIFICATE}`)) {

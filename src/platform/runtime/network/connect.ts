@@ -7,7 +7,6 @@ import { LOOPBACK } from "../../security/admission.ts";
 import { CERTIFICATE_NAME, type Encryption } from "../../security/encryption.ts";
 import { ownFields, TLS_DEFAULTS } from "../../security/own-fields.ts";
 import type { Security } from "../../security/security.ts";
-import { TokenAuthenticator } from "../../security/token-authenticator.ts";
 import type { Socket, SocketHandlers, SocketOptions } from "../environment.ts";
 import { getTlsGroups } from "./client-hello.ts";
 import { connectFailure, isUntrusted, mayBePlainText } from "./connect-failure.ts";
@@ -37,14 +36,9 @@ const expectsNode = (protection: Protection): boolean => protection === "cluster
 /** Returns the kinds of encryption to try, one after the other. */
 function protectionsOf(url: string, security: Security | undefined): readonly Protection[] {
   const encryption = security?.encryption;
-  // A token needs TLS, because anyone who reads a token can use it.
-  const sendsToken = security?.authenticator instanceof TokenAuthenticator;
   const { protocol, hostname } = new URL(url);
   const isSecure = protocol === "wss:";
-  if (!encryption) {
-    if (!isSecure && (!sendsToken || LOOPBACK.test(hostname))) return ["none"];
-    return !isSecure && security?.isInsecure ? ["public", "none"] : ["public"];
-  }
+  if (!encryption) return [isSecure ? "public" : "none"];
   // With mutual TLS, trust only the configured authorities, because the certificate might be the only proof that the
   // other side is a node.
   if (encryption.requestsCertificates) return ["cluster"];
@@ -99,11 +93,6 @@ export function connect(url: string, options: SocketOptions, handlers: SocketHan
       cancelUpgrade();
       const next = left.shift();
       if (hasOpened || next === undefined || failure === undefined || !canHelp(next, failure)) {
-        // Fetch a new token, because the current token might name no certificate authority, or an authority that has
-        // been replaced.
-        const needsToken = rejectionCode !== undefined || (failure !== undefined && isUntrusted(failure));
-        const authenticator = needsToken ? security?.authenticator : undefined;
-        if (authenticator instanceof TokenAuthenticator) authenticator.refresh();
         handlers.onClose(rejectionCode ?? code, reason);
       } else open(next, true);
     };

@@ -28,14 +28,12 @@ export function limitInput(
   { maxMessageBytes, maxHandshakeBytes }: ListenOptions,
 ): AcceptedSocket["endHandshake"] {
   let handshakeBytesLeft = maxHandshakeBytes ?? Number.POSITIVE_INFINITY;
-  let addIncomplete = (_bytes: number): boolean => true;
   /** The input since the last complete message. */
   let bytes = 0;
   let chunks = 0;
   /** The input beyond what the received messages, pings and pongs need. It includes the unparsed input. */
   let surplusBytes = 0;
   const reset = (): void => {
-    addIncomplete(-bytes);
     bytes = 0;
     chunks = 0;
   };
@@ -52,23 +50,22 @@ export function limitInput(
     chunks++;
     surplusBytes += byteLength;
     handshakeBytesLeft -= byteLength;
-    if (!addIncomplete(byteLength) || chunks > MAX_SMALL_CHUNKS + bytes / CHUNK_COST_BYTES) socket.terminate();
+    if (chunks > MAX_SMALL_CHUNKS + bytes / CHUNK_COST_BYTES) socket.terminate();
     else if (handshakeBytesLeft < 0) reject("too much was sent before the end of the handshake");
     else if (isTooBig) reject("too much was sent before the end of a message");
   });
   const subtract = ({ byteLength }: Uint8Array): void => {
     surplusBytes = Math.max(unparsedBytesOf(socket), surplusBytes - framedBytesOf(byteLength));
   };
-  socket.on("ping", subtract).on("pong", subtract).once("close", reset);
+  socket.on("ping", subtract).on("pong", subtract);
   socket.on("message", (data: Uint8Array) => {
     reset();
     subtract(data);
     if (handshakeBytesLeft < 0) terminate(socket);
     else if (surplusBytes > unparsedBytesOf(socket) + MAX_SURPLUS_BYTES) reject("the messages have too many fragments");
   });
-  return (add = addIncomplete) => {
+  return () => {
     reset();
     handshakeBytesLeft = Number.POSITIVE_INFINITY;
-    addIncomplete = add;
   };
 }

@@ -42,7 +42,7 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
   const hostDenial = page.allowsAnyHost ? null : findHostDenial(request, options);
   if (hostDenial !== null) return { status: 403, body: `Access denied: ${hostDenial}.\n` };
   const authorization = headerOf(request, "authorization") ?? "";
-  const denial = isAdmitted ? await findPageDenial(admission.verifier, right, authorization) : null;
+  const denial = isAdmitted ? findPageDenial(admission.verifier, right, authorization) : null;
   if (denial === null) {
     const host = headerOf(request, "host") ?? "";
     const origin = headerOf(request, "origin");

@@ -15,7 +15,7 @@ export interface SentError {
   readonly cause?: SentError | undefined;
 }
 
-/** No field is optional, because a missing field could be inherited, and the result of `authenticate` passes here. */
+/** No field is optional, because a missing field could be inherited. */
 type Message =
   | { readonly name: string; readonly args: readonly unknown[]; readonly id: number | null }
   | { readonly name: null; readonly id: number; readonly result: unknown; readonly error: SentError | null };

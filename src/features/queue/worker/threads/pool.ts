@@ -1,6 +1,5 @@
 /** The threads of a worker whose function is the default export of a module. Each runs one job at a time. */
 
-import { startJobThread } from "#environment";
 import { closedError } from "../../../../client/errors.ts";
 import { waitAtMost } from "../../../../client/lease.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../../../platform/errors.ts";
@@ -8,6 +7,7 @@ import { onAbort } from "../../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment, ProgramThread, Timer } from "../../../../platform/runtime/environment.ts";
 import { warn } from "../../../../platform/runtime/process/warning.ts";
 import { Bridge, decodeError } from "../../../../platform/runtime/thread/bridge.ts";
+import { startJobThread } from "../../../../platform/runtime/thread/job-thread.ts";
 import { formatStack } from "../../../../platform/stack.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
@@ -155,12 +155,6 @@ class JobThread {
     if (this.ending.aborted) return Promise.reject(this.ending.reason);
     return rejectOnAbort(answer, this.ending).catch((error) => Promise.reject(this.ending.reason ?? error));
   }
-}
-
-/** @throws ConclaveError `NOT_SUPPORTED` in a browser */
-export function createThreadPool(environment: ClientEnvironment, url: URL): ThreadPool {
-  if (startJobThread !== null) return new ThreadPool(environment, url);
-  throw new ConclaveError("NOT_SUPPORTED", "A browser can't run jobs in threads. Pass a function to `work`.");
 }
 
 export class ThreadPool {
