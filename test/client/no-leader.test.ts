@@ -3,12 +3,9 @@
 import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import * as assert from "uvu/assert";
-import { WebSocket } from "ws";
 import { createSearch, stepSearch } from "../../src/client/leader-search.ts";
 import { noLeaderError } from "../../src/client/no-leader.ts";
 import type { ConnectOptions } from "../../src/index.ts";
-import { network as browserNetwork } from "../../src/platform/runtime/network/browser-network.ts";
-import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import { CERTIFICATE } from "../support/certificate.ts";
 import { suite } from "../support/suite.ts";
@@ -57,37 +54,6 @@ test("NO_LEADER names both clusters if the node belongs to another one", () =>
     assert.is(await messageOf(fakes, url, { cluster: "shop" }), `${url}: ${reason}. ${START_NODES}`);
   }));
 
-test("NO_LEADER says why the function in `accessToken` has failed, with one full stop", () =>
-  withFakes(async (fakes) => {
-    const { url } = fakes.n1;
-    let calls = 0;
-    const secret = () => (calls++ === 0 ? Promise.resolve("token") : Promise.reject(new Error("Log in first.")));
-    const message = await messageOf(fakes, url, { accessToken: secret });
-    assert.match(message, `the function \`accessToken\` has failed: Log in first. ${START_NODES}`);
-  }));
-
-test("NO_LEADER tells web pages where to find the reason for a rejection", () =>
-  withFakes(async (fakes) => {
-    const original = globalThis.WebSocket;
-    /** Sends the origin of a page, as browsers do. */
-    class PageWebSocket extends WebSocket {
-      constructor(url: string) {
-        super(url, { origin: "https://shop.example" });
-        this.on("error", () => {}); // Browsers do not throw it.
-      }
-    }
-    Object.assign(globalThis, { WebSocket: PageWebSocket });
-    try {
-      const environment = { ...realEnvironment, network: browserNetwork };
-      assert.match(
-        await messageOf(fakes, fakes.n1.url, { environment }),
-        /If the server rejects this page, it prints a warning/,
-      );
-    } finally {
-      Object.assign(globalThis, { WebSocket: original });
-    }
-  }));
-
 test("NO_LEADER says how to trust a certificate, and which addresses need wss:// or ws://", () =>
   withFakes(async (fakes) => {
     const server = createServer(CERTIFICATE);
@@ -128,7 +94,7 @@ test("NO_LEADER does not tell to start nodes if the client has a link to each of
   const search = createSearch([], ["a", "b"], null);
   for (const url of ["a", "b"])
     stepSearch(search, { type: "link-up", url, name: url }, { nowMs: 0, random: 0, openSinceMs: 0 });
-  const { message } = noLeaderError(1, search, { wasAccepted: true, canChange: false });
+  const { message } = noLeaderError(1, search, true);
   assert.match(message, "These nodes run.");
   assert.not.match(message, "Start");
 });
@@ -141,7 +107,7 @@ test("a revocation is final although a directory, which knows no revocations, ac
     { type: "link-failed", url: "n", closing: { code: 4010, reason: "the secret was revoked", byUs: false } },
   ] as const)
     stepSearch(search, event, { nowMs: 0, random: 0, openSinceMs: 0 });
-  const { code, message, details } = noLeaderError(1, search, { wasAccepted: true, canChange: false });
+  const { code, message, details } = noLeaderError(1, search, true);
   assert.equal([code, details["isFinal"]], ["SECRET_EXPIRED", true]);
   assert.match(message, "d: the last known leader is n1; n: the secret was revoked");
 });

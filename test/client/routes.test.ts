@@ -1,4 +1,4 @@
-/** Clients that reach only one URL of the cluster: pages behind a load balancer, and programs behind a tunnel. */
+/** Clients that reach only one URL of the cluster: programs behind a load balancer or a tunnel. */
 
 import * as assert from "uvu/assert";
 import { type Client, type ConclaveError, type ConnectOptions, connect, defineActor } from "../../src/index.ts";
@@ -14,39 +14,24 @@ const test = virtualSuite("client: routes");
 
 const PUBLIC_URL = "ws://balancer/conclave";
 const IDS = ["a", "b", "c"];
-const KINDS = ["page", "program"] as const;
-
-interface Outsider {
-  readonly client: Client;
-  /** The URLs that the client has dialed. */
-  readonly dialed: readonly string[];
-}
 
 /**
  * Connects a client for which all URLs but `PUBLIC_URL` answer nothing.
  *
  * @param choose returns the host for the next connection to `PUBLIC_URL`
  */
-async function connectFromOutside(
-  hosts: Hosts,
-  kind: (typeof KINDS)[number],
-  choose: () => string,
-  options: ConnectOptions = {},
-): Promise<Outsider> {
+async function connectFromOutside(hosts: Hosts, choose: () => string, options: ConnectOptions = {}): Promise<Client> {
   const inside = hosts.network.at("balancer");
-  const dialed: string[] = [];
   const network: Network = {
-    isOfPage: kind === "page",
     listen: inside.listen,
     connect: (url, socketOptions, handlers) => {
-      dialed.push(url);
       if (url === PUBLIC_URL) return inside.connect(urlOf(choose()), socketOptions, handlers);
       return { ...NO_SOCKET, terminate: () => realEnvironment.clock.defer(() => handlers.onClose(1006, "")) };
     },
   };
   const client = await connect({ nodes: [PUBLIC_URL], environment: { ...realEnvironment, network }, ...options });
   afterTest(() => void client.close());
-  return { client, dialed };
+  return client;
 }
 
 function roundRobin(ids: readonly string[]): () => string {
@@ -60,99 +45,80 @@ const errorOf = (call: Promise<unknown>): Promise<ConclaveError> =>
     (error) => error,
   );
 
-for (const kind of KINDS) {
-  test(
-    `a ${kind} that reaches any one node writes, reads from each node, and gets the status of all nodes`,
-    withHosts(async (hosts) => {
-      await hosts.found(IDS);
-      for (const id of IDS) {
-        const { client, dialed } = await connectFromOutside(hosts, kind, () => id);
-        await client.put("through", id, { timeoutMs: 1_000 });
-        for (const _ of ["with new links", "with the links of the first call"]) {
-          const reports = await client.cluster.status();
-          assert.equal(
-            reports.map((report) => ("error" in report ? report.error.message : report.id)),
-            IDS,
-          );
-        }
-        for (const node of IDS) assert.is((await client.get("through", { node }))?.value, id);
-        if (kind === "page") assert.equal([...new Set(dialed)], [PUBLIC_URL]);
-        await client.close();
-      }
-    }),
-  );
-
-  for (const balancing of ["round-robin", "sticky"]) {
-    test(
-      `each call of a ${kind} takes effect once while the nodes behind a ${balancing} balancer restart`,
-      withHosts(async (hosts) => {
-        await hosts.found(IDS);
-        let stopped = "";
-        const next = roundRobin(IDS);
-        const choose = balancing === "sticky" ? () => (stopped === "a" ? "b" : "a") : next;
-        const { client } = await connectFromOutside(hosts, kind, choose, { timeoutMs: 20_000 });
-        const values: number[] = [];
-        let isDone = false;
-        const calling = (async () => {
-          for (; !isDone; await sleep(20)) values.push((await client.increment("count", 1)).value);
-        })();
-        for (stopped of [...IDS, ...IDS]) {
-          const count = values.length;
-          await hosts.stop(stopped);
-          await eventually("more calls", () => values.length > count + 3);
-          await hosts.start(stopped);
-          await hosts.untilVoter(stopped);
-        }
-        isDone = true;
-        await calling;
+test(
+  "a program that reaches any one node writes, reads from each node, and gets the status of all nodes",
+  withHosts(async (hosts) => {
+    await hosts.found(IDS);
+    for (const id of IDS) {
+      const client = await connectFromOutside(hosts, () => id);
+      await client.put("through", id, { timeoutMs: 1_000 });
+      for (const _ of ["with new links", "with the links of the first call"]) {
+        const reports = await client.cluster.status();
         assert.equal(
-          values,
-          values.map((_, i) => i + 1),
+          reports.map((report) => ("error" in report ? report.error.message : report.id)),
+          IDS,
         );
-      }),
-    );
-  }
+      }
+      for (const node of IDS) assert.is((await client.get("through", { node }))?.value, id);
+      await client.close();
+    }
+  }),
+);
 
+for (const balancing of ["round-robin", "sticky"]) {
   test(
-    `a ${kind} dials the balancer again if its node is cut off from the cluster`,
+    `each call of a program takes effect once while the nodes behind a ${balancing} balancer restart`,
     withHosts(async (hosts) => {
       await hosts.found(IDS);
-      const [leader, follower, other] = await hosts.byRole();
-      for (const id of [leader, other]) hosts.network.cut(follower, id);
-      await eventually("the loss of the leader", () => hosts.node(follower).status().leader === null);
-      const { client } = await connectFromOutside(hosts, kind, roundRobin([follower, other, other]));
-      await client.put("a", "1");
-    }),
-  );
-
-  test(
-    `a ${kind} that can't reach a running leader gets TIMEOUT, and is not told to start nodes`,
-    withHosts(async (hosts) => {
-      await hosts.found(IDS);
-      const [leader, follower] = await hosts.byRole();
-      // The first connection stays open, and the balancer has no server for the others.
-      const { client } = await connectFromOutside(hosts, kind, roundRobin([follower, ...Array(99).fill("nowhere")]));
-      const { code, message } = await errorOf(client.get("a", { timeoutMs: 280 }));
-      assert.is(code, "TIMEOUT");
-      assert.match(message, `The leader is ${leader}, but this client has not reached it within 280 ms.`);
-      assert.not.match(message, /knows no leader|Start the nodes/);
+      let stopped = "";
+      const next = roundRobin(IDS);
+      const choose = balancing === "sticky" ? () => (stopped === "a" ? "b" : "a") : next;
+      const client = await connectFromOutside(hosts, choose, { timeoutMs: 20_000 });
+      const values: number[] = [];
+      let isDone = false;
+      const calling = (async () => {
+        for (; !isDone; await sleep(20)) values.push((await client.increment("count", 1)).value);
+      })();
+      for (stopped of [...IDS, ...IDS]) {
+        const count = values.length;
+        await hosts.stop(stopped);
+        await eventually("more calls", () => values.length > count + 3);
+        await hosts.start(stopped);
+        await hosts.untilVoter(stopped);
+      }
+      isDone = true;
+      await calling;
+      assert.equal(
+        values,
+        values.map((_, i) => i + 1),
+      );
     }),
   );
 }
 
 test(
-  "a page has one connection if the balancer leads it to the leader, otherwise two, and an idle page opens no others",
+  "a program dials the balancer again if its node is cut off from the cluster",
+  withHosts(async (hosts) => {
+    await hosts.found(IDS);
+    const [leader, follower, other] = await hosts.byRole();
+    for (const id of [leader, other]) hosts.network.cut(follower, id);
+    await eventually("the loss of the leader", () => hosts.node(follower).status().leader === null);
+    const client = await connectFromOutside(hosts, roundRobin([follower, other, other]));
+    await client.put("a", "1");
+  }),
+);
+
+test(
+  "a program that can't reach a running leader gets TIMEOUT, and is not told to start nodes",
   withHosts(async (hosts) => {
     await hosts.found(IDS);
     const [leader, follower] = await hosts.byRole();
-    const pages = await Promise.all([leader, follower].map((id) => connectFromOutside(hosts, "page", () => id)));
-    for (const { client } of pages) await client.get("a");
-    await sleep(60_000);
-    for (const { client } of pages) await client.get("a");
-    assert.equal(
-      pages.map(({ dialed }) => dialed.length),
-      [1, 2],
-    );
+    // The first connection stays open, and the balancer has no server for the others.
+    const client = await connectFromOutside(hosts, roundRobin([follower, ...Array(99).fill("nowhere")]));
+    const { code, message } = await errorOf(client.get("a", { timeoutMs: 280 }));
+    assert.is(code, "TIMEOUT");
+    assert.match(message, `The leader is ${leader}, but this client has not reached it within 280 ms.`);
+    assert.not.match(message, /knows no leader|Start the nodes/);
   }),
 );
 
@@ -197,17 +163,16 @@ test(
 );
 
 test(
-  "a page that knows only a directory reaches the leader through that directory",
+  "a program that knows only a directory reaches the leader through that directory",
   withHosts(async (hosts) => {
     const nodes = IDS.map((id) => ({ id, url: urlOf(id) }));
     const config = { cluster: "test", nodes, directories: [{ url: urlOf("directory"), node: "a" }] };
     await hosts.found(IDS, { config });
-    const { client, dialed } = await connectFromOutside(hosts, "page", () => "directory", {
+    const client = await connectFromOutside(hosts, () => "directory", {
       nodes: [],
       directories: [PUBLIC_URL],
     });
     await client.put("a", "1");
-    assert.equal([...new Set(dialed)], [PUBLIC_URL]);
   }),
 );
 

@@ -6,7 +6,7 @@ import type { Client } from "../../src/client.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
 import { NO_SIGNALS } from "../support/platform.ts";
-import { secretFor, tokenFor, withSecureCluster } from "../support/secure-cluster.ts";
+import { secretFor, withSecureCluster } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, withFakes } from "./fakes.ts";
 import { startMember } from "./member-process.ts";
@@ -184,24 +184,19 @@ test.skipIf(NO_SIGNALS)("a subscriber that does not read loses messages, and lea
   }),
 );
 
-test.real(
-  "publishing needs a secret that can write, and a token subscribes only to its topics, until it is revoked",
-  () =>
-    withSecureCluster(1, async (cluster) => {
-      const { client } = await cluster.start("n1");
-      const reader = await cluster.connect({ accessToken: tokenFor("r1", { topics: ["rooms/"] }) });
-      const { received } = await record(reader, "rooms/7");
-      assert.is(await codeOf(reader.subscribe("news", () => {})), "FORBIDDEN");
-      assert.is(await codeOf(reader.publish("rooms/7", 1)), "FORBIDDEN");
-      const writer = await cluster.connect({ secret: secretFor({ right: "write" }) });
-      const program = await cluster.connect({ secret: secretFor({ right: "read" }) });
-      assert.is(await codeOf(program.publish("rooms/7", 1)), "FORBIDDEN");
-      assert.is(await writer.publish("rooms/7", "hello"), 1);
-      assert.equal(await received.first(1), ["hello"]);
-      await client.cluster.revokeSecret("r1");
-      await eventually("the end of the subscription", async () => (await writer.publish("rooms/7", "secret")) === 0);
-      assert.equal(received.all, ["hello"]);
-    }),
+test.real("publishing needs a secret that can write, and a subscription ends when its secret is revoked", () =>
+  withSecureCluster(1, async (cluster) => {
+    const { client } = await cluster.start("n1");
+    const reader = await cluster.connect({ secret: secretFor({ right: "read", id: "r1" }) });
+    const { received } = await record(reader, "rooms/7");
+    assert.is(await codeOf(reader.publish("rooms/7", 1)), "FORBIDDEN");
+    const writer = await cluster.connect({ secret: secretFor({ right: "write" }) });
+    assert.is(await writer.publish("rooms/7", "hello"), 1);
+    assert.equal(await received.first(1), ["hello"]);
+    await client.cluster.revokeSecret("r1");
+    await eventually("the end of the subscription", async () => (await writer.publish("rooms/7", "secret")) === 0);
+    assert.equal(received.all, ["hello"]);
+  }),
 );
 
 test.run();

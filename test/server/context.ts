@@ -217,7 +217,6 @@ export function createPeer(name: string, options: PeerOptions = {}): TestPeer {
     hello: helloOf(name, { process, incarnation, url }),
     url,
     identity: UNRESTRICTED,
-    usage: null,
     remoteAddress: null,
     bufferedBytes: 0,
     transferMs: Number.NEGATIVE_INFINITY,

@@ -20,6 +20,8 @@ import { realEnvironment } from "../../src/platform/runtime/real-environment.ts"
 import { createSecurity } from "../../src/platform/security/create-security.ts";
 import type { Grant, SecretGrant } from "../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
+import { SecretAuthenticator } from "../../src/platform/security/secret-authenticator.ts";
+import { SECURITY_DEFAULTS, type Security } from "../../src/platform/security/security.ts";
 import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/index.ts";
 import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/transport/mailbox/index.ts";
 import { writeEnvelope } from "../../src/transport/mailbox/protocol.ts";
@@ -137,6 +139,12 @@ export async function codeAfterRejection(client: Client): Promise<ErrorCode> {
 /** Returns the token of a user. Its id is the subject. */
 export const tokenFor = (subject: string, allow: Allow, rest: Grant = {}): string =>
   deriveSecret(parseSecret(SECRET), { subject, id: subject, allow, ...rest });
+
+/** Returns the security of an attacker, who proves that it has a token as a program proves that it has a secret. */
+export const uncheckedSecurityOf = (token: string): Security => ({
+  ...SECURITY_DEFAULTS,
+  authenticator: new SecretAuthenticator({ secrets: [parseSecret(token)] }),
+});
 
 /** Returns "done", or the code with which a call fails. */
 export const outcomeOf = (call: Promise<unknown>): Promise<string> =>

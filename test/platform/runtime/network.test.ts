@@ -12,7 +12,6 @@ import { freePorts } from "../../../scripts/bench/ports.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { standardClock, standardRandom } from "../../../src/platform/runtime/clock.ts";
 import type { ListenOptions, Network, Page } from "../../../src/platform/runtime/environment.ts";
-import { network as builtIn } from "../../../src/platform/runtime/network/browser-network.ts";
 import { network as ws } from "../../../src/platform/runtime/network/network.ts";
 import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
@@ -268,7 +267,6 @@ async function acceptSecret(key: string): Promise<string> {
 }
 
 conformance("ws", ws);
-conformance("websocket", builtIn);
 
 const listening = suite("runtime: network: listening");
 

@@ -118,11 +118,16 @@ test.virtual(
   },
 );
 
-test.virtual("a node without a secret rejects a token, and does not grant all rights in its place", async () => {
-  await using _node = await join({ id: "a", peers: PEERS, dataDir: "/a" });
-  await using client = await connect({ nodes: [PEERS.a], accessToken: async () => secretFor({ right: "read" }) });
-  assert.is(await codeOf(client.put("a", "1")), "WRONG_SECRET");
-});
+test.virtual(
+  "a node without a secret rejects the proof of a secret, and does not grant all rights in its place",
+  async () => {
+    await using _node = await join({ id: "a", peers: PEERS, dataDir: "/a" });
+    const authenticator = { offer: () => new Uint8Array(0), prove: async () => Buffer.from('{"grants":[],"mac":""}') };
+    const environment = { ...realEnvironment, security: { ...SECURITY_DEFAULTS, authenticator } };
+    await using client = await connect({ nodes: [PEERS.a], environment });
+    assert.is(await codeOf(client.put("a", "1")), "WRONG_SECRET");
+  },
+);
 
 const UPGRADE = [
   "Upgrade: websocket",

@@ -4,10 +4,7 @@ import * as assert from "uvu/assert";
 import { freePorts } from "../../../scripts/bench/ports.ts";
 import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
-import { defineChanges, defineMachine } from "../../../src/machine/index.ts";
-import { Tables } from "../../../src/machine/typed/tables.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
-import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
@@ -24,9 +21,8 @@ import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { codeOf } from "../../support/network.ts";
-import { SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor, tokenFor, uncheckedSecurityOf, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
-import { Tape } from "../../support/tape.ts";
 
 const test = suite("security: client secrets");
 
@@ -152,23 +148,6 @@ test("a process with a read secret can't change anything with commands that it s
     await lock.release();
   }));
 
-test("a token can't use a state machine of bytes, whatever keys it states", () =>
-  withSecureCluster(1, async (cluster) => {
-    const { client } = await cluster.start("n1", { machine: () => new Tape() });
-    await client.command(Uint8Array.of(7));
-    const node = cluster.ref(cluster.system(tokenFor("eve", { keys: ["a/"] })), "n1");
-    for (const keys of [["a/"], [""], []]) {
-      const query = Buffer.concat([
-        target({ type: "query", machine: "custom", name: "query", keys }),
-        encodeValue(new Uint8Array()),
-      ]);
-      const options = { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0 } as const;
-      const answer = await node.ask({ ...options, queries: encodeList([query]) }, ASK).catch(() => null);
-      const results = answer?.type === "results" ? answer.results : new Uint8Array(0);
-      assert.not(results.includes(7), JSON.stringify(keys));
-    }
-  }));
-
 test("the key-value store rejects a command whose rights were checked for another machine", () => {
   const store = new KeyValueMachine();
   const empty = [...store.snapshot()];
@@ -178,31 +157,21 @@ test("the key-value store rejects a command whose rights were checked for anothe
   assert.not.equal([...store.snapshot()], empty);
 });
 
-test("a token can't request the changes of a machine by a call without keys", () =>
-  withSecureCluster(1, async (cluster) => {
-    const notes = defineMachine({
-      name: "notes",
-      state: () => new Tables(),
-      changes: defineChanges<string>(),
-      commands: { emit: (_state, text: string, context) => context.emit(text, "b/secret") },
-    });
-    const { client } = await cluster.start("n1", { machines: [notes] });
-    await client.machine(notes).emit("hidden");
-    const node = cluster.ref(cluster.system(tokenFor("eve", { keys: [""], actors: [""] })), "n1");
-    const changes = writeTarget(new ByteWriter(), { type: "changes", machine: "notes", name: "emit", keys: [] });
-    const query = changes.u8(0).u53(1).u32(100).finish();
-    const answer = await node.ask({ type: "poll", id: 1, waitMs: 100, query }, ASK).catch(() => null);
-    const result = answer?.type === "polled" ? answer.result : null;
-    assert.not(Buffer.from(result ?? []).includes("hidden"));
-  }));
-
-test("a token that is derived from an admin secret can't read all machines by a backup", () =>
-  withSecureCluster(1, async (cluster) => {
-    await cluster.start("n1");
-    const admin = await cluster.connect({ secret: secretFor({ right: "admin" }) });
-    const node = cluster.ref(cluster.system(admin.accessToken({ allow: { keys: [""] }, expiresInMs: 600_000 })), "n1");
-    const messages: NodeMessage[] = [{ type: "take-snapshot" }, { type: "read-snapshot", index: 1, offset: 0 }];
-    for (const message of messages) assert.is(await codeOf(node.ask(message, ASK)), "FORBIDDEN", message.type);
-  }));
+test.virtual("a node rejects a token in place of a secret, also a token of an administrator", () =>
+  withSecureCluster(1, async ({ start, connect }) => {
+    await start("n1");
+    const admin = await connect({ secret: secretFor({ right: "admin" }) });
+    const allow = { keys: [""], topics: [""], actors: [""] };
+    for (const token of [tokenFor("eve", allow), tokenFor("eve", {}), admin.accessToken({ allow, expiresInMs: 1e6 })]) {
+      const client = await connect({ environment: { ...realEnvironment, security: uncheckedSecurityOf(token) } });
+      const { code, message } = await client.get("a").then(
+        () => assert.unreachable() as never,
+        (error) => error,
+      );
+      assert.is(code, "WRONG_SECRET");
+      assert.match(message, "an access token is not a secret");
+    }
+  }),
+);
 
 test.run();

@@ -1,4 +1,4 @@
-/** Clients that attack a gateway, or the node and the database behind it. */
+/** Programs that attack the relay of a gateway, or the node and the database behind it. */
 
 // @own-process: it changes Object.prototype.
 
@@ -16,14 +16,12 @@ import { acceptOn } from "../../../src/platform/runtime/network/shared-server.ts
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
-import { REVOKED, SECURITY_DEFAULTS } from "../../../src/platform/security/security.ts";
-import { TokenAuthenticator } from "../../../src/platform/security/token-authenticator.ts";
+import { REVOKED } from "../../../src/platform/security/security.ts";
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
 import { ActorSystem, routeTo } from "../../../src/transport/mailbox/index.ts";
-import { FLOODING } from "../../../src/transport/mailbox/token-usage.ts";
 import { connect, eventually, LISTEN, ManualClock, turns, uncaught } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
-import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { afterTest, suite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
@@ -43,14 +41,16 @@ test.virtual("a link through a slow database drops its messages if it is termina
 
 const NODE = "ws://node:1";
 
+const readerOf = (id: string): string => secretFor({ right: "read", id });
+
 interface Dialed extends LinkEnd {
   /** Sends a message without the checks of a link. */
   send(message: Uint8Array): void;
 }
 
-function dialOver(network: Network, url: string, token: string | null, hello: Partial<Hello>): Dialed {
-  const end = linkEnd("page", { limits: DEFAULT_LINK_LIMITS, hello });
-  const security = token === null ? undefined : { ...SECURITY_DEFAULTS, authenticator: new TokenAuthenticator(token) };
+function dialOver(network: Network, url: string, secret: string | null, hello: Partial<Hello>): Dialed {
+  const end = linkEnd("client", { limits: DEFAULT_LINK_LIMITS, hello });
+  const security = secret === null ? undefined : createSecurity({ secret });
   let socket: Socket;
   Link.dial({ ...end.owner, security }, { ...network, connect: (...args) => (socket = network.connect(...args)) }, url);
   afterTest(() => socket.terminate());
@@ -74,85 +74,46 @@ async function setUp({ network }: VirtualHost, gatewaySecrets = [SECRET], nodeSe
   };
   await start("gateway", gatewaySecrets);
   const node = await start("node", nodeSecrets);
-  const dial = (token: string | null): Dialed =>
-    dialOver(network.at("page"), "ws://gateway:1", token, { target: NODE });
+  const dial = (secret: string | null): Dialed =>
+    dialOver(network.at("client"), "ws://gateway:1", secret, { target: NODE });
   return { node, dials, dial };
 }
 
 test.virtual("a gateway rejects an empty message itself, because no limit for buffers would count it", async (host) => {
-  const page = (await setUp(host)).dial(tokenFor("eve", {}));
-  await opened(page);
+  const client = (await setUp(host)).dial(readerOf("eve"));
+  await opened(client);
   host.network.cut("gateway", "node");
-  page.send(new Uint8Array(0));
-  assert.is((await closing(page)).code, CloseCode.protocolError);
+  client.send(new Uint8Array(0));
+  assert.is((await closing(client)).code, CloseCode.protocolError);
 });
 
-test.virtual(
-  "a user who keeps sending after the close of the link loses the connection, and has to wait",
-  async (host) => {
-    const { dial } = await setUp(host);
-    const page = dial(tokenFor("eve", {}));
-    await opened(page);
-    page.send(new Uint8Array(0));
-    const large = new Uint8Array(4_000_000);
-    for (let i = 0; i < 100; i++) page.send(large);
-    assert.is((await closing(page)).code, CloseCode.abnormal);
-    assert.is((await closing(dial(tokenFor("eve", {})))).reason, FLOODING);
-  },
-);
-
-test.virtual.slow(
-  "a user who connects again and again causes 200 links to the node, and then 10 a second",
-  async (host) => {
-    const { dial, dials } = await setUp(host);
-    const token = tokenFor("eve", {});
-    const countLinks = async (attempts: number): Promise<number> => {
-      dials.count = 0;
-      for (let i = 0; i < attempts; i++) {
-        const page = dial(token);
-        const event = await page.events.when("the answer");
-        if (event.type === "open") event.link.close(CloseCode.normal, "");
-        await closing(page);
-      }
-      return dials.count;
-    };
-    // Virtual time passes during the attempts, too.
-    const first = await countLinks(250);
-    assert.ok(first >= 200 && first <= 205, `${first} links`);
-    await opened(dial(tokenFor("ann", {})));
-    await sleep(1_000);
-    const later = await countLinks(20);
-    assert.ok(later >= 10 && later <= 11, `${later} links`);
-  },
-);
-
-test.virtual("tokens that are derived from a revoked secret cause one link to the node in all", async (host) => {
+test.virtual("secrets that are derived from a revoked secret cause one link to the node in all", async (host) => {
   const { node, dial, dials } = await setUp(host);
   const derive = (parent: string, id: string): string =>
-    deriveSecret(parseSecret(secretFor({ right: "write", id: parent })), { id });
+    deriveSecret(parseSecret(secretFor({ right: "write", id: parent })), { id, right: "read", allow: "all" });
   node.rejectSecrets(["stolen", "eve"].map((id) => ({ id, expiresAt: Infinity })));
-  for (const token of [derive("stolen", "a"), derive("stolen", "b"), derive("stolen", "c")]) {
-    assert.equal(await closing(dial(token)), { code: CloseCode.secretExpired, reason: REVOKED, byUs: false });
+  for (const secret of [derive("stolen", "a"), derive("stolen", "b"), derive("stolen", "c")]) {
+    assert.equal(await closing(dial(secret)), { code: CloseCode.secretExpired, reason: REVOKED, byUs: false });
   }
   assert.is(dials.count, 1);
-  // A revoked token must not affect the secret from which it was derived.
+  // A revoked secret must not affect the secret from which it was derived.
   assert.is((await closing(dial(derive("web", "eve")))).reason, REVOKED);
   await opened(dial(derive("web", "a")));
 });
 
-test.virtual("a gateway admits a token again soon after its revocation has ended at the node", async (host) => {
+test.virtual("a gateway admits a secret again soon after its revocation has ended at the node", async (host) => {
   const { node, dial } = await setUp(host);
   node.rejectSecrets([{ id: "eve", expiresAt: realEnvironment.clock.timeMs() + 1_000 }]);
-  assert.is((await closing(dial(tokenFor("eve", {})))).reason, REVOKED);
+  assert.is((await closing(dial(readerOf("eve")))).reason, REVOKED);
   await sleep(10_001);
-  await opened(dial(tokenFor("eve", {})));
+  await opened(dial(readerOf("eve")));
 });
 
 test.virtual("a client without a secret does not get the secret of its gateway", async (host) => {
   const { dial } = await setUp(host, [SECRET, "none"]);
   const event = await dial(null).events.when("the answer");
   assert.match(event.type === "close" ? event.closing.reason : event.type, "this cluster requires a secret");
-  await opened(dial(tokenFor("ann", {})));
+  await opened(dial(readerOf("ann")));
 });
 
 test.virtual("a client without a secret passes a gateway if the node needs no secret either", async (host) => {
@@ -163,7 +124,7 @@ test.virtual("a field of Object.prototype does not make a node relay a client ag
   const { dial } = await setUp(host);
   Object.defineProperty(Object.prototype, "target", { value: "ws://gateway:1", writable: true, configurable: true });
   afterTest(() => void Reflect.deleteProperty(Object.prototype, "target"));
-  assert.is((await dial(tokenFor("ann", {})).events.when("the answer")).type, "open");
+  assert.is((await dial(readerOf("ann")).events.when("the answer")).type, "open");
 });
 
 /** Returns a process with an HTTP server, for which no node is reachable, and whose clock stands still. */
@@ -196,7 +157,7 @@ async function setUpTakeover() {
     await settled;
   };
   const url = `ws://127.0.0.1:${addressOf(server).port}/conclave`;
-  const dial = (token: string | null): Dialed => dialOver(realNetwork, url, token, { cluster: "conclave" });
+  const dial = (secret: string | null): Dialed => dialOver(realNetwork, url, secret, { cluster: "conclave" });
   return { server, clock, participant, finish, dial };
 }
 
@@ -213,10 +174,10 @@ test("a client that leaves during a takeover leaves no timer in the gateway", as
   const { server, clock, participant, finish, dial } = await setUpTakeover();
   await finish(participant.join({ server }, createSecurity({ secret: SECRET })));
   const before = clock.timers;
-  const page = dial(tokenFor("eve", {}));
+  const client = dial(readerOf("eve"));
   await eventually("the timers of the handshake and of the wait", () => clock.timers === before + 2);
-  page.send(Uint8Array.of(0));
-  await closing(page);
+  client.send(Uint8Array.of(0));
+  await closing(client);
   await eventually("the end of the link", () => clock.timers < before + 2);
   await turns();
   const left = clock.timers - before;

@@ -95,8 +95,9 @@ test("a secret whose holder has added another subject is rejected", async () => 
   assert.throws(() => deriveSecret(own, { right: "read", subject: "ann" }), /another subject/);
 });
 
-test("a token whose holder has added a grant is rejected", async () => {
+test("a token is rejected as a secret, also if its holder has added a grant", async () => {
   const own = parseSecret(deriveSecret(parseSecret(SECRET), { id: "eve", allow: { keys: ["a"] } }));
+  await rejects("WRONG_SECRET", shakeHands(new SecretAuthenticator({ secrets: [own] }), withSecrets([SECRET])));
   for (const grant of [{ right: "write", allow: "all" }, { allow: { keys: [""] } }, { subject: "ann" }] as const) {
     const added = JSON.stringify(grant);
     const secret = { ...own, grants: [...own.grants, added], bytes: deriveBytes(own.bytes, [added]) };
@@ -190,8 +191,7 @@ test("invalid bytes are rejected with WRONG_SECRET, and never throw anything els
     "{",
     "[]",
     "null",
-    '{"token":"x"}',
-    '{"token":"conclave-access-x"}',
+    JSON.stringify({ token: derived({ right: "read" }) }),
     '{"grants":["{"],"mac":""}',
     '{"grants":[],"mac":"AA"}',
   ];

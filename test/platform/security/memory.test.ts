@@ -3,13 +3,10 @@
 // @slow
 // @own-process: it measures the heap.
 
-import { Socket } from "node:net";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import * as assert from "uvu/assert";
 import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { join, LinkKind, TrafficClass } from "../../../src/transport/link/frame.ts";
-import { CloseCode } from "../../../src/transport/link/index.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
 import { NODE_ACTOR } from "../../../src/transport/protocol/node.ts";
 import { eventually, runtime } from "../../support/network.ts";
@@ -19,7 +16,6 @@ import {
   type OpenedLink,
   type SecureCluster,
   secretFor,
-  tokenFor,
   withSecureCluster,
 } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
@@ -95,31 +91,6 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
         const batch = encodeBatch({ type: "commands", session, secret, floor: i, first: i, commands });
         return join([ask(NODE_ACTOR, batch, i), padding]);
       };
-    }),
-
-  "the incomplete messages of all users together are limited": () =>
-    withSecureCluster(1, async ({ start, open }) => {
-      await start("n1");
-      const streams: Socket[] = [];
-      const { connect } = Socket.prototype;
-      Socket.prototype.connect = function (this: Socket, ...args: unknown[]) {
-        streams.push(this);
-        return Reflect.apply(connect, this, args);
-      };
-      const links = await Promise.all(Array.from({ length: 10 }, (_, i) => open(tokenFor(`${i}`, {}), "n1"))).finally(
-        () => {
-          Socket.prototype.connect = connect;
-        },
-      );
-      // The header of a masked binary message of 8,000,000 bytes.
-      const header = Buffer.from("82ff00000000007a120000000000", "hex");
-      for (const stream of streams) stream.write(Buffer.concat([header, Buffer.alloc(7 * MIB)]));
-      const isClosed = ({ end }: OpenedLink) => end.events.all.some(({ type }) => type === "close");
-      await eventually("the end of a link", () => links.some(isClosed));
-      const { closing } = links.flatMap(({ end }) => end.events.all).find((event) => event.type === "close") ?? {};
-      // The node breaks the connection at once, so its close frame might not arrive.
-      assert.ok(closing?.code === CloseCode.sendBufferFull || closing?.code === CloseCode.abnormal);
-      for (const { socket } of links) socket.terminate();
     }),
 };
 

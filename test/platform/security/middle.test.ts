@@ -214,7 +214,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
       });
     },
 
-  "a client sends its token only to a server whose certificate is for the host": async () => {
+  "a client sends its hello only to a server whose certificate is for the host": async () => {
     const names = `DNS:${CERTIFICATE_NAME}.example.org,DNS:${CERTIFICATE_NAME}`;
     const { cert = "", key = "", ca = "" } = createAuthority("issuer")("thief", names);
     let connections = 0;
@@ -222,10 +222,7 @@ const tlsTests: Readonly<Record<string, () => Promise<void>>> = {
       socket.on("error", () => {}).once("data", () => connections++);
     });
     const port = await listenOn(server.unref());
-    assert.is(
-      await codeThrough(`wss://127.0.0.1:${port}`, { secret: undefined, accessToken: "token-of-ann", tls: { ca } }),
-      "NO_LEADER",
-    );
+    assert.is(await codeThrough(`wss://127.0.0.1:${port}`, { secret: CLIENT_SECRET, tls: { ca } }), "NO_LEADER");
     assert.is(connections, 0);
   },
 

@@ -9,13 +9,12 @@ import { inspect } from "node:util";
 import * as assert from "uvu/assert";
 import { connect as connectEtcd, type EtcdOptions } from "../../../src/backends/etcd/index.ts";
 import { type ConnectOptions, connect, type JoinOptions, join } from "../../../src/index.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/browser-environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import { readSecrets } from "../../../src/platform/security/secret-variables.ts";
 import { createAuthority, folder, hasOpenSsl } from "../../support/authority.ts";
-import { codeOf, runtime } from "../../support/network.ts";
-import { SECRET, secretFor } from "../../support/secure-cluster.ts";
+import { runtime } from "../../support/network.ts";
+import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
 const test = suite("security: options");
@@ -68,9 +67,7 @@ const MALFORMED: readonly (readonly [string, RegExp])[] = [
 test("a malformed secret starts no node and no client, whether it is in an option, a variable or a file", async () => {
   for (const [secret, text] of MALFORMED) {
     await rejects(start({ secret }), "SECRET_INVALID", text);
-    // In this option, any other text is the token of another issuer.
-    if (![PASSWORD, ","].includes(secret))
-      await rejects(connect({ nodes: [URL_OF_NODE], secret }), "SECRET_INVALID", text);
+    await rejects(connect({ nodes: [URL_OF_NODE], secret }), "SECRET_INVALID", text);
     for (const variables of [{ CONCLAVE_SECRET: secret }, { CONCLAVE_SECRET_FILE: fileWith("secret", secret) }]) {
       await withVariables(variables, async () => {
         await rejects(start(), "SECRET_INVALID", text);
@@ -108,8 +105,8 @@ test("a secret file may have CRLF and a byte order mark, in UTF-8 or UTF-16", as
 test("options of a node that would have no effect are errors", async () => {
   const [secret, server, proxies] = [SECRET, createServer(), ["10.0.0.5"]];
   const cases: readonly (readonly [Partial<JoinOptions>, string, RegExp])[] = [
-    [{ authenticate: async () => null }, "SECRET_REQUIRED", /`authenticate` has no effect/],
-    [{ authenticate: async () => null, insecure: true }, "SECRET_REQUIRED", /`authenticate` has no effect/],
+    [{ secret, authenticate: async () => null }, "INVALID_ARGUMENT", /"authenticate" .* without "server"/],
+    [{ server, authenticate: async () => null }, "SECRET_REQUIRED", /"server" needs the secret/],
     [{ server, proxies }, "SECRET_REQUIRED", /`proxies` has no effect/],
     [{ secret, proxies }, "INVALID_ARGUMENT", /only has an effect with a `server`/],
     [{ secret, server, proxies: ["10.0.0.0/33"] }, "INVALID_ARGUMENT", /IP addresses/],
@@ -137,7 +134,7 @@ test("an allowed origin that no browser sends is an error", async () => {
 
 test("security options beside an environment with its own security are errors", async () => {
   const environment = { ...realEnvironment, security: createSecurity({ secret: [], insecure: true }) };
-  for (const options of [{ secret: SECRET }, { insecure: false }, { authenticate: async () => null }]) {
+  for (const options of [{ secret: SECRET }, { insecure: false }]) {
     await rejects(start({ ...options, environment }), "INVALID_ARGUMENT", /has its own `security`/);
   }
   await rejects(
@@ -152,30 +149,12 @@ test("the secret of a client takes effect in an environment without security", a
   assert.match(client.accessToken({ expiresInMs: 1 }), /^conclave-access-/);
 });
 
-test("connect takes either a secret or an access token, and a malformed secret is not sent as a token", async () => {
-  await rejects(connect({ nodes: [URL_OF_NODE], secret: SECRET, accessToken: "a" }), "INVALID_ARGUMENT", /both/);
-  await rejects(connect({ nodes: [URL_OF_NODE], secret: SECRET.slice(-40) }), "SECRET_INVALID", /begins with/);
-});
-
-test("the secret of a cluster is never sent as a token, and neither is an empty text", async () => {
-  for (const token of [SECRET, `"${SECRET}"`, "", undefined as never]) {
-    await rejects(
-      connect({ nodes: [URL_OF_NODE], accessToken: async () => token }),
-      "SECRET_INVALID",
-      /client\.accessToken/,
-    );
-  }
-  for (const accessToken of [SECRET, ""]) {
-    assert.is(await codeOf(createClientEnvironment({ accessToken })), "SECRET_INVALID");
-    assert.is(await codeOf(connect({ nodes: [URL_OF_NODE], accessToken })), "SECRET_INVALID");
-  }
-  assert.is(await codeOf(createClientEnvironment({ secret: SECRET })), "INVALID_ARGUMENT");
-});
-
-test("a browser rejects the options `tls` and `insecure`", async () => {
-  for (const options of [{ tls: { ca: "ca.pem" } }, { insecure: true }]) {
-    assert.is(await codeOf(createClientEnvironment(options)), "INVALID_ARGUMENT");
-  }
+test("a token starts no node and no client of a program, and the error names the client for pages", async () => {
+  const token = tokenFor("ann", { keys: [""] });
+  const remedy = /"conclave\/browser"/;
+  await rejects(start({ secret: [SECRET, token] }), "SECRET_INVALID", remedy);
+  await rejects(connect({ nodes: [URL_OF_NODE], secret: token }), "SECRET_INVALID", remedy);
+  await rejects(connect({ nodes: [URL_OF_NODE], accessToken: token } as ConnectOptions), "INVALID_ARGUMENT", remedy);
 });
 
 test("credentials for etcd that would have no effect are errors", async () => {
@@ -213,7 +192,7 @@ else {
         start({ insecure: true, tls }),
         ...(tls.requestCertificates ? UNUSED_MUTUAL : ([code, text] as const)),
       );
-      await rejects(connect({ nodes: [URL_OF_NODE], accessToken: "token", tls }), code, text);
+      await rejects(connect({ nodes: [URL_OF_NODE], secret: SECRET, tls }), code, text);
     }
     const tls = { cert, key, ca };
     await rejects(start({ insecure: true, tls: { ...tls, requestCertificates: true } }), ...UNUSED_MUTUAL);

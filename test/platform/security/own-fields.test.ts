@@ -11,7 +11,6 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { environmentOf } from "../../../src/join/environment.ts";
 import { configOfSettings } from "../../../src/join/options.ts";
-import { createClientEnvironment } from "../../../src/platform/runtime/browser-environment.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
@@ -104,11 +103,6 @@ test("inherited options do not weaken the security of a node", () => {
 test("an environment keeps the security that it inherits from another environment", () => {
   const environment = Object.create({ ...realEnvironment, security });
   assert.is(environmentOf({ id: "a", environment }, configOfSettings({})).security, security);
-});
-
-test("a client in a browser inherits no token", async () => {
-  pollute({ accessToken: "eve", security });
-  assert.is((await createClientEnvironment({})).security, undefined);
 });
 
 test.after(closeServers);

@@ -13,34 +13,34 @@ import { suite } from "../../support/suite.ts";
 
 const test = suite("security: rights of pages");
 
-async function statusWith(secrets: readonly string[], required: Right, authorization?: string): Promise<number> {
+function statusWith(secrets: readonly string[], required: Right, authorization?: string): number {
   const admission = admit(createSecurity({ secret: secrets }), IN_PROCESS);
   if (admission.type !== "admitted") throw new Error(admission.reason);
-  return (await findPageDenial(admission.verifier, required, authorization))?.status ?? 200;
+  return findPageDenial(admission.verifier, required, authorization)?.status ?? 200;
 }
 
-const statusFor = (required: Right, authorization?: string): Promise<number> =>
-  statusWith([SECRET], required, authorization);
+const statusFor = (required: Right, authorization?: string): number => statusWith([SECRET], required, authorization);
 
-test("a page requires a secret of the cluster, as bearer token, with the right of the page", async () => {
+test("a page requires a secret of the cluster, as bearer token, with the right of the page", () => {
   const reader = secretFor({ right: "read" });
-  assert.is(await statusFor("read", `Bearer ${reader}`), 200);
-  assert.is(await statusFor("read", `Bearer ${tokenFor("ann", { keys: [""] })}`), 403);
-  assert.is(await statusFor("admin", `Bearer ${secretFor({ right: "admin" })}`), 200);
-  assert.is(await statusFor("write", `Bearer ${reader}`), 403);
-  assert.is(await statusFor("read"), 401);
-  assert.is(await statusFor("read", `Basic ${reader}`), 401);
-  assert.is(await statusFor("read", `Bearer ${reader.slice(0, -9)}`), 401);
-  assert.is(await statusFor("read", `Bearer ${secretFor({ right: "read", expiresAt: 1 })}`), 401);
+  assert.is(statusFor("read", `Bearer ${reader}`), 200);
+  assert.is(statusFor("read", `Bearer ${tokenFor("ann", { keys: [""] })}`), 401);
+  assert.is(statusFor("admin", `Bearer ${secretFor({ right: "admin" })}`), 200);
+  assert.is(statusFor("write", `Bearer ${reader}`), 403);
+  assert.is(statusFor("read"), 401);
+  assert.is(statusFor("read", `Bearer ${SECRET}`), 401);
+  assert.is(statusFor("read", `Basic ${reader}`), 401);
+  assert.is(statusFor("read", `Bearer ${reader.slice(0, -9)}`), 401);
+  assert.is(statusFor("read", `Bearer ${secretFor({ right: "read", expiresAt: 1 })}`), 401);
 });
 
-test("a page without a right needs no secret", async () => {
-  assert.is(await statusFor("none"), 200);
-  assert.is(await statusFor("none", "Bearer invalid"), 200);
+test("a page without a right needs no secret", () => {
+  assert.is(statusFor("none"), 200);
+  assert.is(statusFor("none", "Bearer invalid"), 200);
 });
 
-test("everyone may read all pages of a cluster without secrets", async () => {
-  assert.is(await statusWith([], "read"), 200);
+test("everyone may read all pages of a cluster without secrets", () => {
+  assert.is(statusWith([], "read"), 200);
 });
 
 /** Without a check of the certificate. */

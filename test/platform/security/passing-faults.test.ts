@@ -6,10 +6,9 @@ import { createServer as createTlsServer } from "node:tls";
 import * as assert from "uvu/assert";
 import { WebSocketServer } from "ws";
 import { type Client, type ClusterNode, connect, createSecret, defineActor, join } from "../../../src/index.ts";
-import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { CERTIFICATE } from "../../support/certificate.ts";
 import { codeOf, Events } from "../../support/network.ts";
-import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -46,27 +45,6 @@ for (const [name, fault] of Object.entries(FAULTS)) {
     server.close();
   });
 }
-
-test("a client that was away while the secret of the cluster was replaced connects with its next token", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
-    let issuer = SECRET;
-    const client = await connect({
-      accessToken: async () => deriveSecret(parseSecret(issuer), { allow: "all", right: "write" }),
-    });
-    issuer = createSecret();
-    await start("n1", { secret: issuer });
-    await client.put("a", "1", { timeoutMs: 20_000 });
-  }));
-
-test("a client whose first token is the error text of a server fetches the next one", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
-    await start("n1");
-    let fetches = 0;
-    const client = await connect({
-      accessToken: async () => (++fetches === 1 ? "Bad Gateway" : secretFor({ right: "write" })),
-    });
-    await client.put("a", "1", { timeoutMs: 20_000 });
-  }));
 
 test("a call fails with NO_LEADER if a proxy answers with its own self-signed certificate", async () => {
   const server = createTlsServer(CERTIFICATE, answer("503 Service Unavailable"));
@@ -147,19 +125,6 @@ for (const [name, secrets] of [
     await assertWorking(loops, node);
   });
 }
-
-test.virtual("loops continue after the server of tokens has answered with errors, or with expired tokens", async () => {
-  await using node = await start([SECRET]);
-  let token = "502 Bad Gateway";
-  await using client = await connect({ nodes: [PEERS.a], accessToken: async () => token });
-  const loops = startLoops(client);
-  await sleep(OUTAGE_MS);
-  token = secretFor({ right: "write", expiresAt: 1 });
-  await sleep(OUTAGE_MS);
-  assert.is(await codeOf(client.get("a")), "SECRET_EXPIRED");
-  token = secretFor({ right: "write" });
-  await assertWorking(loops, node);
-});
 
 test.virtual("loops end with the reason if their secret was never accepted, or was revoked", async () => {
   await using node = await start([SECRET]);
@@ -242,27 +207,5 @@ test.virtual("an error after the signal has fired is a warning, unless the signa
   await client.close();
   await ended;
 });
-
-test.virtual(
-  "a subscription that the next token does not allow pauses with a warning, until one allows it",
-  async () => {
-    await using node = await start([SECRET]);
-    let topics = ["news"];
-    const secret = async () => node.client.accessToken({ subject: "ann", allow: { topics }, expiresInMs: 1_000 });
-    await using client = await connect({ nodes: [PEERS.a], accessToken: secret });
-    await client.subscribe("news", () => {});
-    const warnings: string[] = [];
-    const onWarning = ({ message }: Error): void => void warnings.push(message);
-    process.on("warning", onWarning);
-    const receivers: number[] = [];
-    for (topics of [["other"], ["news"]]) {
-      await sleep(2_500);
-      receivers.push(await node.client.publish("news", 1));
-    }
-    process.off("warning", onWarning);
-    assert.equal(receivers, [0, 1]);
-    assert.match(warnings.join(), /A subscription is paused .* subscribing to the topic "news"/);
-  },
-);
 
 test.run();

@@ -17,11 +17,10 @@ import { afterTest, suite } from "../../support/suite.ts";
 
 const test = suite("security: servers without TLS");
 
-const TOKEN = secretFor({ right: "read" });
+const DERIVED = secretFor({ right: "read" });
 const CREDENTIALS: Readonly<Record<string, ConnectOptions>> = {
   "the secret of the cluster": { secret: SECRET },
-  "a token": { accessToken: TOKEN },
-  "a function for tokens": { accessToken: async () => TOKEN },
+  "a derived secret": { secret: DERIVED },
 };
 
 async function listenOn(server: net.Server, port = 0): Promise<number> {
@@ -52,7 +51,7 @@ for (const [name, credentials] of Object.entries(CREDENTIALS)) {
     }));
 }
 
-test("a process that relays connections to a shared server sees neither tokens nor data", () =>
+test("a process that relays connections to a shared server sees neither secrets nor data", () =>
   withSecureCluster(1, async (cluster) => {
     const { client, port } = await startOnServer(cluster);
     const value = "salaries".repeat(100_000);
@@ -81,7 +80,7 @@ test("a process that relays connections to a shared server sees neither tokens n
       await remote.close();
     }
     assert.match(seen, "101 Switching");
-    for (const text of [TOKEN, "salaries", "statement"]) assert.not(seen.includes(text), text);
+    for (const text of [DERIVED, "salaries", "statement"]) assert.not(seen.includes(text), text);
     await eventually("the end of all connections", () => openCount === 0);
   }));
 

@@ -99,15 +99,14 @@ async function shakeHands(network: Network, hello: Uint8Array, proof = JSON.stri
 
 const offering = (offer: string): Uint8Array => withAuthentication(HELLO, Buffer.from(offer));
 
-test.virtual("a node rejects each variant of an offer, a proof and a token as a wrong secret", ({ network }) =>
+test.virtual("a node rejects each variant of an offer and of a proof as a wrong secret", ({ network }) =>
   checkAttack(async () => {
     await listen(network.at("node"), "node", 1);
     const attacker = network.at("attacker");
-    const tokenProofs = [...variantsOf({ token: "a" }), ...TOKENS.map((token) => JSON.stringify({ token }))];
     for (const offer of variantsOf(OFFER)) {
       assert.is(await shakeHands(attacker, offering(offer)), CloseCode.wrongSecret, offer);
     }
-    for (const proof of [...variantsOf(PROOF), ...tokenProofs]) {
+    for (const proof of variantsOf(PROOF)) {
       assert.is(await shakeHands(attacker, HELLO, proof), CloseCode.wrongSecret, proof);
     }
   }),

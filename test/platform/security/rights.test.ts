@@ -45,12 +45,8 @@ test("a token has no higher right and no later expiry than its secret, and is ne
 test("the caller is the subject, or else the id of a token", () => {
   const all = [identify(WEB, { id: "t", subject: "ann" }), identify(WEB, { id: "t" }), identify(WEB)];
   assert.equal(
-    all.map(({ caller, token }) => [caller, token?.subject]),
-    [
-      ["ann", "ann"],
-      ["t", "t"],
-      [null, undefined],
-    ],
+    all.map(({ caller }) => caller),
+    ["ann", "t", null],
   );
 });
 

@@ -9,7 +9,6 @@ import * as assert from "uvu/assert";
 import type { NodeEvent } from "../../../src/index.ts";
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { proofOfToken } from "../../../src/platform/security/token-authenticator.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { closed, connect as connectRaw, Events, eventually, serve } from "../../support/network.ts";
 import { frame, helloMessage, helloOf } from "../../support/peers.ts";
@@ -62,21 +61,6 @@ test("a process without a secret can't make its name look like an address in the
     const event = await events.when("the rejection", ({ type }) => type === "link-rejected");
     assert.is(event.type === "link-rejected" && event.peer, "ann_at_192.0.2.1 at 127.0.0.1");
   }));
-
-test("at most 500 calls of a slow `authenticate` are open, and secrets of the cluster pass them", async () => {
-  const open: ((grant: null) => void)[] = [];
-  const security = createSecurity({ secret: SECRET, authenticate: () => new Promise((resolve) => open.push(resolve)) });
-  const empty = new Uint8Array(0);
-  const exchange = { dialerHello: empty, acceptorHello: empty, certificate: null };
-  const identify = (token: string) => security?.verifier?.identify(proofOfToken(token), empty, exchange);
-  for (let round = 0; round < 2; round++) {
-    const calls = Promise.allSettled(Array.from({ length: 600 }, () => identify("invented")));
-    assert.is((await identify(secretFor({ right: "read" })))?.right, "read");
-    assert.is(open.length, 500);
-    for (const resolve of open.splice(0)) resolve(null);
-    await calls;
-  }
-});
 
 /** Opens connections again and again, so that there are always as many as the nodes allow. */
 function flood(ports: readonly number[], count: number): () => void {

@@ -1,6 +1,5 @@
 import * as assert from "uvu/assert";
 import type { Random } from "../../../src/platform/runtime/environment.ts";
-import { network as browserNetwork } from "../../../src/platform/runtime/network/browser-network.ts";
 import { LinkKind } from "../../../src/transport/link/frame.ts";
 import { CloseCode, type Closing, Dialer, type RedialDelays } from "../../../src/transport/link/index.ts";
 import { ManualClock, ManualNetwork, turns } from "../../support/network.ts";
@@ -24,7 +23,8 @@ interface Setup {
   random: number;
 }
 
-function setUp(network = new ManualNetwork()): Setup {
+function setUp(): Setup {
+  const network = new ManualNetwork();
   const clock = new ManualClock();
   const random: Random = { next: () => made.random, id: () => "id" };
   const closings: Closing[] = [];
@@ -187,15 +187,6 @@ test("a handshake that times out is followed by another attempt", () => {
   assert.is(it.closings[0]?.code, CloseCode.handshakeTimeout);
   it.clock.advance(20);
   assert.is(it.network.dialed.length, 2);
-});
-
-test("an attempt does not time out during the 5 s for which Chromium delays it after many failures", () => {
-  const it = setUp(Object.assign(new ManualNetwork(), { maxConnectDelayMs: browserNetwork.maxConnectDelayMs }));
-  it.dialer.dial();
-  it.clock.advance(5_000 + LIMITS.connectTimeoutMs - 1);
-  assert.equal(it.closings, []);
-  it.clock.advance(1);
-  assert.is(it.closings[0]?.code, CloseCode.handshakeTimeout);
 });
 
 test.run();

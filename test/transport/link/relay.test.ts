@@ -5,14 +5,13 @@ import { createSecret } from "../../../src/index.ts";
 import type { Network, Socket } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
-import { SECURITY_DEFAULTS, type Security } from "../../../src/platform/security/security.ts";
-import { TokenAuthenticator } from "../../../src/platform/security/token-authenticator.ts";
+import type { Security } from "../../../src/platform/security/security.ts";
 import { LinkKind, linkFrame } from "../../../src/transport/link/frame.ts";
 import { CloseCode, DEFAULT_LINK_LIMITS, type Hello, Link } from "../../../src/transport/link/index.ts";
 import { ActorSystem, type Peer, routeTo } from "../../../src/transport/mailbox/index.ts";
 import { eventually } from "../../support/network.ts";
 import { closing, type LinkEnd, linkEnd, opened } from "../../support/peers.ts";
-import { SECRET, secretFor, tokenFor } from "../../support/secure-cluster.ts";
+import { SECRET, secretFor, tokenFor, uncheckedSecurityOf } from "../../support/secure-cluster.ts";
 import { afterTest, virtualSuite } from "../../support/suite.ts";
 import { ASK, echo, protocol, testActor } from "../../support/systems.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
@@ -20,9 +19,9 @@ import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
 const test = virtualSuite("link: relay");
 
 const [GATEWAY, NODE] = ["ws://gateway:1", "ws://node:1"];
-const MANY_ROOMS = Array.from({ length: 5_000 }, (_, i) => `room/${i}\ud800`);
 
-const withToken = (token: string): Security => ({ ...SECURITY_DEFAULTS, authenticator: new TokenAuthenticator(token) });
+const readerOf = (id: string, expiresAt?: number): Security | undefined =>
+  createSecurity({ secret: secretFor({ right: "read", id, ...(expiresAt && { expiresAt }) }) });
 
 async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (socket: Socket) => socket) {
   const start = async (name: string, security: Security | undefined, own: Network, isGateway: boolean) => {
@@ -48,8 +47,7 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
       return wrap(ofGateway.connect(url, options, { ...handlers, onClose }));
     },
   };
-  const authenticate = async () => ({ subject: "ann", allow: { actors: MANY_ROOMS } });
-  await start("gateway", createSecurity({ secret: SECRET, authenticate }), counting, true);
+  await start("gateway", createSecurity({ secret: SECRET }), counting, true);
   const node = await start("node", createSecurity({ secret: nodeSecret }), network.at("node"), false);
   const peers: Peer[] = [];
   node.spawn("open", { ...protocol, rightOf: () => "none" }, () => (batch) => {
@@ -83,18 +81,12 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
 
 test("a node sees the same identity and name of a client through a gateway as over a direct link", async (host) => {
   const { connect, getPeer } = await setUp(host);
-  const token = tokenFor("ann", { keys: ["a/"], actors: { read: ["room/7"] } }, { expiresAt: Date.now() + 60_000 });
-  const secrets = [SECRET, secretFor({ right: "read", subject: "reports" })];
-  for (const security of [withToken(token), ...secrets.map((secret) => createSecurity({ secret }))]) {
+  const secrets = [SECRET, secretFor({ right: "read", subject: "reports", expiresAt: Date.now() + 60_000 })];
+  for (const security of secrets.map((secret) => createSecurity({ secret }))) {
     const [direct, relayed] = [await getPeer(connect(security, NODE)), await getPeer(connect(security))];
-    const describe = (peer?: Peer) => [peer?.identity, peer?.hello.name, peer?.hello.url, peer?.usage === null];
+    const describe = (peer?: Peer) => [peer?.identity, peer?.hello.name, peer?.hello.url];
     assert.equal(describe(relayed), describe(direct));
   }
-});
-
-test("a token that allows thousands of names keeps exactly these names through a gateway", async (host) => {
-  const { connect, getPeer } = await setUp(host);
-  assert.equal((await getPeer(connect(withToken("session"))))?.identity.token?.names.callActor, MANY_ROOMS);
 });
 
 test("a relayed client gets the hello of the node, and its messages arrive in both directions", async (host) => {
@@ -109,48 +101,47 @@ test("a relayed client gets the hello of the node, and its messages arrive in bo
 
 test("a client without the right of a node can't delegate", async (host) => {
   const { dial } = await setUp(host);
-  for (const security of [withToken(tokenFor("eve", {})), createSecurity({ secret: secretFor({ right: "admin" }) })]) {
-    assert.is((await closing(dial(security, { isDelegated: true }, NODE))).code, CloseCode.wrongIdentity);
-  }
+  const security = createSecurity({ secret: secretFor({ right: "admin" }) });
+  assert.is((await closing(dial(security, { isDelegated: true }, NODE))).code, CloseCode.wrongIdentity);
 });
 
-test("a gateway dials nothing for a stranger, or for a target that it does not know", async (host) => {
+test("a gateway dials nothing for a stranger, for a token, or for a target that it does not know", async (host) => {
   const { dial, dialed } = await setUp(host);
   assert.is((await closing(dial(undefined))).code, CloseCode.secretRequired);
-  assert.is((await closing(dial(withToken(tokenFor("eve", {}).slice(0, -9))))).code, CloseCode.wrongSecret);
-  const { reason } = await closing(dial(withToken(tokenFor("eve", {})), { target: "ws://database:5432" }));
+  assert.is((await closing(dial(uncheckedSecurityOf(tokenFor("eve", { keys: [""] }))))).code, CloseCode.wrongSecret);
+  const { reason } = await closing(dial(readerOf("eve"), { target: "ws://database:5432" }));
   assert.equal([reason, dialed.count], ["the gateway has no link to a member with this URL", 0]);
 });
 
 test("a client does not take the wrong secret of its gateway for its own", async (host) => {
   const { dial } = await setUp(host, createSecret());
-  const { code, reason } = await closing(dial(withToken(tokenFor("ann", {}))));
+  const { code, reason } = await closing(dial(readerOf("ann")));
   assert.equal(
     [code, reason],
     [CloseCode.goingAway, "the gateway can't reach the node: it has the secret of another cluster"],
   );
 });
 
-test("a revocation at the node ends a relayed link, and the gateway then rejects that token itself", async (host) => {
+test("a revocation at the node ends a relayed link, and the gateway then rejects that secret itself", async (host) => {
   const { node, dial, dialed } = await setUp(host);
-  const security = withToken(tokenFor("eve", {}));
+  const security = readerOf("eve");
   const end = dial(security);
   await opened(end);
   node.rejectSecrets([{ id: "eve", expiresAt: Infinity }]);
   for (const one of [end, null, null]) assert.is((await closing(one ?? dial(security))).code, CloseCode.secretExpired);
-  await opened(dial(withToken(tokenFor("ann", {}))));
+  await opened(dial(readerOf("ann")));
   assert.is(dialed.count, 2);
 });
 
-test("a relayed link ends when its token expires, and asks for a new token", async (host) => {
+test("a relayed link ends when its secret expires", async (host) => {
   const { dial } = await setUp(host);
-  const end = dial(withToken(tokenFor("ann", {}, { expiresAt: Date.now() + 30_000 })));
-  assert.is((await closing(end)).code, CloseCode.renewSecret);
+  const end = dial(readerOf("ann", Date.now() + 30_000));
+  assert.is((await closing(end)).code, CloseCode.secretExpired);
 });
 
 test("a client notices a silent node behind a gateway, and the gateway ends a relay whose two sides are gone", async (host) => {
   const { dial, dialed } = await setUp(host);
-  const security = withToken(tokenFor("ann", {}));
+  const security = readerOf("ann");
   const end = dial(security);
   await opened(end);
   await sleep(60_000);
