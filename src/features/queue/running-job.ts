@@ -11,19 +11,17 @@ export interface RunningJob {
   waitForRoom<T>(error: unknown, send: () => Promise<T>): Promise<T>;
 }
 
-/** Browsers have no such contexts. */
-const Storage = globalThis.process?.getBuiltinModule?.("node:async_hooks").AsyncLocalStorage;
-const runningJob = Storage && new Storage<RunningJob>();
+const { AsyncLocalStorage } = process.getBuiltinModule("node:async_hooks");
+const runningJob = new AsyncLocalStorage<RunningJob>();
 
 /**
  * Before Node 24, the first call slows all promises of the process. A worker therefore uses this only after a job has
  * lacked room, or if its jobs can't run again.
  */
-export const runAsJob = <T>(job: RunningJob, run: () => T): T =>
-  runningJob === undefined ? run() : runningJob.run(job, run);
+export const runAsJob = <T>(job: RunningJob, run: () => T): T => runningJob.run(job, run);
 
 export function getRunningJob(): RunningJob | undefined {
-  const job = runningJob?.getStore();
+  const job = runningJob.getStore();
   return job?.hasEnded ? undefined : job;
 }
 

@@ -7,20 +7,17 @@
  * - The functions of actors and the methods of a `StateMachine` serve many callers, and run in an empty context.
  */
 
-/** Browsers have no such contexts. */
-const AsyncResource = globalThis.process?.getBuiltinModule?.("node:async_hooks").AsyncResource;
-const Context =
-  AsyncResource &&
-  class extends AsyncResource {
-    /** Without this method, `jest --detectOpenHandles` reports each context as an open handle. */
-    hasRef(): boolean {
-      return false;
-    }
-  };
+const { AsyncResource } = process.getBuiltinModule("node:async_hooks");
+
+class Context extends AsyncResource {
+  /** Without this method, `jest --detectOpenHandles` reports each context as an open handle. */
+  hasRef(): boolean {
+    return false;
+  }
+}
 
 /** Returns a function that calls `callback` in the current context. */
 export function bindContext<Args extends unknown[], T>(callback: (...args: Args) => T): (...args: Args) => T {
-  if (Context === undefined) return callback;
   const context = new Context("conclave");
   // Each call gets a copy of the context. Before Node 24, `enterWith` would change it for all later calls.
   return (...args) =>
@@ -48,7 +45,6 @@ export const withoutContext = runInEmptyContext(() => bindContext(<T>(run: () =>
  * runtime without these symbols, the function runs in the context of the import.
  */
 function runInEmptyContext<T>(run: () => T): T {
-  if (Context === undefined) return run();
   const resource = new Context("conclave");
   for (const key of Object.getOwnPropertySymbols(resource)) {
     if (key.description === "kResourceStore" || key.description === "context_frame")

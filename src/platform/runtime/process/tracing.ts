@@ -1,4 +1,4 @@
-/** The tracing channels of `node:diagnostics_channel`. They do not exist in browsers. */
+/** The tracing channels of `node:diagnostics_channel`. */
 
 /**
  * The context objects of the tracing channels, by the name of the channel. They contain names and keys, and never
@@ -91,57 +91,53 @@ export interface TraceContexts {
   };
 }
 
-const diagnostics = globalThis.process?.getBuiltinModule?.("node:diagnostics_channel");
+const diagnostics = process.getBuiltinModule("node:diagnostics_channel");
 const EVENTS = ["start", "end", "asyncStart", "asyncEnd", "error"] as const;
 
 /** Receives the context object of an operation. If the operation has failed, the object contains the error. */
 type Subscriber<Context> = (context: Context & { readonly error?: unknown }) => void;
 
-/** A tracing channel. In browsers it has no subscribers. */
 export class TracingChannel<Context extends object> {
   readonly #channel;
 
   constructor(name: keyof TraceContexts) {
-    this.#channel = diagnostics?.tracingChannel<unknown, Context>(name);
+    this.#channel = diagnostics.tracingChannel<unknown, Context>(name);
   }
 
   /** Frequent operations check this first, and create no context object without subscribers. */
   get hasSubscribers(): boolean {
     const channel = this.#channel;
-    if (channel === undefined) return false;
     // On Bun, only the channels of the individual events have `hasSubscribers`.
     return channel.hasSubscribers ?? EVENTS.some((event) => channel[event].hasSubscribers);
   }
 
   /** Runs an asynchronous function. Its result is not published, because it might contain the program's data. */
   trace<T>(context: Context, run: () => Promise<T>): Promise<T> {
-    const channel = this.#channel;
-    if (channel === undefined || !this.hasSubscribers) return run();
+    if (!this.hasSubscribers) return run();
     let result: T | undefined;
     const runWithoutResult = async (): Promise<void> => {
       result = await run();
     };
-    return channel.tracePromise(runWithoutResult, context).then(() => result as T);
+    return this.#channel.tracePromise(runWithoutResult, context).then(() => result as T);
   }
 
   /** Runs a synchronous function, like `trace`. */
   traceSync<T>(context: Context, run: () => T): T {
-    const channel = this.#channel;
-    if (channel === undefined || !this.hasSubscribers) return run();
+    if (!this.hasSubscribers) return run();
     let result: T | undefined;
     const runWithoutResult = (): void => {
       result = run();
     };
-    channel.traceSync(runWithoutResult, context);
+    this.#channel.traceSync(runWithoutResult, context);
     return result as T;
   }
 
   /** Subscribes to one of the events. @returns a function that unsubscribes */
   subscribe(event: (typeof EVENTS)[number], subscriber: Subscriber<Context>): () => void {
-    const channel = this.#channel?.[event];
+    const channel = this.#channel[event];
     const onEvent = (context: unknown): void => subscriber(context as Context);
-    channel?.subscribe(onEvent);
-    return () => channel?.unsubscribe(onEvent);
+    channel.subscribe(onEvent);
+    return () => channel.unsubscribe(onEvent);
   }
 }
 
