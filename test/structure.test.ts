@@ -31,7 +31,7 @@ const ORDER = [
 /** The packages that the files may import, by the beginning of their paths. */
 const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "platform/runtime/": ["nanoid", "sorted-btree", "#ws", "node:*"],
-  "platform/codec/sha256.ts": ["@noble/hashes/sha2.js", "@noble/hashes/utils.js"],
+  "platform/codec/sha256.ts": ["node:crypto"],
   "platform/config/": ["valibot", "@valibot/to-json-schema", "node:*"],
   "platform/security/": ["valibot", "node:*"],
   "storage/": ["valibot", "node:zlib"],

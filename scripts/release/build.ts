@@ -29,7 +29,7 @@ const ENTRIES = Object.fromEntries(
  * The dependencies that are bundled into the package, as far as it uses them. A bundle loads faster, and an old Node
  * can't `require` some of them.
  */
-const CONTAINED = ["@noble/hashes", "chalk", "nanoid", "sorted-btree", "valibot"];
+const CONTAINED = ["chalk", "nanoid", "sorted-btree", "valibot"];
 const external = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies }).filter(
   (name) => !CONTAINED.includes(name),
 );
