@@ -128,7 +128,7 @@ const BLOCKING_FILES: Readonly<Record<string, readonly string[]>> = {
 };
 
 /**
- * Returns all files that this one imports in a browser, directly or indirectly, and for each a file that imports it. Also
+ * Returns all files that this one imports, directly or indirectly, and for each a file that imports it. Also
  * follows imports of types.
  */
 function loadedWith(file: string): Map<string, string> {
@@ -172,12 +172,10 @@ test("the linearizability checker imports nothing of the product", () => {
   }
 });
 
-test("the client runs in a browser: it imports neither node: modules nor server code, directly or indirectly", () => {
+test("the client of programs imports no server code, directly or indirectly", () => {
   const closure = loadedWith("client.ts");
   assert.ok(closure.size > 20, "indirect imports are found");
   for (const [file, from] of closure) {
-    assert.not(file.startsWith("node:"), `${from} imports ${file}`);
-    assert.is.not(file, "#ws", `${from} imports ws`);
     assert.not(isIn(file, ["raft/", "storage/", "server/", "tools/", "platform/config/"]), `${from} -> ${file}`);
   }
 });

@@ -8,16 +8,14 @@
 
 import * as assert from "uvu/assert";
 import { readCall } from "../../../src/features/actors/executor/remote-calls.ts";
-import { actors } from "../../../src/features/actors/machine/machine.ts";
-import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
+import { slotOf } from "../../../src/features/actors/machine/state.ts";
 import type { CallMessage } from "../../../src/features/actors/messages.ts";
-import { type Client, defineActor } from "../../../src/index.ts";
+import { defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { MAX_UNSEEDED_KEYS, SeededMap } from "../../../src/platform/runtime/collections/seeded-map.ts";
-import { decodeCall, encodeCall } from "../../../src/transport/protocol/machine-calls.ts";
-import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { ALL, callOf, type Scene, withGateway } from "../../pages/raw-page.ts";
+import { tokenFor } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
-import { sleep } from "../../support/virtual-time.ts";
 
 const test = virtualSuite("security: keys that users choose");
 
@@ -59,38 +57,37 @@ function spy(prototype: object, method: string, onLarge: () => void): () => void
 }
 
 /** Fails with the stack of the first place that puts too many of `NAMES` into a Map or Set. */
-const withUsers = (body: (server: Client, connectUser: (subject: string) => Promise<Client>) => Promise<void>) => () =>
-  withSecureCluster(1, async ({ start, connect }) => {
-    const { client: server } = await start("n1", { actors: [room] });
-    await server.actor(room, "first").read();
-    let stack: string | undefined;
-    const onLarge = (): void => {
-      stack ??= new Error("A Map or Set has too many keys of a user.").stack;
-    };
-    const restores = [spy(Map.prototype, "set", onLarge), spy(Set.prototype, "add", onLarge)];
-    try {
-      await body(server, (subject) => connect({ accessToken: tokenFor(subject, { actors: [""], topics: [""] }) }));
-    } finally {
-      for (const restore of restores) restore();
-    }
-    assert.ok(stack === undefined, stack);
-  });
+const withUsers = (body: (scene: Scene) => Promise<void>) =>
+  withGateway(
+    async (scene) => {
+      const { server } = scene;
+      await server.actor(room, "first").read();
+      let stack: string | undefined;
+      const onLarge = (): void => {
+        stack ??= new Error("A Map or Set has too many keys of a user.").stack;
+      };
+      const restores = [spy(Map.prototype, "set", onLarge), spy(Set.prototype, "add", onLarge)];
+      try {
+        await body(scene);
+      } finally {
+        for (const restore of restores) restore();
+      }
+      assert.ok(stack === undefined, stack);
+    },
+    { actors: [room] },
+  );
 
 for (const method of ["add", "read"]) {
   test(
     `no Map or Set gets many ids of actors or conversations from a user who calls the method ${method}`,
-    withUsers(async (server, connectUser) => {
-      const eve = await connectUser("eve");
-      const slots = decodeSlots(await server.machine(actors).placement({ name: "room/" }));
-      const { owner, token } = slots[0] ?? {};
+    withUsers(async ({ server, open }) => {
+      const eve = await open(tokenFor("eve", ALL));
       let id = "";
       for (const conversation of NAMES) {
         // All actors are in one slot, because an executor has a map for each slot.
         for (let i = 0; i === 0 || slotOf(id) !== 0; i++) id = `${conversation}-${i}`;
-        const call = { ...CALL, method, conversation, token, attempt: 2, place: [1, 0, null] };
-        await eve.messenger.send({ type: "call", topic: `room/${id}`, id: owner ?? "" }, call);
+        assert.is(await eve.ask(callOf(`room/${id}`, method, [], conversation)), "done");
       }
-      await sleep(100);
       assert.is(await server.actor(room, id).read(), Number(method === "add"));
     }),
   );
@@ -98,18 +95,22 @@ for (const method of ["add", "read"]) {
 
 test(
   "no Map or Set gets many keys of rows from a user",
-  withUsers(async (_, connectUser) => {
-    assert.is(await (await connectUser("eve")).actor(room, "eve").store(NAMES), NAMES.length);
+  withUsers(async ({ connectPage }) => {
+    assert.is(await (await connectPage(tokenFor("eve", ALL))).actor(room, "eve").store(NAMES), NAMES.length);
   }),
 );
 
-test(
-  "no Map or Set gets many names of topics from users",
-  withUsers(async (_, connectUser) => {
-    const [eve, mallory] = [await connectUser("eve"), await connectUser("mallory")];
-    for (const [i, name] of NAMES.entries()) await (i % 2 === 0 ? eve : mallory).subscribe(name, () => {});
-  }),
-);
+for (const type of ["subscribe", "watch"] as const) {
+  test(
+    `no Map or Set gets many names from users who ${type}`,
+    withUsers(async ({ open }) => {
+      const [eve, mallory] = [await open(tokenFor("eve", ALL)), await open(tokenFor("mallory", ALL))];
+      for (const [i, name] of NAMES.entries()) {
+        assert.is(await (i % 2 === 0 ? eve : mallory).ask({ type, name, prefix: name, isActor: false }), "done");
+      }
+    }),
+  );
+}
 
 test("a small seeded map passes no array index to the runtime, because Deno keeps each key that it looks up", async () => {
   const original = Map.prototype.get;
@@ -121,14 +122,6 @@ test("a small seeded map passes no array index to the runtime, because Deno keep
     Map.prototype.get = original;
   }
   assert.equal(keys.map(Number), [Number.NaN, Number.NaN]);
-});
-
-test("the arguments of a query have the limit of keys for users, because tokens allow some queries", async () => {
-  const args = { name: "room/eve", padding: new Set(NAMES) };
-  const decodeAs = (type: "command" | "query") =>
-    decodeCall(encodeCall(actors, { type, name: "generation", args }), actors);
-  assert.throws(() => decodeAs("query"), /at most 1024 keys/);
-  assert.is(decodeAs("command").type, "command");
 });
 
 test("an executor reads all fields of a call, and creates no property for any other name", async () => {

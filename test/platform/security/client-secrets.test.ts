@@ -157,6 +157,19 @@ test("the key-value store rejects a command whose rights were checked for anothe
   assert.not.equal([...store.snapshot()], empty);
 });
 
+test.virtual("programs leave connections for administrators", () =>
+  withSecureCluster(1, async ({ start, system, ref, peers }) => {
+    const nodes = Object.entries(peers).map(([id, url]) => ({ id, url }));
+    const config = { cluster: "conclave", nodes, limits: { maxConnections: 40 } };
+    await (await start("n1", { config, peers: undefined as never })).client.put("a", "1");
+    const connectWith = (secret: string) => outcomeOf(ref(system(secret), "n1").ask({ type: "members" }, ASK));
+    let count = 0;
+    while ((await connectWith(secretFor({ right: "write" }))) === "members") count++;
+    assert.is(count, 34);
+    assert.equal([await connectWith(secretFor({ right: "admin" })), await connectWith(SECRET)], ["members", "members"]);
+  }),
+);
+
 test.virtual("a node rejects a token in place of a secret, also a token of an administrator", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     await start("n1");

@@ -18,6 +18,7 @@ import { LinkKind, linkFrame } from "../../../src/transport/link/frame.ts";
 import { encodeHello, withAuthentication } from "../../../src/transport/link/hello.ts";
 import { CloseCode } from "../../../src/transport/link/index.ts";
 import { ActorSystem } from "../../../src/transport/mailbox/index.ts";
+import { withGateway } from "../../pages/raw-page.ts";
 import { closed, connect, uncaught, upgradeFrom } from "../../support/network.ts";
 import { helloOf } from "../../support/peers.ts";
 import { SECRET, secretFor } from "../../support/secure-cluster.ts";
@@ -110,6 +111,15 @@ test.virtual("a node rejects each variant of an offer and of a proof as a wrong 
       assert.is(await shakeHands(attacker, HELLO, proof), CloseCode.wrongSecret, proof);
     }
   }),
+);
+
+test.virtual(
+  "a gateway rejects each variant of a token as a wrong secret",
+  withGateway(({ greet }) =>
+    checkAttack(async () => {
+      for (const token of TOKENS) assert.is(await greet(token), "WRONG_SECRET", token);
+    }),
+  ),
 );
 
 test.virtual("a node rejects each variant of a hello without an internal error", ({ network }) =>

@@ -1,0 +1,290 @@
+/** Users take all that they can get of a gateway. One user stops no other user, and all users leave room for the program. */
+
+import * as assert from "uvu/assert";
+import { defineActor } from "../../src/index.ts";
+import {
+  FROM_PAGE_CODEC,
+  MAX_CHUNK_BYTES,
+  MAX_REQUEST_BYTES,
+  Outbox,
+  REQUEST_WINDOW,
+} from "../../src/pages/protocol.ts";
+import { TOKEN_LIMITS } from "../../src/platform/security/token-limits.ts";
+import { eventually } from "../support/network.ts";
+import { outcomeOf, tokenFor } from "../support/secure-cluster.ts";
+import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
+import { ALL, callOf, RawPage, type RawRequest, withGateway } from "./raw-page.ts";
+
+const test = virtualSuite("pages: limits");
+
+const MiB = 1024 * 1024;
+const numbers = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
+const EVE = tokenFor("eve", ALL);
+const ANN = tokenFor("ann", ALL);
+const GET: RawRequest = { type: "get", key: "a" };
+
+const sink = defineActor({
+  name: "sink",
+  state: () => ({}),
+  methods: {
+    take: (_, bytes: Uint8Array) => bytes.length,
+    count: (_, value: object) => (value instanceof Set ? value.size : Object.keys(value).length),
+  },
+});
+const WITH_SINK = { actors: [sink] };
+
+/** Repeats an attempt until it fails. Returns how often it has succeeded, and the code. */
+async function exhaust(attempt: (i: number) => Promise<string>): Promise<readonly [count: number, code: string]> {
+  for (let count = 0; ; count++) {
+    const outcome = await attempt(count);
+    if (outcome !== "done" && outcome !== "accepted") return [count, outcome];
+  }
+}
+
+test(
+  "the connections of each user, and of all users, are limited, also if a connection changes its user",
+  withGateway(
+    async ({ open, greet }) => {
+      const [first, other] = [await open(EVE), await open(ANN)];
+      assert.equal(await exhaust(() => greet(EVE)), [4, "BUSY"]);
+      other.send({ type: "token", token: EVE });
+      await eventually("the response to the token", () => other.outcomeOf(0) === "BUSY");
+      assert.equal(await exhaust((i) => greet(tokenFor(`${i}`, {}))), [24, "BUSY"]);
+      first.close();
+      assert.is(await greet(EVE), "accepted");
+    },
+    { maxConnections: 40 },
+  ),
+);
+
+test(
+  "a user who connects again and again has to wait, and other users do not",
+  withGateway(async ({ gateway, greet }) => {
+    const connectOnce = (): Promise<string> => {
+      const page = new RawPage(gateway);
+      return page.greet(EVE).finally(() => page.close());
+    };
+    const [first] = await exhaust(connectOnce);
+    assert.is(await greet(ANN), "accepted");
+    await sleep(1_000);
+    const [later] = await exhaust(connectOnce);
+    assert.ok(first >= 70 && first <= 80 && later >= 20 && later <= 30, `${first} and ${later} connections`);
+  }),
+);
+
+test(
+  "a user has a limited number of subscriptions and watches over all connections, which no longer count once they end",
+  withGateway(async ({ open }) => {
+    const follow = (i: number): RawRequest =>
+      i % 50 === 0 ? { type: "watch", prefix: "a/" } : { type: "subscribe", name: "a", isActor: false };
+    const count = TOKEN_LIMITS.subscriptions.subject / 4;
+    const pages = await Promise.all(numbers(4).map(() => open(EVE)));
+    for (const page of pages) {
+      const ids = numbers(count).map((i) => page.start(follow(i)));
+      await eventually("the responses", () => page.received.length > ids.length);
+      assert.ok(ids.every((id) => page.outcomeOf(id) === "done"));
+    }
+    const [eve, ann] = [await open(EVE), await open(ANN)];
+    for (const i of [0, 1]) assert.equal([await eve.ask(follow(i)), await ann.ask(follow(i))], ["BUSY", "done"]);
+    assert.is(await eve.ask(GET), "done");
+    pages[0]?.send({ type: "end", id: 1 });
+    assert.equal(await exhaust((i) => eve.ask(follow(i))), [1, "BUSY"]);
+    pages[1]?.close();
+    assert.equal([await eve.ask(follow(0)), await eve.ask(follow(1))], ["done", "done"]);
+  }),
+);
+
+test.slow(
+  "the different watches of all users are limited, and leave room for reads and for the program",
+  withGateway(async ({ server, open }) => {
+    const outcomes: (string | null)[] = [];
+    for (const user of numbers(17)) {
+      const page = await open(tokenFor(`${user}`, ALL));
+      const ids = numbers(250).map((i) => page.start({ type: "watch", prefix: `${user}/${i}/` }));
+      await eventually("the responses", () => page.received.length > ids.length);
+      outcomes.push(...ids.map((id) => page.outcomeOf(id)));
+    }
+    assert.equal([outcomes.lastIndexOf("done"), outcomes.at(-1)], [4_095, "BUSY"]);
+    assert.is(await (await open(ANN)).ask(GET), "done");
+    const { revision } = await server.put("a", "1");
+    assert.is((await server.watch("a", { fromRevision: revision }).next()).value.key, "a");
+  }),
+);
+
+test(
+  "a user has a limited number of open reads over all connections, also if it cancels them",
+  withGateway(async ({ server, open }) => {
+    const pages = [await open(EVE), await open(EVE)];
+    const ann = await open(ANN);
+    const held: (() => void)[] = [];
+    const get = server.get.bind(server);
+    Object.assign(server, {
+      get: (key: string) => (key === "slow" ? new Promise((resolve) => held.push(() => resolve(null))) : get(key)),
+    });
+    const startAll = () =>
+      pages.flatMap((page) => numbers(20).map(() => ({ page, id: page.start({ type: "get", key: "slow" }) })));
+    const first = startAll();
+    await sleep(100);
+    for (const { page, id } of first) page.send({ type: "end", id });
+    const second = startAll();
+    await sleep(100);
+    assert.equal([held.length, await ann.ask(GET)], [TOKEN_LIMITS.reads.subject, "done"]);
+    await eventually("the waiting reads", () => {
+      for (const release of held.splice(0)) release();
+      return second.every(({ page, id }) => page.outcomeOf(id) === "done");
+    });
+  }),
+);
+
+test(
+  "a user who sends as much as it can is slowed down, and the calls of others are not",
+  withGateway(async ({ connectPage }) => {
+    const [eve, ann] = [await connectPage(EVE), await connectPage(ANN)];
+    const bytes = new Uint8Array(MiB / 2);
+    await ann.actor(sink, "1").take(bytes);
+    let sent = 0;
+    const take = () => eve.actor(sink, "1").take(bytes);
+    const flood = exhaust(() => outcomeOf(take().then(() => sent++)));
+    await sleep(2_000);
+    await ann.actor(sink, "1", { timeoutMs: 50 }).take(bytes);
+    assert.ok(sent > 20 && sent < 40, `${sent} calls`);
+    await eve.close();
+    await flood;
+  }, WITH_SINK),
+);
+
+test.slow(
+  "the pages of one user that together exceed its rate all get their turn",
+  withGateway(async ({ connectPage }) => {
+    const pages = await Promise.all(numbers(20).map(() => connectPage(EVE)));
+    const bytes = new Uint8Array(MiB / 2);
+    await Promise.all(
+      pages.map(async (page) => {
+        for (let i = 0; i < 3; i++) await page.actor(sink, "1").take(bytes);
+      }),
+    );
+  }, WITH_SINK),
+);
+
+test(
+  "a user who floods a gateway with heartbeats loses the connection, and gets one again later",
+  withGateway(async ({ open, greet }) => {
+    const outbox = new Outbox(FROM_PAGE_CODEC);
+    for (let i = 0; i < 1_000; i++) outbox.add({ type: "heartbeat", needsResponse: true });
+    const chunk = outbox.takeChunk();
+    const eve = await open(EVE);
+    let count = 0;
+    for (; eve.ending === null && count < 1_000; count++) eve.sendChunk(chunk);
+    assert.ok(count > 10, `${count} chunks`);
+    assert.equal([eve.ending, await greet(ANN)], ["BUSY", "accepted"]);
+    for (let i = 0; i < 10; i++) eve.sendChunk(chunk);
+    assert.is(eve.ending, "broken", "the flood continues after the close");
+    await sleep(1_000);
+    assert.is(await greet(EVE), "accepted");
+  }),
+);
+
+test(
+  "a page that sends empty messages, ignores the window of requests, or announces too much loses the connection",
+  withGateway(async ({ open }) => {
+    const attacks: ((page: RawPage) => unknown)[] = [
+      (page) => numbers(30_000).map(() => page.sendChunk(new Uint8Array())),
+      (page) => numbers(3 * REQUEST_WINDOW).map(() => page.start(GET)),
+      (page) => page.start(callOf("sink/1", "take", [new Uint8Array(MAX_REQUEST_BYTES)])),
+      (page) => page.sendChunk(new Uint8Array(MAX_CHUNK_BYTES + 1)),
+    ];
+    for (const [i, attack] of attacks.entries()) {
+      const page = await open(tokenFor(`${i}`, ALL));
+      attack(page);
+      assert.is.not(page.ending, null, `${attack}`);
+    }
+  }),
+);
+
+test.slow(
+  "the incomplete messages of all users together are limited",
+  withGateway(async ({ open }) => {
+    const pages = await Promise.all(numbers(80).map((i) => open(tokenFor(`${i}`, {}))));
+    const chunk = new Uint8Array(MAX_CHUNK_BYTES);
+    for (const page of pages) {
+      page.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
+      for (let i = 1; i < MAX_REQUEST_BYTES / MAX_CHUNK_BYTES; i++) page.sendChunk(chunk);
+    }
+    const openCount = pages.filter(({ ending }) => ending === null).length;
+    assert.ok(openCount > 40 && openCount <= 64, `${openCount} connections are open`);
+  }),
+);
+
+test.slow(
+  "a page that does not read has to wait, and the largest buffers are dropped if all users buffer too much",
+  withGateway(async ({ server, open }) => {
+    await server.put("a", new Uint8Array(MiB / 2));
+    const stall = async (user: number, count: number): Promise<RawPage> => {
+      const page = await open(tokenFor(`${user}`, ALL));
+      page.isReading = false;
+      for (let i = 0; i < count; i++) page.start(GET);
+      await sleep(100);
+      return page;
+    };
+    const [small, large] = [await stall(0, 1), await stall(1, 16)];
+    const waiting = large.start({ type: "subscribe", name: "news", isActor: false });
+    await sleep(1_000);
+    assert.equal([await server.publish("news", 1), large.outcomeOf(waiting)], [0, null]);
+    for (const user of numbers(16)) await stall(user + 2, 8);
+    assert.equal([small.ending, large.ending], [null, "broken"]);
+  }),
+);
+
+test(
+  "a user can't send a large set of numbers, whose hashes could collide, nor a value with too many parts to decode quickly",
+  withGateway(async ({ server, open }) => {
+    const properties = (count: number) => Object.fromEntries(numbers(count).map((i) => [`p${i}`, 0]));
+    const eve = await open(EVE);
+    await server.actor(sink, "1").count({});
+    for (const [i, [allowed, rejected]] of (
+      [
+        [new Set(numbers(1_000)), new Set(numbers(1_025))],
+        [properties(1_000), properties(33_000)],
+        [numbers(32_000), numbers(33_000)],
+      ] as const
+    ).entries()) {
+      assert.is(await eve.ask(callOf("sink/1", "count", [allowed], `a${i}`)), "done");
+      assert.is(await eve.ask(callOf("sink/1", "count", [rejected], `b${i}`)), "INVALID_ARGUMENT");
+      assert.is(await outcomeOf(server.actor(sink, "1").count(rejected)), "done");
+    }
+  }, WITH_SINK),
+);
+
+test(
+  "denied requests with long names, and connections without a token, add little to the log",
+  withGateway(async ({ open, greet, events }) => {
+    for (const i of numbers(40)) {
+      const page = await open(tokenFor(`${i}`, {}));
+      for (let j = 0; j < 2; j++) assert.is(await page.ask({ type: "get", key: "x".repeat(10_000) }), "FORBIDDEN");
+      assert.is(await greet("x".repeat(10_000)), "WRONG_SECRET");
+    }
+    assert.is(events.length, 100);
+    assert.ok(JSON.stringify(events).length < 50_000);
+  }),
+);
+
+test(
+  "connections without a token are limited in number, size and time, and do not keep a user out",
+  withGateway(async ({ gateway, open }) => {
+    const ann = await open(ANN);
+    const silent = numbers(1_100).map(() => new RawPage(gateway));
+    assert.is(
+      silent.findIndex(({ ending }) => ending === null),
+      100,
+    );
+    const large = new RawPage(gateway);
+    large.send({ type: "hello", version: 1, token: "x".repeat(3 * MAX_CHUNK_BYTES) });
+    assert.equal([large.ending, await (await open(EVE)).ask(GET)], ["broken", "done"]);
+    await sleep(30_000);
+    assert.ok(silent.every(({ ending }) => ending === "broken"));
+    assert.is(await ann.ask(GET), "done");
+  }),
+);
+
+test.run();
