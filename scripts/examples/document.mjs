@@ -46,7 +46,7 @@ const document = defineActor({
 const read = (file) => readFileSync(new URL(file, import.meta.url));
 const FILES = {
   "/": ["text/html", read("document.html")],
-  "/conclave.js": ["text/javascript", read("../../dist/client.min.js")], // In your program: "conclave/client.min.js".
+  "/conclave.js": ["text/javascript", read("../../dist/browser.js")], // In your program: "conclave/browser".
   "/edits.js": ["text/javascript", `export const apply = ${apply};\nexport const move = ${move};`],
 };
 const grant = { allow: { actors: ["document/notes"] }, expiresInMs: 600_000 };

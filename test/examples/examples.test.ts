@@ -9,6 +9,7 @@ import { isDeepStrictEqual, stripVTControlCharacters } from "node:util";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { connect as connectPage } from "../../src/browser.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
 import { connect, createSecret, defineActor } from "../../src/index.ts";
@@ -294,7 +295,7 @@ async function chat(browser: Browser): Promise<void> {
       'user("eve").create("own")': "done",
       'user("eve").create("own/")': "INVALID_ARGUMENT",
       'room("lobby").say({ author: "ann", text: "hi" })': "INVALID_ARGUMENT",
-      'client.actors.list({ name: "room" }).next()': "FORBIDDEN",
+      'client.list("")': "FORBIDDEN",
       'client.get("passwords/ann")': "FORBIDDEN",
     };
     for (const [code, outcome] of Object.entries(outcomes)) assert.is(await attempt(code), outcome, code);
@@ -313,7 +314,7 @@ async function chat(browser: Browser): Promise<void> {
 const CHAT_CONSOLE = `(async () => {
   const { connect } = await import("/conclave.js");
   const { token } = await (await fetch("/token", { method: "POST" })).json();
-  globalThis.client = await connect({ nodes: ["ws://" + location.host + "/conclave"], accessToken: token });
+  globalThis.client = await connect({ accessToken: token });
   globalThis.room = (id) => client.actor({ name: "room", methods: { say: 0, history: 0, invite: 0 } }, id);
   const methods = { read: 0, create: 0, accept: 0, addInvitation: 0 };
   globalThis.user = (id) => client.actor({ name: "user", methods }, id);
@@ -404,8 +405,12 @@ async function readEdits(
   const edit = (_context: unknown, _revision: number, own: typeof nothing) => ({ edits: [own] });
   const document = defineActor({ name: "document", state: () => ({}), methods: { edit } });
   const accessToken = await (await fetch(`http://127.0.0.1:${port}/token/test`)).text();
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
-  return (await client.actor(document, id).edit(0, nothing)).edits;
+  const client = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
+  try {
+    return (await client.actor(document, id).edit(0, nothing)).edits;
+  } finally {
+    await client.close();
+  }
 }
 
 /** Returns the first of several consecutive free ports. */

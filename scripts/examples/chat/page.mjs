@@ -30,15 +30,12 @@ function leaveIfLoggedOut(error) {
   throw error;
 }
 const urlOf = (roomId) => `/?room=${encodeURIComponent(roomId)}`;
-/** A connection can use only the rooms in its token. Loading the page again gets a token that includes the new room. */
 const enter = (roomId) => location.assign(urlOf(roomId));
 
 async function showChat({ name }) {
-  /**
-   * The client calls this for each connection, and when the token expires. If the call fails, the client tries again.
-   */
+  /** The client calls this function before the token expires. If the function throws, the client tries again. */
   const accessToken = async () => (await fetchToken().catch(leaveIfLoggedOut)).token;
-  const client = await connect({ nodes: [`${location.origin.replace("http", "ws")}/conclave`], accessToken });
+  const client = await connect({ accessToken });
   const roomId = new URLSearchParams(location.search).get("room") ?? "lobby";
   // The page needs only the names of the actors and their methods.
   const room = client.actor({ name: "room", methods: { say: null, history: null, invite: null } }, roomId);

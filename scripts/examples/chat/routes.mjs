@@ -10,7 +10,7 @@ const read = (file) => readFileSync(new URL(file, import.meta.url));
 const FILES = new Map([
   ["/", ["text/html", read("page.html")]],
   ["/page.mjs", ["text/javascript", read("page.mjs")]],
-  ["/conclave.js", ["text/javascript", read("../../../dist/client.min.js")]], // "conclave/client.min.js"
+  ["/conclave.js", ["text/javascript", read("../../../dist/browser.js")]], // In your program: "conclave/browser".
 ]);
 const POLICY = "default-src 'self'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'";
 
