@@ -9,11 +9,14 @@ import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { globSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import * as path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
 import { EtcdCluster, NO_ETCD } from "../../scripts/bench/etcd-cluster.ts";
 import { freePorts } from "../../scripts/bench/ports.ts";
+import { connect as connectPage } from "../../src/browser.ts";
+import { createSecret, defineActor, join } from "../../src/index.ts";
 import type { TlsFiles } from "../../src/platform/security/encryption.ts";
-import { PROJECT, Running } from "../end-to-end/cluster.ts";
+import { type Command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
@@ -70,9 +73,21 @@ async function clickInBrowser(url: string): Promise<void> {
       await page.waitForFunction('document.querySelector("button").onclick !== null');
     }
     await pages[0]?.click("button");
-    for (const page of pages) await page.getByText("1 clicks").waitFor();
+    for (const page of pages)
+      for (const text of ["1 clicks", "connected", "Welcome"]) await page.getByText(text).waitFor();
   });
 }
+
+const BROWSER_GUIDE = "src/guides/how-to/connect-a-browser.md";
+/** The first line of a block that continues the script of a guide's page. */
+const IN_PAGE = "// In the page\n";
+
+/** The command that runs each program with `createGateway`, by the name of the program. */
+const GATEWAYS: Readonly<Record<string, Command>> = {
+  "ws-gateway.mjs": [process.execPath, []],
+  "deno-gateway.mjs": [path.join(PROJECT, "node_modules/.bin/deno"), ["run", "--allow-all"]],
+  "bun-gateway.mjs": [path.join(PROJECT, "node_modules/.bin/bun"), []],
+};
 
 /** The program around the changed lines in a guide. */
 const CLIENT = `
@@ -146,7 +161,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
     { begin: 'import Fastify from "fastify"', check: useSharedServer },
     { begin: 'import { createServer } from "node:http"', after: UNTIL_LISTENING, check: useChatBesideNode },
   ],
-  "src/guides/how-to/connect-a-browser.md": [{ begin: "// server.mjs", after: UNTIL_LISTENING, check: clickInBrowser }],
+  [BROWSER_GUIDE]: [{ begin: "// server.mjs", after: UNTIL_LISTENING, check: clickInBrowser }],
   "src/guides/how-to/run-on-one-host.md": [
     { begin: 'import { join } from "conclave";\n\nconst node = await join({ oneHost' },
     {
@@ -194,7 +209,9 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
       begin: "// On the server",
       before: `
         import express from "express";
-        import { connect, join } from "conclave";
+        import { join } from "conclave";
+        import { connect } from "conclave/browser";
+        globalThis.location = new URL("http://127.0.0.1:3000/");
         const app = express();
         app.use((request, response, next) => {
           request.user = { id: "ann", rooms: ["lobby"] };
@@ -205,7 +222,7 @@ const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
         await node.client.put("news/1", "hello");`,
       after: `
         console.log((await client.get("news/1")).value);
-        console.log((await client.put("news/1", "").catch((error) => error)).code);`,
+        console.log((await client.get("users/bob/name").catch((error) => error)).code);`,
       check: (_url, running) => running.text(/^hello\nFORBIDDEN$/m),
     },
   ],
@@ -242,6 +259,8 @@ test("every JavaScript program in a guide is tested", () => {
     const isTested = (code: string, all: readonly string[]): boolean =>
       NAMED_FILE.test(code) ||
       ENDING_PROGRAM.test(code) ||
+      code.startsWith(IN_PAGE) ||
+      Object.keys(GATEWAYS).some((name) => code.startsWith(`// ${name}\n`)) ||
       code.includes("createRedisBackend") || // See test/adapters/bullmq/switch.test.ts.
       all.some((other) => other.includes(`"./${/^\/\/ (\S+)\n/.exec(code)?.[1]}"`)) || // Another program loads it.
       (PROGRAMS[guide] ?? []).some(({ begin }) => code.startsWith(begin));
@@ -271,13 +290,14 @@ if (SKIP_REASON === null) {
           const [port] = await freePorts(1);
           if (code.includes("cert.pem")) createCertificate(cwd);
           const [page] = codeBlocksOf(readFileSync(path.join(PROJECT, guide), "utf8"), "html");
-          if (page !== undefined) writeFileSync(path.join(cwd, "index.html"), page);
+          const script = blocks.filter((block) => block.startsWith(IN_PAGE)).join("");
+          if (page !== undefined)
+            writeFileSync(path.join(cwd, "index.html"), page.replace("</script>", `${script}</script>`));
           const etcd = code.includes(":2379") ? await startEtcd(code, cwd) : null;
           const program = `${before}\n${code}\n${after}\nconsole.log("ready");`
             .replaceAll(/\b(?:3000|7101)\b/g, `${port}`)
             .replaceAll(/https?:\/\/10\.0\.0\.\d:2379/g, `${etcd?.urls[0]}`)
             .replaceAll("await join()", "await join({ oneHost: true })") // Otherwise it warns in a container.
-            .replaceAll("wss://example.org", `ws://127.0.0.1:${port}`)
             .replaceAll('fetch("/', `fetch("http://127.0.0.1:${port}/`);
           const file = path.join(cwd, "program.mjs");
           writeFileSync(file, `process.chdir(import.meta.dirname);\n${program}`);
@@ -300,7 +320,64 @@ if (SKIP_REASON === null) {
       );
     }
   }
+
+  for (const [name, command] of Object.entries(GATEWAYS)) {
+    test.slow(
+      `${name} serves a page without a node of its own, and is ready only while it reaches the cluster`,
+      () => useGateway(name, command),
+      { timeoutMs: 600_000 },
+    );
+  }
 } else test.skip("the JavaScript programs of the guides run", SKIP_REASON);
+
+async function useGateway(name: string, [runtime, args]: Command): Promise<void> {
+  const code = programsOf(BROWSER_GUIDE).find((block) => block.startsWith(`// ${name}\n`));
+  assert.ok(code, "the guide has this program");
+  const cwd = mkdtempSync(path.join(await build(), "..", "program-"));
+  const [port, nodePort] = await freePorts(2);
+  const [secret, nodeUrl] = [createSecret(), `ws://127.0.0.1:${nodePort}`];
+  const echo = defineActor({
+    name: "echo",
+    state: () => ({}),
+    methods: { say: ({ caller }, text: string) => `${caller}: ${text}` },
+  });
+  await using node = await join({
+    id: "a",
+    peers: { a: nodeUrl },
+    dataDir: cwd,
+    secret,
+    actors: [echo],
+    thread: false,
+  });
+  writeFileSync(path.join(cwd, name), code.replace("ws://10.0.0.1:7101", nodeUrl).replace("3000", `${port}`));
+  const running = new Running(runtime, [...args, name], { CONCLAVE_SECRET: secret }, cwd);
+  const untilStatus = async (expected: number): Promise<void> => {
+    const readStatus = () =>
+      fetch(`http://127.0.0.1:${port}/readyz`).then(
+        ({ status }) => status,
+        () => null,
+      );
+    while ((await readStatus()) !== expected) {
+      assert.not(running.isOver, running.errors);
+      await sleep(POLL_MS);
+    }
+  };
+  const accessToken = node.client.accessToken({ subject: "ann", allow: { actors: ["echo/a"] }, expiresInMs: 600_000 });
+  try {
+    await untilStatus(200);
+    const page = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
+    const text = "x".repeat(100_000); // Larger than the limit of the server for one message.
+    const answer = await page
+      .actor(echo, "a")
+      .say(text)
+      .finally(() => page.close());
+    assert.ok(answer === `ann: ${text}`, "the answer has the caller and the whole text");
+    await node.close();
+    await untilStatus(503);
+  } finally {
+    await running.kill("SIGKILL");
+  }
+}
 
 /** Starts an etcd with the certificate and the user of a program, if it has them. */
 async function startEtcd(code: string, cwd: string): Promise<EtcdCluster> {

@@ -5,7 +5,6 @@
 import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { isBuiltin } from "node:module";
 import * as path from "node:path";
-import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { join } from "../../src/index.ts";
@@ -18,7 +17,6 @@ import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./p
 import { runTraced, tracePrograms } from "./traced.ts";
 
 const MAX_PACKAGE_BYTES = 2_300_000;
-const MAX_PAGE_BYTES = 134_000;
 const MAX_DEPENDENCIES = 8;
 const SLOW = { timeoutMs: 200_000 };
 
@@ -188,7 +186,7 @@ if (SKIP_REASON !== null) {
     // Node 10 has no `exports`, and web pages have no `require`.
     const isRelevant = (problem: object): boolean =>
       !("resolutionKind" in problem && problem.resolutionKind === "node10") &&
-      !("entrypoint" in problem && problem.entrypoint === "./client.min.js");
+      !("entrypoint" in problem && problem.entrypoint === "./browser");
     assert.equal(
       problems.filter((problem) => typeof problem === "string" || isRelevant(problem)),
       [],
@@ -206,22 +204,6 @@ if (SKIP_REASON !== null) {
     });
     await typeCheck(project, "bundled", TYPED_PAGE, { lib: ["es2023", "dom"], types: [], ...bundler });
   });
-
-  slow(
-    "client.min.js is one small module with the exports of conclave/client, and loads croner on demand",
-    async () => {
-      const { package: folder } = await installed;
-      const text = readFileSync(path.join(folder, "dist", "client.min.js"), "utf8");
-      const bytes = gzipSync(text, { level: 9 }).byteLength;
-      assert.ok(bytes < MAX_PAGE_BYTES, `${bytes} bytes`);
-      assert.equal(text.match(/\bimport\b[^)]*|\brequire\b(?!-)|\beval\b|\bFunction\(/g), ["import(`./croner.min.js`"]);
-      assert.type((await import(path.join(folder, "dist", "croner.min.js"))).Cron, "function");
-      const page = await import(path.join(folder, "dist", "client.min.js"));
-      const other = await import(path.join(folder, "dist", "client.js"));
-      assert.equal(Object.keys(page), Object.keys(other));
-      assert.equal(Object.keys(page.ERROR_CODES), Object.keys(other.ERROR_CODES));
-    },
-  );
 
   slow("a stack trace of the package names its functions, and leads to readable code", async () => {
     const { defineActor } = await import(path.join((await installed).package, "dist", "index.js"));

@@ -1,161 +1,184 @@
-/** The client in a browser page, with a cluster of real processes. */
+/** The built `conclave/browser`: its size, and a page in a Chromium that lacks the APIs of newer browsers. */
 
 // @node-only
 
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { createServer, type Server } from "node:http";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import * as path from "node:path";
-import type { Browser, Page } from "playwright-core";
+import { gzipSync } from "node:zlib";
+import type { Browser } from "playwright-core";
 import * as assert from "uvu/assert";
-import { ERROR_CODES } from "../../src/platform/errors.ts";
-import { type Cluster, withCluster } from "../end-to-end/cluster.ts";
+import { WebSocketServer } from "ws";
+import { createGateway, createSecret, defineActor } from "../../src/index.ts";
+import { testCluster } from "../../src/tools/testing/index.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 import { build, removeAll, SKIP_REASON } from "./packed.ts";
 
-const SLOW = { timeoutMs: 120_000 };
+const SLOW = { timeoutMs: 200_000 };
+const MAX_GZIPPED_BYTES = 15_000;
 
-/** The script of the page. The test uses its global `page`. */
-const SCRIPT = `
-import * as conclave from "./client.js";
-
-async function open(directory) {
-  const client = await conclave.connect({ directories: [directory], timeoutMs: 60_000 });
-  const leaders = [];
-  const changes = [];
-  const waiting = new Set();
-  const wake = () => { for (const check of waiting) check(); };
-  const until = (find) => new Promise((resolve) => {
-    const check = () => {
-      const found = find();
-      if (found === undefined) return;
-      waiting.delete(check);
-      resolve(found);
-    };
-    waiting.add(check);
-    check();
-  });
-  const code = (call) => call.then(
-    () => null,
-    (error) => error instanceof conclave.ConclaveError ? error.code : String(error),
-  );
-  client.on("leader", (leader) => { leaders.push(leader); wake(); });
-  const watching = async () => {
-    for await (const { key, value } of client.watch("key/", { fromRevision: 1 })) {
-      changes.push(key + "=" + value);
-      wake();
-    }
-  };
-  return {
-    client,
-    code,
-    names: Object.keys(conclave),
-    codes: Object.keys(conclave.ERROR_CODES),
-    watchEnded: code(watching()),
-    /** Waits for a leader of a later term than this one. */
-    leader: (term) => until(() => leaders.at(-1)?.term > term ? leaders.at(-1) : undefined),
-    /** Waits for this number of changes. */
-    changes: (count) => until(() => changes.length >= count ? changes : undefined),
-  };
-}
-
-globalThis.page = open(new URLSearchParams(location.search).get("directory"));
-`;
-
-/** A Content Security Policy that allows only scripts from this server, and WebSockets to this host. */
-const POLICY = "default-src 'none'; script-src 'self'; connect-src ws://127.0.0.1:*; img-src data:";
-
-const files: Record<string, readonly [type: string, text: string]> = {
-  "/": ["text/html", '<!doctype html><link rel="icon" href="data:,"><script type="module" src="page.js"></script>'],
-  "/page.js": ["text/javascript", SCRIPT],
+/** The functions that Safari 16.0, Chrome 109 or Firefox 109 lack, by their owner. */
+const NEWER_FUNCTIONS = {
+  URL: ["canParse", "parse"],
+  Promise: ["withResolvers", "try"],
+  AbortSignal: ["any"],
+  Object: ["groupBy"],
+  Map: ["groupBy"],
+  Array: ["fromAsync"],
+  Error: ["isError", "captureStackTrace"],
+  Uint8Array: ["fromBase64", "fromHex"],
+  "String.prototype": ["isWellFormed", "toWellFormed"],
+  "Array.prototype": ["toSorted", "toReversed", "toSpliced", "with"],
+  "ArrayBuffer.prototype": ["transfer", "resize"],
+  "Uint8Array.prototype": ["toBase64", "toHex"],
+  "Map.prototype": ["getOrInsert", "getOrInsertComputed"],
+  "Set.prototype": ["union", "intersection", "difference", "isSubsetOf"],
+  "Iterator.prototype": ["map", "filter", "find", "some", "every", "forEach", "reduce", "flatMap", "take", "toArray"],
 };
 
-async function serve(): Promise<{ readonly server: Server; readonly origin: string }> {
-  const server = createServer((request, response) => {
-    const [type, text] = files[new URL(request.url ?? "/", "http://here").pathname] ?? ["text/plain", ""];
-    response.writeHead(text === "" ? 404 : 200, { "content-type": type, "content-security-policy": POLICY }).end(text);
-  });
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-  const address = server.address();
-  if (typeof address !== "object" || address === null) throw new Error("no port");
-  return { server, origin: `http://127.0.0.1:${address.port}` };
+/** Static blocks, lookbehind, and calls of helpers for iterators. */
+const NEWER_SYNTAX = /\bstatic\s*\{|\(\?<[=!]|\.(?:keys|values|entries)\(\)\.(?!next\b)\w+/g;
+
+/** Turns Chromium into such a browser. Its WebSocket also needs an absolute URL with ws or wss. */
+const OLD_BROWSER = `
+${Object.entries(NEWER_FUNCTIONS)
+  .flatMap(([owner, names]) => names.map((name) => `delete ${owner}.${name};`))
+  .join("\n")}
+globalThis.WebSocket = class extends WebSocket {
+  constructor(url, ...rest) {
+    if (!/^wss?:/.test(url)) throw new SyntaxError("The URL's scheme must be either 'ws' or 'wss'.");
+    super(url, ...rest);
+  }
+};`;
+
+/** The script of the page, which writes what it observes into the document. */
+const SCRIPT = `
+import "./old-browser.js";
+import { connect, ConclaveError } from "./conclave.js";
+
+const show = (text) => document.body.append(Object.assign(document.createElement("p"), { textContent: text }));
+const code = (call) => call.then(() => "done", (error) => error instanceof ConclaveError ? error.code : String(error));
+const client = await connect({ accessToken: () => fetch("/token").then((response) => response.text()), timeoutMs: 60_000 });
+const counter = client.actor({ name: "counter", methods: { add: null, count: null } }, "a", { timeoutMs: 60_000 });
+
+async function follow(changes) {
+  for await (const { key, value } of changes) show(key + "=" + value);
 }
+async function collect(stream) {
+  const items = [];
+  for await (const item of stream) items.push(item);
+  return items;
+}
+const watchEnded = code(follow(client.watch("key/")));
+await counter.subscribe((sums) => show("sum " + sums.get("😀")));
+client.on("state", () => show(client.state));
+Object.assign(globalThis, { client, counter, code, collect, watchEnded });
+show("subscribed");
+`;
+
+/** A Content Security Policy that allows only scripts and connections of this server. */
+const POLICY = "default-src 'none'; script-src 'self'; connect-src 'self'; img-src data:";
+const PAGE = '<!doctype html><link rel="icon" href="data:,"><body><script type="module" src="page.js"></script>';
+
+const counter = defineActor({
+  name: "counter",
+  state: () => ({ sum: 0 }),
+  methods: {
+    add({ state, broadcast }, by: number) {
+      state.sum += by;
+      broadcast(new Map([["😀", state.sum]]));
+      return state.sum;
+    },
+    async *count() {
+      yield* [1, 2];
+    },
+  },
+});
 
 const test = suite("package: web page");
-const skipReason = SKIP_REASON ?? NO_BROWSER;
-const TITLE = "a web page finds the next leader and misses no change when the leader is killed";
+const BUNDLE =
+  "conclave/browser is one module of at most 15 kB, without imports, and without the APIs of newer browsers";
+const OLD_PAGE = "a page in an old browser loses no call and no change when its socket ends and the leader is killed";
 
-if (skipReason !== null) {
-  test.skip(TITLE, skipReason);
+const readBundle = async (): Promise<string> => readFileSync(path.join(await build(), "browser.js"), "utf8");
+
+if (SKIP_REASON !== null) {
+  test.skip(BUNDLE, SKIP_REASON);
 } else {
-  test(TITLE, () => inBrowser(killLeader), SLOW);
+  test(BUNDLE, checkBundle, SLOW);
+  if (NO_BROWSER !== null) test.skip(OLD_PAGE, NO_BROWSER);
+  else test(OLD_PAGE, () => withBrowser(useOldBrowser), SLOW);
   test.after(removeAll);
 }
 
-async function inBrowser(body: (page: Page, cluster: Cluster) => Promise<void>): Promise<void> {
-  files["/client.js"] = ["text/javascript", readFileSync(path.join(await build(), "client.min.js"), "utf8")];
-  const { server, origin } = await serve();
-  const inCluster = (browser: Browser): Promise<void> =>
-    withCluster(
-      3,
-      async (cluster) => {
-        const page = await browser.newPage();
-        const errors: string[] = [];
-        page.on("pageerror", (error) => errors.push(String(error)));
-        page.on("console", (message) => {
-          if (message.text().includes("Content Security Policy")) errors.push(message.text());
-        });
-        await page.goto(`${origin}/?directory=${encodeURIComponent(cluster.directoryUrl)}`);
-        await body(page, cluster);
-        assert.equal(errors, []);
-      },
-      { allowedOrigins: [origin] },
-    );
-  try {
-    await withBrowser(inCluster);
-  } finally {
-    server.closeAllConnections();
-    server.close();
-  }
-}
-
-interface LeaderInPage {
-  readonly id: string;
-  readonly term: number;
-}
-
-/** Kills the leader while the page watches keys and makes calls. */
-async function killLeader(page: Page, cluster: Cluster): Promise<void> {
-  const run = <T>(code: string): Promise<T> => page.evaluate<T>(`globalThis.page.then((page) => ${code})`);
-  const first = await run<LeaderInPage>("page.leader(0)");
-  assert.ok(cluster.ids.includes(first.id));
-
-  assert.equal(await run("page.names"), Object.keys(await import("../../src/client.ts")).sort());
-  assert.equal(await run("page.codes"), Object.keys(ERROR_CODES));
-
-  assert.equal(await run(`page.client.put("key/a", "1")`), { revision: 1 });
-  assert.equal(await run(`page.client.increment("key/n", 2)`), { value: 2, revision: 2 });
-  assert.equal(await run(`page.client.get("key/a")`), { key: "key/a", value: "1", revision: 1 });
-  assert.is(await run(`page.code(page.client.increment("key/a", 0.5))`), "INVALID_ARGUMENT");
-  assert.equal(await run("page.changes(2)"), ["key/a=1", "key/n=2"]);
-
-  await cluster.node(first.id).kill("SIGKILL");
-  // The calls wait until the page has found the next leader.
-  const calls = `Promise.all([1, 2, 3].map((by) => page.client.increment("key/n", by)))`;
-  const values = (await run<{ value: number }[]>(calls)).map(({ value }) => value);
-  assert.equal(values, [3, 5, 8]);
-  const second = await run<LeaderInPage>(`page.leader(${first.term})`);
-  assert.is.not(second.id, first.id);
-  assert.equal(await run("page.changes(5)"), ["key/a=1", "key/n=2", "key/n=3", "key/n=5", "key/n=8"]);
-
-  const { entries } = await run<{ entries: { key: string; value: string }[] }>(`page.client.list("key/")`);
+/** Also covers the code that the page below does not run. */
+async function checkBundle(): Promise<void> {
+  const text = await readBundle();
+  const bytes = gzipSync(text, { level: 9 }).byteLength;
+  assert.ok(bytes <= MAX_GZIPPED_BYTES, `${bytes} bytes`);
+  assert.equal(text.match(/\bimport\b|\brequire\(|\beval\b|\bFunction\(/g), null);
+  assert.equal(text.match(NEWER_SYNTAX), null);
+  const calls = Object.entries(NEWER_FUNCTIONS)
+    .filter(([owner]) => owner !== "Iterator.prototype") // Arrays have methods with these names.
+    .flatMap(([owner, names]) => names.map((name) => `${owner.endsWith(".prototype") ? "" : owner}.${name}(`));
   assert.equal(
-    entries.map(({ key, value }) => `${key}=${value}`),
-    ["key/a=1", "key/n=8"],
+    calls.filter((call) => text.includes(call)),
+    [],
   );
-  await run("page.client.close()");
-  assert.is(await run(`page.code(page.client.get("key/a"))`), "CLOSED");
-  assert.is(await run("page.watchEnded"), "CLOSED");
+}
+
+async function useOldBrowser(browser: Browser): Promise<void> {
+  await using cluster = await testCluster({ secret: createSecret(), actors: [counter] });
+  const { client } = cluster;
+  const allow = { keys: ["key/"], actors: ["counter/a"] };
+  const files: Record<string, string> = {
+    "/": PAGE,
+    "/page.js": SCRIPT,
+    "/old-browser.js": OLD_BROWSER,
+    "/conclave.js": (await readBundle()).replaceAll(/\bSymbol\.(asyncDispose|dispose)\b/g, "Symbol.missing"),
+    "/token": client.accessToken({ subject: "ann", allow, expiresInMs: 600_000 }),
+  };
+  await using server = createServer(({ url = "" }, response) => {
+    const type = url.endsWith(".js") ? "text/javascript" : "text/html";
+    response.writeHead(200, { "content-type": type, "content-security-policy": POLICY, connection: "close" });
+    response.end(files[url]);
+  });
+  const gateway = createGateway(client);
+  const sockets = new WebSocketServer({ server }).on("connection", (socket) => gateway.accept(socket));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const page = await browser.newPage();
+  const errors: string[] = [];
+  page.on("pageerror", (error) => errors.push(String(error)));
+  const see = (text: string): Promise<void> => page.getByText(text, { exact: true }).first().waitFor();
+  try {
+    await client.put("key/a", "1");
+    await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}/`);
+    await Promise.all([see("subscribed"), see("key/a=1")]);
+    assert.equal(await page.evaluate('client.get("key/a")'), await client.get("key/a"));
+    assert.is(await page.evaluate('code(client.get("other"))'), "FORBIDDEN");
+    assert.is(await page.evaluate("counter.add(2)"), 2);
+    await see("sum 2");
+    assert.equal(await page.evaluate("collect(counter.count())"), [1, 2]);
+
+    cluster.kill((await cluster.leader()).id);
+    await page.evaluate("void (globalThis.sums = Promise.all([1, 2, 3].map((by) => counter.add(by))))");
+    for (const socket of sockets.clients) socket.terminate();
+    await client.put("key/b", "2");
+    assert.equal(await page.evaluate("sums"), [3, 5, 8]);
+    await Promise.all([see("key/b=2"), see("connected")]);
+    assert.equal(await page.evaluate('client.list("key/").then(({ entries }) => entries.length)'), 2);
+
+    await page.evaluate("client.close()");
+    assert.equal(await page.evaluate('Promise.all([code(client.get("key/a")), watchEnded])'), ["CLOSED", "CLOSED"]);
+  } finally {
+    await page.close();
+    await gateway.close();
+    server.closeAllConnections();
+    assert.equal(errors, []);
+  }
 }
 
 test.run();

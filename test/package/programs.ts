@@ -127,13 +127,12 @@ export const backup = await saveBackup(node.client, "file");
 
 /** The same for a web page. */
 export const TYPED_PAGE = `
-import { type Client, connect, hasCode } from "conclave/client";
-import * as smaller from "conclave/client.min.js";
+import { connect, hasCode, type PageClient } from "conclave/browser";
 
-const client: Client = await connect({ directories: ["ws://example.org"] });
-const value: string | Uint8Array | undefined = (await smaller.connect({ nodes: [] })).leader === null ? "" : undefined;
-await client.put("title", document.title);
-for await (const change of client.watch("t")) if (change.type === "put") document.title = String(change.value ?? value);
-// @ts-expect-error a value is a text or bytes
-await client.put("title", 7).catch((error: unknown) => hasCode(error, "BUSY"));
+const client: PageClient = await connect({ accessToken: async () => (await fetch("/token")).text() });
+client.on("state", () => document.body.classList.toggle("offline", client.state === "offline"));
+for await (const change of client.watch("t")) if (change.type === "put") document.title = String(change.value);
+await client.get("title").catch((error: unknown) => hasCode(error, "FORBIDDEN"));
+// @ts-expect-error a page can't write keys
+client.put;
 `;
