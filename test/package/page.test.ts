@@ -146,7 +146,7 @@ async function useOldBrowser(browser: Browser): Promise<void> {
     response.writeHead(200, { "content-type": type, "content-security-policy": POLICY, connection: "close" });
     response.end(files[url]);
   });
-  const gateway = createGateway(client);
+  const gateway = await createGateway(client);
   const sockets = new WebSocketServer({ server }).on("connection", (socket) => gateway.accept(socket));
   await once(server.listen(0, "127.0.0.1"), "listening");
   const page = await browser.newPage();
