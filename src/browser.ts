@@ -6,7 +6,13 @@
  * ```ts
  * import { connect } from "conclave/browser";
  *
- * const open = () => connect({ accessToken: () => fetch("/token").then((response) => response.text()) });
+ * async function accessToken(): Promise<string | null> {
+ *   const response = await fetch("/token");
+ *   if (response.status === 401) return null;
+ *   if (!response.ok) throw new Error(`no token: ${response.status}`);
+ *   return response.text();
+ * }
+ * const open = () => connect({ accessToken });
  * ```
  */
 
