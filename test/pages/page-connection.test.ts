@@ -129,6 +129,18 @@ test("a watch yields the current values and no history, also after a gap", async
   assert.is(await codeOf(page.watch("news/", { fromRevision: 1 } as never).next()), "INVALID_ARGUMENT");
 });
 
+test("a watch gets only its own keys from the watch that it shares with others", async () => {
+  await using site = await startSite();
+  const { page } = await site.open();
+  const changes = ["news/a", "news/b"].map((prefix) => page.watch(prefix).next());
+  await sleep(100);
+  for (const key of ["news/c", "news/b1", "news/a1"]) await site.client.put(key, "");
+  assert.equal(
+    (await Promise.all(changes)).map(({ value }) => value.key),
+    ["news/a1", "news/b1"],
+  );
+});
+
 test("the pages of one gateway share a subscription, and each gets a burst completely", async () => {
   await using site = await startSite();
   const counts = [0, 0, 0];

@@ -1,6 +1,9 @@
 /**
  * The subscriptions and watches of a gateway. All pages that follow one topic, actor or prefix share a *feed*, so the
  * leader's work does not grow with their number, and each message is encoded once.
+ *
+ * The feed of a watch has its prefix up to the last "/". A token that allows a prefix allows that part too. Otherwise a
+ * page could get a large value sent to this process once for each character of its key.
  */
 
 import { splitName } from "../../features/actors/machine/state.ts";
@@ -22,6 +25,8 @@ export interface FeedValue {
 }
 
 export interface Follower {
+  /** Only the changes of keys that begin with this prefix are passed on. It is empty for a subscription. */
+  readonly prefix: string;
   onValue(value: FeedValue): void;
   /** The feed is active, and might have missed values before. */
   onActive(): void;
@@ -40,6 +45,10 @@ interface Feed {
  */
 const MAX_FEEDS = { subscriptions: 7_500, watches: 4_096 };
 
+const NO_KEY = { key: "", revision: 0 };
+/** A list after this key has the revision of the store, and no values. */
+const LAST_KEY = "\u{10ffff}";
+
 export class Feeds {
   readonly #context: GatewayContext;
   readonly #cluster: ClusterView;
@@ -51,7 +60,8 @@ export class Feeds {
   }
 
   /** Returns the function that ends the following. @throws ConclaveError `BUSY` */
-  follow(kind: FeedKind, name: string, follower: Follower): () => void {
+  follow(kind: FeedKind, given: string, follower: Follower): () => void {
+    const name = kind === "prefix" ? given.slice(0, given.lastIndexOf("/") + 1) : given;
     const group = kind === "prefix" ? "watches" : "subscriptions";
     const feeds = this.#feeds[group];
     const key = `${kind} ${name}`;
@@ -78,7 +88,7 @@ export class Feeds {
   async #subscribe(kind: FeedKind, name: string, feed: Feed): Promise<void> {
     const { client, environment } = this.#context;
     const options = { signal: feed.ending.signal, onGap: () => activate(feed) };
-    const onMessage = (message: unknown): void => pass(feed, message, 0);
+    const onMessage = (message: unknown): void => pass(feed, message, NO_KEY);
     const [type, id] = splitName(name);
     const subscribe = () =>
       kind === "topic"
@@ -95,14 +105,14 @@ export class Feeds {
       // A watch without `fromRevision` would delay the program's commands until it has started.
       const { revision } = await retryUntilAvailable(
         environment,
-        () => client.list(prefix, { limit: 1, signal }),
+        () => client.list("", { limit: 1, after: LAST_KEY, signal }),
         signal,
       );
       activate(feed);
       try {
         for await (const change of client.watch(prefix, { fromRevision: revision + 1, signal })) {
           // A change can overtake the announcement of an earlier revocation.
-          void this.#cluster.refresh().then(() => pass(feed, change, change.revision));
+          void this.#cluster.refresh().then(() => pass(feed, change, change));
         }
       } catch (error) {
         if (!hasCode(error, "COMPACTED")) throw error;
@@ -116,7 +126,9 @@ function activate(feed: Feed): void {
   for (const follower of feed.followers) follower.onActive();
 }
 
-function pass({ followers }: Feed, message: unknown, revision: number): void {
-  const value = { bytes: encodeValue(message), revision, followerCount: followers.size };
+function pass(feed: Feed, message: unknown, { key, revision }: typeof NO_KEY): void {
+  const followers = [...feed.followers].filter(({ prefix }) => key.startsWith(prefix));
+  if (followers.length === 0) return;
+  const value = { bytes: encodeValue(message), revision, followerCount: followers.length };
   for (const follower of followers) follower.onValue(value);
 }

@@ -139,6 +139,7 @@ function read(
 export class Following implements OpenRequest, Follower {
   readonly access: Access;
   readonly isWatch: boolean;
+  readonly prefix: string;
   readonly #page: Requester;
   readonly #id: number;
   readonly #stop: (() => void)[];
@@ -152,6 +153,7 @@ export class Following implements OpenRequest, Follower {
   constructor(page: Requester, id: number, kind: FeedKind, access: Access) {
     this.access = access;
     this.isWatch = kind === "prefix";
+    this.prefix = this.isWatch ? access[1] : "";
     this.#page = page;
     this.#id = id;
     this.#stop = [page.shared.feeds.follow(kind, access[1], this), page.use("subscriptions")];
@@ -192,7 +194,7 @@ export class Following implements OpenRequest, Follower {
     const changes: FeedValue[] = [];
     let revision = 0;
     const list = async (signal: AbortSignal) => {
-      const page = await this.#page.shared.context.client.list(this.access[1], { limit: MAX_LIST_LIMIT, signal });
+      const page = await this.#page.shared.context.client.list(this.prefix, { limit: MAX_LIST_LIMIT, signal });
       ({ revision } = page);
       if (!page.more) return page;
       this.#page.addBytes(page.entries.reduce((bytes, { key, value }) => bytes + key.length + value.length, 0));
