@@ -43,7 +43,6 @@ const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
 const MAX_EVENTS_PER_MINUTE = 100;
 const MINUTE_MS = 60_000;
 
-const UNAVAILABLE = "The server can't reach its data now.";
 const CLOSING = "The server is closing.";
 
 /** `Shared` documents the members that are for its pages. */
@@ -97,11 +96,15 @@ export class PageGateway implements Shared {
       // Each page checks its token before it sends anything.
       onRevoked: () => this.#wakeAll(this.#pages),
       onCurrent: () => this.#wakeAll(this.#due),
-      onLost: () => this.#closePages(UNAVAILABLE),
+      onLost: () => {
+        for (const page of this.#pages) page.sendAway();
+      },
     };
     this.cluster = new ClusterView(this.context, listener, signal);
     this.feeds = new Feeds(this.context, this.cluster);
-    signal.addEventListener("abort", () => this.#closePages(CLOSING));
+    signal.addEventListener("abort", () => {
+      for (const page of this.#pages) page.close("UNREACHABLE", CLOSING);
+    });
   }
 
   /** Whether the gateway reaches the cluster. */
@@ -111,9 +114,8 @@ export class PageGateway implements Shared {
 
   acceptSocket(socket: AcceptedSocket): void {
     const page = new Page(this, socket);
-    const isClosed = this.#closing.signal.aborted;
-    if (isClosed || this.cluster.isLost) {
-      page.close("UNREACHABLE", isClosed ? CLOSING : UNAVAILABLE);
+    if (this.#closing.signal.aborted) {
+      page.close("UNREACHABLE", CLOSING);
       return;
     }
     this.#planBeat(page);
@@ -214,10 +216,6 @@ export class PageGateway implements Shared {
     this.#bufferedBytes += counted - (this.#buffers.get(page) ?? 0);
     if (counted > 0) this.#buffers.set(page, counted);
     else this.#buffers.delete(page);
-  }
-
-  #closePages(reason: string): void {
-    for (const page of this.#pages) page.close("UNREACHABLE", reason);
   }
 }
 

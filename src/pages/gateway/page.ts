@@ -7,6 +7,7 @@
 import { splitName } from "../../features/actors/machine/state.ts";
 import { ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
+import { warn } from "../../platform/runtime/process/warning.ts";
 import { HANDLED_BYTES_PER_MS, type TokenLimit, type TokenRate } from "../../platform/security/token-limits.ts";
 import { findDenial, type TokenVerifier, type User } from "../../platform/security/tokens.ts";
 import type { ActorEvent } from "../../transport/mailbox/index.ts";
@@ -56,6 +57,7 @@ const MAX_UNCOUNTED_CHUNKS = 2 * REQUEST_WINDOW;
 
 const EXPIRED = "The token has expired.";
 const REVOKED = "The token was revoked.";
+const OUTDATED = "The page and the server are from different releases. Reload the page.";
 const FLOODING = "This user has sent too much. The page connects again soon.";
 
 type Waiting = PageRequest | Extract<FromPage, { type: "token" }>;
@@ -220,6 +222,13 @@ export class Page implements Requester {
     this.#socket.close(event.code, reason);
   }
 
+  /** Closes the connection, because the gateway has lost the cluster. */
+  sendAway(): void {
+    const { warn: ownWarn = warn } = this.shared.context.environment;
+    ownWarn("pages-sent-away", "This process sends its pages to other servers, because it can't reach the cluster.");
+    this.close("UNREACHABLE", "The server can't reach its data now.");
+  }
+
   terminate(): void {
     this.#end();
     this.#socket.terminate();
@@ -263,8 +272,9 @@ export class Page implements Requester {
     this.#hasHello = true;
     switch (message.type) {
       case "hello":
-        if (message.version === PROTOCOL_VERSION) void this.#check(this.#acceptToken(message.token));
-        else this.close("NOT_SUPPORTED", "The page and the server are from different releases. Reload the page.");
+        if (message.version !== PROTOCOL_VERSION) this.close("NOT_SUPPORTED", OUTDATED);
+        else if (this.shared.cluster.isLost) this.sendAway();
+        else void this.#check(this.#acceptToken(message.token));
         break;
       case "heartbeat":
         if (message.needsResponse) this.#sendHeartbeat(false);
