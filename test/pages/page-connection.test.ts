@@ -48,6 +48,9 @@ test("a logged-out page slows down, says why its requests fail, and returns afte
     assert.equal([page.state, await codeOf(page.get("news/1"))], ["unauthorized", code]);
   }
   assert.ok(tab.tokenRequests < 25, `${tab.tokenRequests} requests for a token`);
+  const [requests, endMs] = [tab.tokenRequests, Date.now() + 30_000];
+  while (Date.now() < endMs) await codeOf(page.get("news/1"));
+  assert.ok(tab.tokenRequests - requests <= 11, "a loop of requests does not undo the back-off");
   token = site.tokenOf();
   assert.equal([await page.get("news/1"), page.state, gaps], [null, "connected", 1]);
 });

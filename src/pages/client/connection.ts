@@ -83,6 +83,8 @@ interface Attempt {
 
 const FIRST_DELAY_MS = 500;
 const MAX_DELAY_MS = 30_000;
+/** Events and requests shorten the back-off to no less than this. */
+const MIN_HURRIED_MS = 3_000;
 /** The back-off starts again after a connection of this duration. */
 const STABLE_MS = 10_000;
 /** The time limit for the function `accessToken`. It is long, so that retries add no load to a slow login. */
@@ -120,6 +122,7 @@ export class Connection {
   #attempt: Attempt | null = null;
   #attemptCount = 0;
   #failures = 0;
+  #failedAtMs = 0;
   #dialAtMs = 0;
   #willFlush = false;
   #tokenTimer: Timer | null = null;
@@ -160,11 +163,12 @@ export class Connection {
     });
   }
 
-  /** Dials soon, or probes the connection. Call it when the network might have changed. */
+  /** Probes the connection, or dials soon. Call it when the network or the user's login might have changed. */
   hurry(): void {
     if (this.#attempt?.phase === "accepted") this.#probeWithin(this.#attempt, 0);
     if (this.#attempt !== null || !Number.isFinite(this.#dialAtMs)) return;
-    this.#dialAtMs = Math.min(this.#dialAtMs, this.#nowMs + FIRST_DELAY_MS * this.#options.environment.random.next());
+    const soonMs = this.#nowMs + FIRST_DELAY_MS * this.#options.environment.random.next();
+    this.#dialAtMs = Math.min(this.#dialAtMs, Math.max(soonMs, this.#failedAtMs + MIN_HURRIED_MS));
     this.#alarm.setFor(this.#dialAtMs);
   }
 
@@ -348,6 +352,7 @@ export class Connection {
     if (isTokenError(error)) this.token = null;
     if (wasAccepted && this.#nowMs - attempt.startMs > STABLE_MS) this.#failures = 0;
     const delayMs = Math.min(FIRST_DELAY_MS * 1.5 ** this.#failures++, MAX_DELAY_MS);
+    this.#failedAtMs = this.#nowMs;
     this.#dialAtMs = this.#nowMs + delayMs * (1 - 0.75 * this.#options.environment.random.next());
     this.#alarm.setFor(this.#dialAtMs);
     this.#user.handleLost(wasAccepted || !isFromGateway, isUnauthorized ? error : null);
