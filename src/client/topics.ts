@@ -9,6 +9,7 @@ import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../platform/limits.ts";
 import type { OptionTypes } from "../platform/options.ts";
 import { onAbort } from "../platform/runtime/async/abort.ts";
 import { bindCallbacks } from "../platform/runtime/async/async-context.ts";
+import { SeededMap } from "../platform/runtime/collections/seeded-map.ts";
 import type { Timer } from "../platform/runtime/environment.ts";
 import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {
@@ -79,7 +80,8 @@ export interface TopicsOptions extends TopicRequestsOptions {
 export class Topics {
   readonly #options: TopicsOptions;
   readonly #requests: TopicRequests;
-  readonly #listeners = new Map<string, Listeners>();
+  /** In a gateway, users choose the topics. */
+  readonly #listeners = new SeededMap<Listeners>();
   readonly #memberLists: MemberLists;
   /** Cancels the requests that restore subscriptions at a leader. */
   #restoring = new AbortController();

@@ -15,6 +15,7 @@ import { hasCode } from "../platform/errors.ts";
 import { retryUntilAvailable } from "../platform/retry.ts";
 import { linkAbort, onAbort } from "../platform/runtime/async/abort.ts";
 import { type Resolvers, withResolvers } from "../platform/runtime/async/resolvers.ts";
+import { SeededMap } from "../platform/runtime/collections/seeded-map.ts";
 import { ShortLivedMap } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment, Timer } from "../platform/runtime/environment.ts";
 import type { ChangesPage } from "../transport/protocol/changes-page.ts";
@@ -117,7 +118,8 @@ interface Polled<Change> {
 
 export class Watches {
   readonly #options: WatchesOptions;
-  readonly #pending = new ShortLivedMap<string, PageRequest<unknown>>();
+  /** In a gateway, users choose the prefixes in these keys. */
+  readonly #pending = new SeededMap<PageRequest<unknown>>(new ShortLivedMap());
   /** The request of each open poll, by the id of the poll. */
   readonly #polls = new ShortLivedMap<number, Pick<PageRequest<unknown>, "from">>();
   /** The open watches, each with its iterator. The reference is weak, because a program might just drop an iterator. */

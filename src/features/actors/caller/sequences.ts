@@ -4,6 +4,7 @@
  * actor's side.
  */
 
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import { type CallPlace, SEQUENCE_WINDOW } from "../messages.ts";
 import type { Call, SequenceLink } from "./open-call.ts";
 
@@ -14,7 +15,7 @@ interface Sequence {
 
 export class Sequences {
   /** The sequences of each method and page, by the name of the called actor. This object stands for the client itself. */
-  readonly #byCaller = new WeakMap<object, Map<string, Sequence>>();
+  readonly #byCaller = new WeakMap<object, SeededMap<Sequence>>();
 
   add(call: Call): void {
     const sequence = this.#find(call);
@@ -74,9 +75,9 @@ export class Sequences {
     return this.#allOf(call).get(call.fields.name);
   }
 
-  #allOf({ from, forPage }: Call): Map<string, Sequence> {
+  #allOf({ from, forPage }: Call): SeededMap<Sequence> {
     const caller = from ?? forPage?.page ?? this;
-    const all = this.#byCaller.get(caller) ?? new Map();
+    const all = this.#byCaller.get(caller) ?? new SeededMap();
     this.#byCaller.set(caller, all);
     return all;
   }

@@ -3,6 +3,10 @@
  * attacker can compute such keys: Bun hashes all text without a seed, and V8 does so for digits and for long text.
  */
 
+import type { ShortLivedMap } from "./short-lived.ts";
+
+type Slots<Value> = Map<string | number, Value> | ShortLivedMap<string | number, Value>;
+
 /** A map leaves this many keys to the runtime, which is faster. Even if all collide, a lookup takes microseconds. */
 export const MAX_UNSEEDED_KEYS = 1_024;
 
@@ -15,9 +19,14 @@ export class SeededMap<Value> {
    * The values, by the seeded hash of their key. A value is stored by its escaped key if the map was small, or if another
    * key had the same hash.
    */
-  readonly #values = new Map<string | number, Value>();
+  readonly #values: Slots<Value>;
   /** The key of each hash in `#values`. Null until the map is large. */
   #keys: Map<number, string> | null = null;
+
+  /** @param values an empty map, in which this map stores its entries */
+  constructor(values: Slots<Value> = new Map()) {
+    this.#values = values;
+  }
 
   get size(): number {
     return this.#values.size;
@@ -53,7 +62,7 @@ export class SeededMap<Value> {
   }
 
   *[Symbol.iterator](): IterableIterator<[key: string, value: Value]> {
-    for (const [slot, value] of this.#values) {
+    for (const [slot, value] of this.#values.entries()) {
       yield [typeof slot === "string" ? unescapeKey(slot) : (this.#keys?.get(slot) as string), value];
     }
   }

@@ -106,7 +106,7 @@ export class ShortLivedMap<Key, Value> {
     return this.#map.entries();
   }
 
-  values(): Iterable<Value> {
+  values(): IterableIterator<Value> {
     return this.#map.values();
   }
 
