@@ -21,6 +21,7 @@ import type { PageEnvironment } from "./pages/client/connection.ts";
 import { invalidArgument } from "./platform/errors.ts";
 import { standardClock, standardRandom } from "./platform/runtime/clock.ts";
 import { listenToPage, pageNetwork, toSocketUrl } from "./platform/runtime/network/page-network.ts";
+import { ownFields } from "./platform/security/own-fields.ts";
 
 export type { Subscription } from "./client/topics.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/answers.ts";
@@ -63,7 +64,13 @@ export interface PageOptions {
  * @throws ConclaveError `INVALID_ARGUMENT`
  */
 export async function connect(options: PageOptions): Promise<PageClient> {
-  const { accessToken, nodes = ["/conclave"], timeoutMs, environment, ...rest }: Partial<PageOptions> = options ?? {};
+  const {
+    accessToken,
+    nodes = ["/conclave"],
+    timeoutMs,
+    environment,
+    ...rest
+  }: Partial<PageOptions> = ownFields(options);
   checkArguments("connect", [], rest, ["accessToken", "nodes", "timeoutMs"]);
   if (typeof accessToken !== "string" && typeof accessToken !== "function") {
     throw invalidArgument("connect needs `accessToken`: a function that fetches a token from your server.");

@@ -7,6 +7,7 @@ import { invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { bindCallbacks, withoutContext } from "../../platform/runtime/async/async-context.ts";
 import { adoptSocket, type PageSocket, type PageSocketEvents } from "../../platform/runtime/network/adopt-socket.ts";
+import { ownFields } from "../../platform/security/own-fields.ts";
 import type { Grant } from "../../platform/security/rights.ts";
 import { PageGateway } from "./gateway.ts";
 
@@ -61,7 +62,7 @@ export async function createGateway(client: Client, options: GatewayOptions = {}
   if (typeof client?.gatewayContext !== "object") {
     throw invalidArgument("createGateway needs a client of Conclave: `node.client`, or the result of `connect`.");
   }
-  const { authenticate } = bindCallbacks(options);
+  const { authenticate } = ownFields(bindCallbacks(options));
   const gateway = withoutContext(() => new PageGateway(client, { authenticate }));
   const close = async (): Promise<void> => gateway.close();
   return {

@@ -10,6 +10,7 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import { linkAbort } from "../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
+import { ownFields } from "../../platform/security/own-fields.ts";
 import type { Security } from "../../platform/security/security.ts";
 import { TOKEN_LIMITS, TokenLimit, TokenRate } from "../../platform/security/token-limits.ts";
 import { type Authenticate, TokenVerifier } from "../../platform/security/tokens.ts";
@@ -72,7 +73,7 @@ export class PageGateway implements Shared {
 
   /** @throws ConclaveError `SECRET_REQUIRED` */
   constructor(client: Client, options: PageGatewayOptions = {}) {
-    const { security, authenticate, maxConnections = DEFAULT_LIMITS.maxConnections, onEvent } = options;
+    const { security, authenticate, maxConnections = DEFAULT_LIMITS.maxConnections, onEvent } = ownFields(options);
     const context = client.gatewayContext;
     const getSecurity = () => security ?? context.getTokenSecurity();
     if (getSecurity()?.verifyToken === undefined) throw new ConclaveError("SECRET_REQUIRED", NEEDS_SECRET);

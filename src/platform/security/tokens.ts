@@ -42,7 +42,7 @@ export class TokenVerifier {
   async verify(token: string): Promise<User> {
     const isOwn = hasSecretPrefix(token);
     const grants = token.length > MAX_SECRET_LENGTH ? [] : isOwn ? this.#readOwn(token) : await this.#readOther(token);
-    const { id = null, names = null } = grants.at(-1) ?? {};
+    const { id, names } = grants.at(-1) ?? { id: null, names: null };
     if (names === null) throw new ConclaveError("WRONG_SECRET", "The server does not accept the token. Log in again.");
     const identity = identityOf(grants);
     const { secretIds, expiresAt } = identity;
