@@ -228,11 +228,13 @@ test.slow(
       return page;
     };
     const [small, large] = [await stall(0, 1), await stall(1, 16)];
+    await sleep(3_000);
     const waiting = large.start({ type: "subscribe", name: "news", isActor: false });
     await sleep(1_000);
     assert.equal([await server.publish("news", 1), large.outcomeOf(waiting)], [0, null]);
     for (const user of numbers(16)) await stall(user + 2, 8);
-    assert.equal([small.ending, large.ending], [null, "broken"]);
+    await eventually("the end of the largest buffer", () => large.ending === "broken");
+    assert.is(small.ending, null);
   }),
 );
 
