@@ -55,6 +55,19 @@ test("a logged-out page slows down, says why its requests fail, and returns afte
   assert.equal([await page.get("news/1"), page.state, gaps], [null, "connected", 1]);
 });
 
+test("a page whose token has expired without a renewal backs off, and does not wait for the next heartbeat", async () => {
+  await using site = await startSite();
+  let token: string | null = site.tokenOf({ expiresInMs: 3_000 });
+  const { tab, page } = await site.open(() => token);
+  await stateOf(page, "connected");
+  token = null;
+  await sleep(8_000);
+  const [state, requests] = [page.state, tab.tokenRequests];
+  await sleep(15_000);
+  assert.is(state, "unauthorized");
+  assert.ok(tab.tokenRequests - requests <= 8, `${tab.tokenRequests - requests} requests for a token`);
+});
+
 test("a page keeps its token through a lost connection, and reports the network in its errors", async () => {
   await using site = await startSite();
   const { tab, page } = await site.open();

@@ -307,7 +307,10 @@ export class Connection {
       times.renewAt = timeMs + Math.max((times.expiresAt - timeMs) / 2, MIN_RENEW_MS);
     attempt.renewal = null;
     this.#user.handleNoToken();
-    this.#checkTime();
+    // An idle gateway would notice the expiry only at its next heartbeat.
+    if (times && timeMs >= times.expiresAt)
+      this.#fail(attempt, new ConclaveError("SECRET_EXPIRED", "The token has expired."));
+    else this.#checkTime();
     this.flush();
   }
 
