@@ -70,7 +70,7 @@ test.slow(
     ),
 );
 
-test("a node rejects the connections of web pages whose origin is not allowed", () =>
+test("a node rejects the connections of web pages, also of an origin that its gateway allows", () =>
   withCluster(
     1,
     async (cluster) => {
@@ -85,7 +85,7 @@ test("a node rejects the connections of web pages whose origin is not allowed", 
           socket.on("error", (error) => resolve(error.message));
         });
       assert.match(await open("http://evil.example"), "403");
-      assert.is(await open("http://good.example"), "open");
+      assert.match(await open("http://good.example"), "403");
     },
     { allowedOrigins: ["http://good.example"] },
   ));

@@ -106,7 +106,7 @@ export const configSchema = object({
   allowedOrigins: v.pipe(
     v.optional(v.array(v.string()), []),
     v.description(
-      "Origins of other sites whose pages can connect, for example https://example.org. With a secret, a page from the host that it connects to needs no entry.",
+      "Origins of other sites whose pages can connect, for example https://example.org. A page from the host that it connects to needs no entry.",
     ),
   ),
   limits: v.pipe(

@@ -337,12 +337,12 @@ listening("a port can be used again once its listener has closed", async () => {
   await second.listener.close();
 });
 
-listening("connections from web pages are rejected with 403 unless their origin is allowed", async () => {
+listening("connections from web pages to the port of a node are rejected with 403, whatever their origin", async () => {
   const server = await serve({ allowedOrigins: ["https://good.example"] });
   const { port } = server.listener;
   assert.is(await statusOf(port, upgradeFrom("https://evil.example")), 403);
   assert.is(await statusOf(port, upgradeFrom("null")), 403);
-  assert.is(await statusOf(port, upgradeFrom("https://good.example")), 101);
+  assert.is(await statusOf(port, upgradeFrom("https://good.example")), 403);
   assert.is(await statusOf(port, upgradeFrom()), 101);
   await server.listener.close();
 });

@@ -248,10 +248,8 @@ test("the name in a request matters only without a secret, and not for the route
       await once(server.listen(port, "127.0.0.1"), "listening");
       const address = { host: "127.0.0.1", port };
       assert.equal(await statusesAt(address, [], "evil.test"), statuses);
-      // A page from the host that it connects to gets a socket only if it then needs a token.
-      const ofOwnPage = ["secret" in options && options.secret === SECRET ? 101 : 403, ...statuses.slice(1)];
-      assert.equal(await statusesAt(address, ["Origin: http://evil.test"], "evil.test"), ofOwnPage);
-      assert.equal(await statusesAt(address, ["Origin: http://other.test"], "evil.test"), [403, ...statuses.slice(1)]);
+      // A page gets no link, even from the host that it connects to.
+      assert.equal(await statusesAt(address, ["Origin: http://evil.test"], "evil.test"), [403, ...statuses.slice(1)]);
       assert.equal((await statusesAt(address, [], "evil.test", "/program")).slice(1), [204, 204]);
     });
   }

@@ -130,8 +130,13 @@ export class Acceptor {
     const { security, maxConnections } = this.#options;
     const origin = headerOf(request, "origin");
     if (request.method !== "GET") return [405, "use GET"];
+    // A link can have all rights without a secret, so no web page may open one.
+    if (origin !== null && !this.#isPage(request)) {
+      warn("page-at-node", PAGES_NEED_GATEWAY);
+      return [403, "pages can't connect to a node"];
+    }
     if (origin !== null && !isAllowedOrigin(origin, request, this.#options)) {
-      warnOfOrigin(origin, request, this.#options);
+      warnOfOrigin(origin, request);
       return [403, "origin not allowed"];
     }
     if (this.#authenticatedCount >= maxConnections) return [503, "too many connections"];
@@ -139,9 +144,8 @@ export class Acceptor {
     // A browser tells the page no reason, so only this warning shows it.
     if (admission.type === "plain-text" && this.#isPage(request)) warn("page-without-tls", describePlainText(channel));
     if (admission.type !== "admitted") return [REJECTION_STATUS[admission.type], admission.reason];
-    // With `insecure`, skip the check of `Host` for programs, which can use any name, such as that of a service.
-    // Browsers are recognized by the header `Origin`.
-    const hostDenial = security?.isInsecure && origin === null ? null : findHostDenial(request, this.#options);
+    // With `insecure`, skip the check of `Host`, because programs can use any name, such as that of a service.
+    const hostDenial = security?.isInsecure ? null : findHostDenial(request, this.#options);
     if (hostDenial !== null) return [403, hostDenial];
     if (this.#shared?.isClosing()) return [503, "the server is closing"];
     if (!this.#isPage(request) || this.#shared?.getPages() !== null) return null;
@@ -193,6 +197,10 @@ const describePlainText = ({ address }: Channel): string =>
   `A page was rejected, because its connection from ${address ?? "a Unix socket"} is not encrypted. If that is a proxy ` +
   "that decrypts connections, pass its IP address or its range in the option `proxies` of join. Otherwise use an HTTPS " +
   "server, or pass `insecure: true` if the network is secure by other means.";
+
+const PAGES_NEED_GATEWAY =
+  'A page was rejected, because it has connected to a node or a directory. Use "conclave/browser" with the URL of your ' +
+  "own server, and pass that server to join as `server`, or its sockets to `createGateway`.";
 
 const PAGES_NEED_SECRET =
   "A page was rejected, because this process has no secret to check its token. Set CONCLAVE_SECRET in all processes to " +
