@@ -57,6 +57,20 @@ test(
 );
 
 test(
+  "the caller is the subject of the token or of its secret, or else the id of the token",
+  withGateway(
+    async ({ connectPage }) => {
+      const greetWith = async (secret: string, grant: Grant) =>
+        (await connectPage(deriveSecret(parseSecret(secret), { ...grant, allow: ALL }))).actor(room, "1").greet();
+      assert.is(await greetWith(SECRET, { id: "t", subject: "ann" }), "ann");
+      assert.is(await greetWith(secretFor({ right: "write", subject: "bob" }), { id: "t" }), "bob");
+      assert.is(await greetWith(secretFor({ right: "write" }), { id: "t" }), "t");
+    },
+    { actors: [room] },
+  ),
+);
+
+test(
   "requests that come with a token that is not valid get no response",
   withGateway(async ({ gateway }) => {
     const [withHello, withoutHello] = [new RawPage(gateway), new RawPage(gateway)];

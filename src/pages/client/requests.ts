@@ -70,7 +70,7 @@ const SMALL_CALL_BYTES = 2 * 1024;
 const FIXED_BYTES = 128;
 const MAX_REQUESTS = 100_000;
 
-export const abortedError = (signal: AbortSignal): ConclaveError =>
+const abortedError = (signal: AbortSignal): ConclaveError =>
   new ConclaveError("ABORTED", "The call was aborted.", { cause: signal.reason });
 
 export class Requests implements ConnectionUser {

@@ -9,11 +9,11 @@ import { warn } from "../runtime/process/warning.ts";
 import { ownFields } from "./own-fields.ts";
 import {
   type Identity,
+  type Names,
   NOT_FOR_TOKENS,
   type Permission,
   RIGHTS,
   type SecretGrant,
-  type Token,
   UNRESTRICTED,
 } from "./rights.ts";
 
@@ -24,7 +24,7 @@ export interface CheckedGrant {
   readonly subject: string | null;
   readonly expiresAt: number;
   /** The names that a token allows. Null for a secret. */
-  readonly names: Token["names"] | null;
+  readonly names: Names | null;
 }
 
 const text = v.pipe(
@@ -72,7 +72,7 @@ export function checkGrant(given: unknown): CheckedGrant {
 }
 
 /** Returns the names for each permission. Warns of the parts of `allow` that no token can use. */
-function namesOf(allow: Record<string, v.InferOutput<typeof allowed>>): Token["names"] {
+function namesOf(allow: Record<string, v.InferOutput<typeof allowed>>): Names {
   const all: Record<Permission, string[]> = { readKey: [], subscribeToTopic: [], subscribeToActor: [], callActor: [] };
   for (const [feature, given] of Object.entries(allow)) {
     const byVerb = Array.isArray(given) ? { read: given, ...(feature === "actors" && { write: given }) } : given;
@@ -110,12 +110,11 @@ export const isToken = (grants: readonly CheckedGrant[]): boolean => grants.some
 
 /** Returns the identity of a secret or token with these grants. Its right is the lowest right of any grant. */
 export function identityOf(grants: readonly CheckedGrant[]): Identity {
-  const last = grants.at(-1);
-  if (last === undefined) return UNRESTRICTED;
-  const subject = grants.find((grant) => grant.subject !== null)?.subject ?? null;
+  if (grants.length === 0) return UNRESTRICTED;
+  const caller = grants.find((grant) => grant.subject !== null)?.subject ?? null;
   return {
     right: RIGHTS.find((right) => grants.some((grant) => grant.right === right)) ?? "none",
-    caller: last.names === null ? subject : (subject ?? last.id ?? "anonymous"),
+    caller,
     secretIds: grants.flatMap(({ id }) => id ?? []),
     expiresAt: Math.min(...grants.map(({ expiresAt }) => expiresAt)),
   };

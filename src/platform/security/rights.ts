@@ -83,11 +83,8 @@ export interface Revocation {
 /** The four things that a token can allow. */
 export type Permission = "readKey" | "subscribeToTopic" | "subscribeToActor" | "callActor";
 
-/** The verified token of an end user. */
-export interface Token {
-  readonly subject: string;
-  readonly names: Readonly<Record<Permission, readonly string[]>>;
-}
+/** The names that a token allows, for each permission. */
+export type Names = Readonly<Record<Permission, readonly string[]>>;
 
 /** The process at the other end of a connection. No field is optional, so that none can be inherited. */
 export interface Identity extends Principal {

@@ -87,9 +87,6 @@ const BURST_MS = 2_000;
 /** The most that is counted for one piece of work. A longer duration might only mean that the process was paused. */
 const MAX_WORK_MS = 250;
 
-/** Returns the time in which one subject can get this much work done. */
-export const intervalMsOf = (workMs: number): number => workMs / SUBJECT_FRACTION;
-
 /** Limits the rate of requests by the processor time that they take, with the generic cell rate algorithm. */
 export class TokenRate {
   readonly #clock: Pick<Clock, "nowMs">;
@@ -108,7 +105,7 @@ export class TokenRate {
     if (this.#sweptMs < earliestMs) this.#forgetIdle(earliestMs);
     this.#readyMs.set(
       subject,
-      Math.max(this.#readyMs.get(subject) ?? earliestMs, earliestMs) + intervalMsOf(countedMs),
+      Math.max(this.#readyMs.get(subject) ?? earliestMs, earliestMs) + countedMs / SUBJECT_FRACTION,
     );
     this.#allReadyMs = Math.max(this.#allReadyMs, earliestMs) + countedMs / ALL_FRACTION;
   }

@@ -4,7 +4,7 @@ import { ConclaveError, messageOf, shorten } from "../errors.ts";
 import { warn } from "../runtime/process/warning.ts";
 import { MAX_SECRET_LENGTH } from "./authenticator.ts";
 import { type CheckedGrant, checkGrant, identityOf, parseGrants } from "./grant.ts";
-import { type Grant, hasRight, NOT_FOR_TOKENS, type Permission } from "./rights.ts";
+import { type Grant, hasRight, type Names, NOT_FOR_TOKENS, type Permission } from "./rights.ts";
 import { hasSecretPrefix } from "./secret.ts";
 import type { Security } from "./security.ts";
 
@@ -15,7 +15,7 @@ export interface User {
   readonly secretIds: readonly string[];
   /** The time of day at which the token expires; infinite if it never does. */
   readonly expiresAt: number;
-  readonly names: Readonly<Record<Permission, readonly string[]>>;
+  readonly names: Names;
 }
 
 export type Authenticate = (token: string) => Promise<Grant | null>;
@@ -42,11 +42,11 @@ export class TokenVerifier {
   async verify(token: string): Promise<User> {
     const isOwn = hasSecretPrefix(token);
     const grants = token.length > MAX_SECRET_LENGTH ? [] : isOwn ? this.#readOwn(token) : await this.#readOther(token);
-    const { id, names } = grants.at(-1) ?? { id: null, names: null };
+    const names = grants.at(-1)?.names ?? null;
     if (names === null) throw new ConclaveError("WRONG_SECRET", "The server does not accept the token. Log in again.");
     const identity = identityOf(grants);
-    const { secretIds, expiresAt } = identity;
-    const subject = grants.find((grant) => grant.subject !== null)?.subject ?? id ?? "anonymous";
+    const { caller, secretIds, expiresAt } = identity;
+    const subject = caller ?? grants.at(-1)?.id ?? "anonymous";
     return { subject, secretIds, expiresAt, names: hasRight(identity, "write") ? names : { ...names, callActor: [] } };
   }
 

@@ -42,14 +42,6 @@ test("a token has no higher right and no later expiry than its secret, and is ne
   assert.throws(() => checkGrant({ right: "admin", allow: { keys: [""] } }), /can't administer/);
 });
 
-test("the caller is the subject, or else the id of a token", () => {
-  const all = [identify(WEB, { id: "t", subject: "ann" }), identify(WEB, { id: "t" }), identify(WEB)];
-  assert.equal(
-    all.map(({ caller }) => caller),
-    ["ann", "t", null],
-  );
-});
-
 test("the holder of a token can't append a grant, and the holder of a secret can't change its subject", () => {
   for (const appended of [WEB, {}, { subject: "ann" }]) assert.throws(() => identify({}, appended), /from a token/);
   assert.throws(() => identify({ ...WEB, subject: "bob" }, { subject: "ann" }), /another subject/);

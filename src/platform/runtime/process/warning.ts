@@ -21,15 +21,10 @@ const LAST_OF_PERIOD = "More warnings of this kind are left out for up to a minu
  */
 export const warn: Warn = limitWarnings(standardClock, (text, detail) => warningOutput.emit(text, detail));
 
-/** Every runtime has this global, but the type check of JSR does not know it. */
-declare const console: { warn(text: string): void };
-
 /** The thread of a node sends its warnings to the program instead, because each thread has its own `process`. */
 export const warningOutput = {
   emit(text: string, detail: string): void {
-    // A browser has no process warnings.
-    if (globalThis.process?.emitWarning === undefined) console.warn(`ConclaveWarning: ${text}\n${detail}`.trimEnd());
-    else globalThis.process.emitWarning(text, { type: "ConclaveWarning", detail });
+    process.emitWarning(text, { type: "ConclaveWarning", detail });
   },
 };
 
