@@ -88,7 +88,10 @@ for (const place of ["its own port", "a shared server"]) {
   const path = isShared ? "/node" : "";
 
   const listen = async (at: string, options: Partial<ListenOptions>, accept = (_: AcceptedSocket) => {}) => {
-    const listener = await (isShared ? await share(at) : network).listen({ ...LISTEN, ...options }, accept);
+    const shared = isShared ? await share(at) : null;
+    // The sockets of these tests name no subprotocol, so a shared server takes them for pages.
+    shared?.servePages({ ...LISTEN, ...options, accept });
+    const listener = await (shared ?? network).listen({ ...LISTEN, ...options }, accept);
     afterTest(() => void listener.close());
     return listener.port;
   };

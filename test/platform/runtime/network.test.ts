@@ -173,7 +173,8 @@ function conformance(title: string, network: Network): void {
         const key = /sec-websocket-key: (\S+)/i.exec(request.toString())?.[1] ?? "";
         void acceptSecret(key).then((accept) => {
           socket.write(
-            `HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ${accept}\r\n\r\n`,
+            "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n" +
+              `Sec-WebSocket-Protocol: conclave\r\nSec-WebSocket-Accept: ${accept}\r\n\r\n`,
           );
           socket.pause();
         });

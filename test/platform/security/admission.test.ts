@@ -133,6 +133,7 @@ const UPGRADE = [
   "Upgrade: websocket",
   "Connection: Upgrade",
   "Sec-WebSocket-Version: 13",
+  "Sec-WebSocket-Protocol: conclave",
   "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
 ];
 
