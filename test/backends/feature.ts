@@ -21,8 +21,6 @@ export interface Store extends AsyncDisposable {
   readonly repeatsWrites: boolean;
   /** Ends the leader's process, which has none of the three clients. A test may call this once. */
   killLeader(): Promise<void>;
-  /** Connects a user with a token. It needs a `secret` in the setup. */
-  connectUser(token: string): Promise<Client>;
 }
 
 export type OpenStore = (setup: Setup) => Promise<Store>;

@@ -8,10 +8,12 @@ import * as path from "node:path";
 import { Cron } from "croner";
 import * as assert from "uvu/assert";
 import * as v from "valibot";
+import { WebSocketServer } from "#ws";
 import { runInOneProcess } from "../../src/adapters/croner.ts";
 import { cronCoordinator } from "../../src/adapters/node-cron.ts";
 import { Redlock } from "../../src/adapters/redlock.ts";
-import { type Client, connect, createSecret, defineActor, join } from "../../src/index.ts";
+import { connect as connectPage } from "../../src/browser.ts";
+import { type Client, createGateway, createSecret, defineActor, join } from "../../src/index.ts";
 import { MIN_QUOTA_BYTES } from "../../src/platform/limits.ts";
 import { type TestCluster, testCluster } from "../../src/tools/testing/index.ts";
 import { eventually, runtime } from "../support/network.ts";
@@ -145,16 +147,16 @@ function createFolder(): string {
   return folder;
 }
 
-test("the callbacks of join and connect run in the context in which they were passed", async () => {
+test("the callbacks of join and createGateway run in the context in which they were passed", async () => {
   probes.clear();
   const [port] = await choosePorts(1);
   const url = `ws://127.0.0.1:${port}/conclave`;
   const server = asStranger(() => createServer().listen(port, "127.0.0.1"));
   afterTest(() => server.close());
+  const grant = { allow: { keys: ["a"] }, expiresAt: Date.now() + 600_000 };
   await using node = await register("join(onEvent)", (onEvent) => {
     const probe = createProbe("join(authenticate)", tenant.getStore());
-    const authenticate = async () =>
-      probe() ?? ({ right: "write", allow: { keys: ["a"] }, expiresAt: Date.now() + 600_000 } as const);
+    const authenticate = async () => probe() ?? grant;
     return join({
       id: "a",
       peers: { a: url },
@@ -165,10 +167,16 @@ test("the callbacks of join and connect run in the context in which they were pa
       authenticate,
     });
   });
-  await using user = await register("connect(accessToken)", (probe) =>
-    connect({ nodes: [url], accessToken: async () => probe() ?? "a-token" }),
+  await using gateway = await register("createGateway(authenticate)", (probe) =>
+    createGateway(node.client, { authenticate: async () => probe() ?? grant }),
   );
-  await asStranger(() => Promise.all([user.get("a"), node.client.cluster.compareStates()]));
+  const sockets = asStranger(() => new WebSocketServer({ noServer: true }));
+  server.on("upgrade", (request, stream, head) => {
+    if (request.url === "/other") sockets.handleUpgrade(request, stream, head, gateway.accept);
+  });
+  await using first = await connectPage({ nodes: [url], accessToken: "a-token" });
+  await using second = await connectPage({ nodes: [url.replace("conclave", "other")], accessToken: "a-token" });
+  await asStranger(() => Promise.all([first.get("a"), second.get("a"), node.client.cluster.compareStates()]));
   await assertContexts();
 });
 
@@ -202,9 +210,11 @@ test("actors run in the context of no caller, also if a request has called join"
 /** The callbacks that are not in `OF_CLIENT`. */
 const OTHER_CALLBACKS = [
   // The tests above cover these functions, each of which treats all of its callbacks alike.
-  /^(join|connect|Client|TestCluster\.(connect|restart)|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
+  /^(join|connect|createGateway|Client|TestCluster\.(connect|restart)|testCluster|define\w+|runInOneProcess|cronCoordinator)\(/,
   // These share `ScheduledJob` with `runInOneProcess`, call their callback from a promise of the caller, or never call it.
   /^(oneProcessModule|InOneProcess|Store\.\w+|KeyvStore\.on|bootstrap|saveBackup)\(/,
+  // Browsers have no such contexts.
+  /^(PageClient|PageActor|TestCluster\.connectPage)\b/,
   // See test/adapters/bullmq/setup.test.ts.
   /^createBackend\(/,
   // The program implements these interfaces.

@@ -12,8 +12,8 @@ import * as assert from "uvu/assert";
 import { WebSocket } from "#ws";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
-import { type Client, type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
-import { createClientEnvironment } from "../../src/platform/runtime/browser-environment.ts";
+import { connect as connectPage, type PageClient } from "../../src/browser.ts";
+import { type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
 import { codeOf, Events, eventually, statusOf, upgradeFrom } from "../support/network.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { SECRET } from "../support/secure-cluster.ts";
@@ -31,7 +31,7 @@ const counter = defineActor({
   state: () => ({ count: 0 }),
   methods: { add: ({ state }) => ++state.count },
 });
-const GRANT = { subject: "ann", id: "ann", allow: { actors: ["counter/ann"] }, expiresInMs: 600_000 };
+const GRANT = { subject: "ann", id: "ann", allow: { actors: ["counter/ann"], keys: ["public"] }, expiresInMs: 600_000 };
 
 /** The URLs that pages have dialed. */
 const dialed: string[] = [];
@@ -47,9 +47,8 @@ class PageWebSocket extends WebSocket {
 }
 Object.assign(globalThis, { WebSocket: PageWebSocket });
 
-async function openPage(url: string, accessToken?: string): Promise<Client> {
-  const environment = await createClientEnvironment({ accessToken });
-  const page = await connect({ nodes: [url], environment, timeoutMs: 60_000 });
+async function openPage(url: string, accessToken: string): Promise<PageClient> {
+  const page = await connectPage({ nodes: [url], accessToken, timeoutMs: 60_000 });
   afterTest(() => void page.close());
   return page;
 }
@@ -62,8 +61,10 @@ interface WebServer {
 }
 
 /** Each call acts like a process of its own. The server listens on all addresses, as after `app.listen(3000)`. */
-async function startServer(options: object, server = createServer()): Promise<WebServer> {
-  await once(server.listen(0), "listening");
+async function startServer(given: object): Promise<WebServer> {
+  const { serverPort = 0, ...options }: { readonly serverPort?: number } = given;
+  const server = createServer();
+  await once(server.listen(serverPort), "listening");
   afterTest(() => server.close().closeAllConnections());
   Reflect.deleteProperty(globalThis, Symbol.for("conclave.oneHost"));
   const node = await join({ server, actors: [counter], ...options });
@@ -80,6 +81,12 @@ const DEPLOYMENTS: Readonly<Record<string, () => Promise<object[]>>> = {
     const peers = Object.fromEntries((await freePorts(3)).map((port, i) => [`n${i}`, `ws://127.0.0.1:${port}`]));
     return Object.keys(peers).map((id) => ({ id, peers, dataDir: createFolder(), secret: SECRET }));
   },
+  "with nodes on the servers": async () => {
+    const ports = await freePorts(3);
+    const peers = Object.fromEntries(ports.map((port, i) => [`n${i}`, `ws://127.0.0.1:${port}/conclave`]));
+    const options = { peers, secret: SECRET, insecure: true };
+    return ports.map((serverPort, i) => ({ ...options, id: `n${i}`, dataDir: createFolder(), serverPort }));
+  },
   "on PostgreSQL": async () => {
     const [{ url }, schema] = [await getPostgres(), `s${Math.floor(Math.random() * 1e9)}`];
     return Array.from({ length: 3 }, () => ({ storage: postgres(url, { schema }), secret: SECRET }));
@@ -88,7 +95,9 @@ const DEPLOYMENTS: Readonly<Record<string, () => Promise<object[]>>> = {
 
 for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
   for (const thread of [false, true]) {
-    const add = thread || where === "on PostgreSQL" ? test.slow : test;
+    // A node on the server of the program has no thread.
+    if (thread && where === "with nodes on the servers") continue;
+    const add = thread || !["on one host", "on fixed hosts"].includes(where) ? test.slow : test;
     add(
       `${where}, a page at any server has the rights of its token, and outlasts the leader${thread ? "'s thread" : ""}`,
       async () => {
@@ -105,14 +114,19 @@ for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
           assert.is(await visitor.actor(counter, "ann").add(), i + 1);
           await visitor.close();
         }
+        // On one host without CONCLAVE_SECRET, no program has the secret of the gateway.
+        if (where !== "on one host") {
+          await using program = await connect({ nodes: [own.url], secret: SECRET, timeoutMs: 60_000 });
+          assert.is((await program.get("private"))?.value, "1");
+        }
         dialed.length = 0;
         const page = await openPage(own.url, token);
         assert.is(await codeOf(page.get("private")), "FORBIDDEN");
-        assert.is(await codeOf((await openPage(own.url)).get("private")), "SECRET_REQUIRED");
+        assert.is(await codeOf((await openPage(own.url, "forged")).get("private")), "WRONG_SECRET");
         await leader.node.close();
         assert.is(await page.actor(counter, "ann").add(), 4);
         await own.node.client.cluster.revokeSecret("ann", { timeoutMs: 60_000 });
-        assert.is(await codeOf((await openPage(own.url, token)).get("private")), "SECRET_EXPIRED");
+        assert.is(await codeOf((await openPage(own.url, token)).get("public")), "SECRET_EXPIRED");
         assert.equal([...new Set(dialed)], [own.url]);
         await Promise.all(servers.map(({ node }) => node.close()));
       },
@@ -134,14 +148,12 @@ test("on one host, tokens outlast all processes if CONCLAVE_SECRET is set, which
   await node.close();
 });
 
-test("on one host, `authenticate` checks the tokens of pages at the chosen path", async () => {
+test("`authenticate` checks the tokens of pages at the chosen path", async () => {
   const authenticate = async (token: string) => (token === "session" ? { subject: "ann", allow: GRANT.allow } : null);
   const { node, url } = await startServer({ oneHost: true, dataDir: createFolder(), authenticate, path: "/app/live" });
   const own = url.replace("/conclave", "/app/live");
   assert.is(await (await openPage(own, "session")).actor(counter, "ann").add(), 1);
-  const error = await (await openPage(own, "forged")).get("a").catch((thrown) => thrown);
-  assert.is(error.code, "WRONG_SECRET");
-  assert.match(error.message, /and the token in the option `accessToken`\.$/);
+  assert.is(await codeOf((await openPage(own, "forged")).get("a")), "WRONG_SECRET");
   await node.close();
 });
 
@@ -165,7 +177,7 @@ test.slow("`insecure` beside a gateway lets the links between nodes neither acce
   await node.close();
 });
 
-test("behind a trusted proxy, the logs of the gateway and of the node name the address of the visitor", async () => {
+test("behind a trusted proxy, the log of the gateway names the address of the visitor", async () => {
   const events = new Events<NodeEvent>();
   const onEvent = (event: NodeEvent): void => events.add(event);
   const { node, url } = await startServer({

@@ -21,12 +21,14 @@ import {
 } from "../../src/index.ts";
 import { offerSecret, requestSecret } from "../../src/join/one-host/secret-exchange.ts";
 import { Takeover } from "../../src/join/takeover/takeover.ts";
+import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { findOwner, lockFolder } from "../../src/platform/runtime/disk/data-lock.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createSecret, hasSecretPrefix } from "../../src/platform/security/secret.ts";
 import { connectByOptions } from "../../src/tools/cli/processes/connect.ts";
 import { command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { fromSources } from "../package/from-sources.ts";
+import { connectTo } from "../support/pages.ts";
 import { IS_WINDOWS, NO_SIGNALS } from "../support/platform.ts";
 import { afterTest, suite } from "../support/suite.ts";
 
@@ -221,15 +223,20 @@ test("a process gets the secret only with a proof in the holder's own folder, ma
   assert.equal(fs.readdirSync(folder), []);
 });
 
-test("the node accepts an access token from a process that does not run it", async () => {
+test("without a secret, the gateway of one process accepts the access tokens of another", async () => {
   const dataDir = createFolder();
-  await using _holder = await joinSeparately(dataDir);
+  await using holder = await joinSeparately(dataDir);
   await using follower = await joinSeparately(dataDir);
   await follower.client.put("a", "1", LONG_TIMEOUT);
-  const accessToken = follower.client.accessToken({ allow: { keys: ["a"] }, expiresInMs: 600_000 });
-  const { url } = JSON.parse(fs.readFileSync(path.join(dataDir, "one-host", "address"), "utf8"));
-  await using user = await connect({ nodes: [url], accessToken });
-  assert.is((await user.get("a", LONG_TIMEOUT))?.value, "1");
+  for (const [issuer, { client }] of [
+    [follower, holder],
+    [holder, follower],
+  ] as const) {
+    const accessToken = issuer.client.accessToken({ allow: { keys: ["a"] }, expiresInMs: 600_000 });
+    const gateway = new PageGateway(client);
+    await using page = await connectTo(gateway, { accessToken });
+    assert.is((await page.get("a", LONG_TIMEOUT))?.value, "1");
+  }
 });
 
 test.skipIf(process.geteuid?.() === 0 ? null : "only root can give a folder away")(

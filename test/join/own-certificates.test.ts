@@ -6,22 +6,12 @@ import * as path from "node:path";
 import { connect as connectTls } from "node:tls";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
-import {
-  type ClusterNode,
-  connect,
-  createSecret,
-  type Grant,
-  type JoinOptions,
-  join,
-  type TlsFiles,
-} from "../../src/index.ts";
+import { type ClusterNode, connect, createSecret, type JoinOptions, join, type TlsFiles } from "../../src/index.ts";
 import { createAuthority, folder, hasOpenSsl } from "../support/authority.ts";
 import { codeOf } from "../support/network.ts";
-import { codeAfterRejection } from "../support/secure-cluster.ts";
 import { suite } from "../support/suite.ts";
 
 const test = suite("embed: own certificates");
-const SECRET = createSecret();
 
 interface Pair {
   readonly ports: readonly number[];
@@ -62,25 +52,6 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
       async ({ nodes, ports }) => {
         await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
         assert.is(await nameAt(ports[0] ?? 0), "n1");
-      },
-    );
-  },
-
-  "users connect with tokens of another issuer, which the program checks": async () => {
-    const create = createAuthority("issuer");
-    const authenticate = async (token: string): Promise<Grant | null> =>
-      token === "token-of-ann" ? { right: "read", subject: "ann", allow: { keys: ["a"] } } : null;
-    await withPair(
-      (id) => ({ secret: [SECRET], tls: create(id), authenticate }),
-      async ({ nodes, ports }) => {
-        await nodes[0]?.client.put("a", "1", { timeoutMs: 60_000 });
-        const options = { nodes: ports.map((port) => `wss://127.0.0.1:${port}`), timeoutMs: 30_000 };
-        const tls = { ca: path.join(folder, "issuer.pem") };
-        await using ann = await connect({ ...options, tls, accessToken: "token-of-ann" });
-        assert.is((await ann.get("a"))?.value, "1");
-        assert.is(await codeOf(ann.put("a", "2")), "FORBIDDEN");
-        await using other = await connect({ ...options, tls, accessToken: "invented" });
-        assert.is(await codeAfterRejection(other), "WRONG_SECRET");
       },
     );
   },

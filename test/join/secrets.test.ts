@@ -2,8 +2,10 @@
 
 import * as assert from "uvu/assert";
 import { createSecret, type NodeEvent } from "../../src/index.ts";
+import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { codeOf } from "../support/network.ts";
+import { connectTo } from "../support/pages.ts";
 import {
   codeAfterRejection,
   outcomeOf,
@@ -13,6 +15,7 @@ import {
   withSecureCluster,
 } from "../support/secure-cluster.ts";
 import { suite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 
 const test = suite("embed: secrets");
 
@@ -37,39 +40,36 @@ test("a read secret can read and watch, and not change anything", () =>
   }));
 
 test("a token for a prefix can read only the keys and changes below it", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connectPage }) => {
     const { client: admin } = await start("n1");
     await admin.put("b/secret", "1");
-    const user = await connect({ accessToken: tokenFor("ann", { keys: ["a/"] }) });
+    const user = await connectPage(tokenFor("ann", { keys: ["a/"] }));
     await admin.put("a/1", "1");
-    const { entries, revision } = await user.list("a/");
+    const { entries } = await user.list("a/");
     assert.equal(
       entries.map(({ key }) => key),
       ["a/1"],
     );
-    const watch = user.watch("a/", { fromRevision: revision + 1 });
-    const change = watch.next();
-    await admin.put("a/1", "2");
-    assert.is((await change).value?.key, "a/1");
+    const watch = user.watch("a/");
+    assert.is((await watch.next()).value?.key, "a/1");
+    await admin.put("b/secret", "2");
+    await admin.put("a/2", "2");
+    assert.is((await watch.next()).value?.key, "a/2");
     await watch.return?.();
     const attempts: Record<string, () => Promise<unknown>> = {
       get: () => user.get("b/secret"),
       list: () => user.list(""),
       "list of a shorter prefix": () => user.list("a"),
-      put: () => user.put("a/1", "2"),
-      watch: () => user.watch("")[Symbol.asyncIterator]().next(),
-      "transaction that compares another key": () =>
-        user.transaction({ if: [{ key: "b/secret", value: "1" }], then: [{ put: "a/1", value: "2" }] }),
-      lock: () => user.lock("a/l"),
-      queue: () => user.queue("a/q").push("job"),
+      watch: () => user.watch("").next(),
+      subscribe: () => user.subscribe("a/1", () => {}),
     };
     for (const [name, attempt] of Object.entries(attempts)) assert.is(await codeOf(attempt()), "FORBIDDEN", name);
   }));
 
 test("of several reads that are sent together, only those fail that the token does not allow", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connectPage }) => {
     await start("n1");
-    const user = await connect({ accessToken: tokenFor("ann", { keys: ["a/"] }) });
+    const user = await connectPage(tokenFor("ann", { keys: ["a/"] }));
     await user.get("a/0");
     const keys = ["a/1", "a/2", "b/3", "a/4", "b/5", "a/6"];
     const codes = await Promise.all(keys.map((key) => outcomeOf(user.get(key))));
@@ -89,39 +89,41 @@ test("a client without a secret, or with another one, learns why it can't connec
     }
   }));
 
-test("a client whose token expires connects again with a new one, and no call fails", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+test.virtual("a page whose tokens expire gets new ones, and no call fails", () =>
+  withSecureCluster(1, async ({ start, connectPage }) => {
     const { client: admin } = await start("n1");
     let tokens = 0;
-    const secret = async (): Promise<string> => {
+    const page = await connectPage(() => {
       tokens++;
-      return admin.accessToken({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 200 });
-    };
-    const client = await connect({ accessToken: secret });
-    while (tokens < 4) await client.get("a");
-  }));
+      return admin.accessToken({ subject: "ann", allow: { keys: ["a"] }, expiresInMs: 4_000 });
+    });
+    while (tokens < 4) await Promise.all([page.get("a"), sleep(100)]);
+  }),
+);
 
-test("a client that fetches tokens stays connected while the secret of the cluster is replaced, also with long tokens", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
-    const next = createSecret();
-    const names = Array.from({ length: 200 }, (_, i) => `a/${i}/of-a-user-with-many-rooms`);
-    let issuer = SECRET;
-    const secret = async (): Promise<string> =>
-      deriveSecret(parseSecret(issuer), { right: "write", allow: { keys: names } });
-    let node = await start("n1");
-    const client = await connect({ accessToken: secret, timeoutMs: 60_000 });
-    await client.get(names[0] ?? "");
-    for (const secrets of [[SECRET, next], [next, SECRET], [next]]) {
-      await node.close();
-      issuer = secrets[0] ?? "";
-      node = await start("n1", { secret: secrets });
-      await client.get(names[0] ?? "");
-    }
-    assert.throws(
-      () => deriveSecret(parseSecret(SECRET), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }),
-      /Allow a common prefix/,
-    );
-  }));
+test.virtual(
+  "a page that fetches tokens keeps working while the secret of the cluster is replaced, also with long tokens",
+  () =>
+    withSecureCluster(1, async ({ start }) => {
+      const next = createSecret();
+      const names = Array.from({ length: 200 }, (_, i) => `a/${i}/of-a-user-with-many-rooms`);
+      let node = await start("n1");
+      let gateway = new PageGateway(node.client);
+      const accessToken = (): string => node.client.accessToken({ allow: { keys: names }, expiresInMs: 600_000 });
+      await using page = await connectTo({ acceptSocket: (socket) => gateway.acceptSocket(socket) }, { accessToken });
+      await page.get(names[0] ?? "");
+      for (const secret of [[SECRET, next], [next, SECRET], [next]]) {
+        await node.close();
+        node = await start("n1", { secret });
+        gateway = new PageGateway(node.client);
+        await page.get(names[0] ?? "");
+      }
+      assert.throws(
+        () => deriveSecret(parseSecret(SECRET), { right: "read", allow: { keys: [...names, "x".repeat(9_000)] } }),
+        /Allow a common prefix/,
+      );
+    }),
+);
 
 test("a revoked secret is rejected by all nodes, at once and after they were restarted", () =>
   withSecureCluster(2, async ({ start, connect }) => {

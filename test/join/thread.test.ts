@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { Worker } from "node:worker_threads";
 import * as assert from "uvu/assert";
-import { ConclaveError, connect, createSecret, type JoinOptions, join, type NodeEvent } from "../../src/index.ts";
+import { ConclaveError, createSecret, type JoinOptions, join, type NodeEvent } from "../../src/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { threads } from "../../src/platform/runtime/thread/start.ts";
 import { codeOf, Events, runtime } from "../support/network.ts";
@@ -87,15 +87,10 @@ test("a node in a thread calls the functions of its program, and its client need
     peers: { a: url.replace("ws://127.0.0.1", "wss://unknown.invalid") },
     host: "127.0.0.1",
     secret: [createSecret()],
-    insecure: true, // A token needs no TLS then.
     onEvent: (event) => events.add(event),
-    authenticate: async (token) => (token === "valid" ? { right: "read", allow: { keys: ["a"] } } : null),
   });
   await node.client.put("a", "1", LONG);
   await events.when("its election", ({ type }) => type === "leader-elected");
-  await using client = await connect({ nodes: [url], accessToken: "valid" });
-  assert.is((await client.get("a", LONG))?.value, "1");
-  assert.is(await codeOf(client.put("a", "2", LONG)), "FORBIDDEN");
 });
 
 test("errors of a start in a thread keep their class, code and cause, and leave the data directory free", async () => {

@@ -1,6 +1,6 @@
 /** A gateway in front of one node, and pages that can send it anything. */
 
-import { connect, type PageClient, type PageOptions } from "../../src/browser.ts";
+import type { PageClient, PageOptions } from "../../src/browser.ts";
 import type { Allow, Client, JoinOptions } from "../../src/index.ts";
 import { PageGateway, type PageGatewayOptions } from "../../src/pages/gateway/gateway.ts";
 import {
@@ -16,24 +16,30 @@ import {
   type ToPage,
 } from "../../src/pages/protocol.ts";
 import { decodeValue, encodeValue } from "../../src/platform/codec/value-codec.ts";
-import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
-import type { AcceptedSocket, Network, SocketHandlers } from "../../src/platform/runtime/environment.ts";
-import { connectInMemory } from "../../src/platform/runtime/network/memory-network.ts";
+import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";
 import { IN_PROCESS } from "../../src/platform/security/admission.ts";
 import type { ActorEvent } from "../../src/transport/mailbox/index.ts";
 import { Events, eventually } from "../support/network.ts";
+import { connectTo } from "../support/pages.ts";
 import { type SecureCluster, withSecureCluster } from "../support/secure-cluster.ts";
-import { afterTest } from "../support/suite.ts";
 
 export const ALL: Allow = { keys: [""], topics: [""], actors: [""] };
 
 /** A request, without the id that `RawPage.start` gives it. */
 export type RawRequest<Message = FromPage> = Message extends { readonly id: number } ? Omit<Message, "id"> : never;
 
+export type RawCall = Extract<FromPage, { type: "call" }>;
+
+/** The first attempt of a call without arguments. */
+export const CALL: RawCall = {
+  ...{ type: "call", id: 1, conversation: "a", repetition: 0, sinceMs: 0, name: "", version: 1, method: "" },
+  ...{ timeoutMs: 30_000, isCancelled: false, isStreaming: false, received: 0, consumed: 0, value: encodeValue([]) },
+};
+
 /** Returns the first attempt of a call. */
 export const callOf = (name: string, method: string, args: unknown[] = [], conversation = "a"): RawRequest => ({
-  ...{ type: "call", conversation, repetition: 0, sinceMs: 0, name, version: 1, method, timeoutMs: 30_000 },
-  ...{ isCancelled: false, isStreaming: false, received: 0, consumed: 0, value: encodeValue(args) },
+  ...CALL,
+  ...{ name, method, conversation, value: encodeValue(args) },
 });
 
 /** The page's end of a connection to a gateway, without a network between them. */
@@ -74,6 +80,13 @@ export class RawPage {
     });
   }
 
+  /** Returns a page whose token the gateway has accepted. */
+  static async open(gateway: PageGateway, token: string): Promise<RawPage> {
+    const page = new RawPage(gateway);
+    if ((await page.greet(token)) === "accepted") return page;
+    throw new Error(`The gateway has rejected a token: ${page.reason}`);
+  }
+
   get received(): ToPage[] {
     return this.#events.all.filter((event) => event !== null);
   }
@@ -103,6 +116,12 @@ export class RawPage {
   start(request: RawRequest): number {
     this.send({ ...request, id: ++this.#lastId });
     return this.#lastId;
+  }
+
+  /** Sends `CALL` with other fields, and with the generation that the gateway has named. */
+  call(fields: Partial<RawCall>): void {
+    const [accepted] = this.received;
+    this.send({ ...CALL, sinceMs: accepted?.type === "accepted" ? accepted.sinceMs : 0, ...fields });
   }
 
   /** Returns the first response to a request, if it has one yet. */
@@ -153,25 +172,8 @@ export const withGateway =
       const events: ActorEvent[] = [];
       const gateway = new PageGateway(server, { onEvent: (event) => void events.push(event), ...rest });
       await eventually("the gateway", () => gateway.isReady);
-      const open = async (token: string): Promise<RawPage> => {
-        const page = new RawPage(gateway);
-        if ((await page.greet(token)) === "accepted") return page;
-        throw new Error(`The gateway has rejected a token: ${page.reason}`);
-      };
+      const open = (token: string): Promise<RawPage> => RawPage.open(gateway, token);
       const greet = (token: string): Promise<string> => new RawPage(gateway).greet(token);
       const connectPage: Scene["connectPage"] = (accessToken) => connectTo(gateway, { accessToken });
       await body({ cluster, server, gateway, events, open, greet, connectPage });
     });
-
-/** Creates the real client of a page, which is closed after the test. */
-export async function connectTo(gateway: PageGateway, options: PageOptions): Promise<PageClient> {
-  const accept = (socket: AcceptedSocket): void => gateway.acceptSocket(socket);
-  const network: Pick<Network, "connect"> = {
-    connect: (_url, given, handlers) =>
-      connectInMemory(standardClock, given, handlers, { options: given, accept }).socket,
-  };
-  const environment = { clock: standardClock, random: standardRandom, network };
-  const page = await connect({ nodes: ["ws://gateway"], ...options, environment });
-  afterTest(() => void page.close());
-  return page;
-}

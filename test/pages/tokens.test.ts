@@ -6,11 +6,12 @@ import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { createSecurity } from "../../src/platform/security/create-security.ts";
 import { deriveBytes, deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
 import { eventually } from "../support/network.ts";
+import { connectTo } from "../support/pages.ts";
 import { outcomeOf, SECRET, secretFor, tokenFor } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
-import { ALL, connectTo, RawPage, withGateway } from "./raw-page.ts";
+import { ALL, RawPage, withGateway } from "./raw-page.ts";
 
 const test = virtualSuite("pages: tokens");
 

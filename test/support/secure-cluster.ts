@@ -3,6 +3,7 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import type { PageClient, PageOptions } from "../../src/browser.ts";
 import {
   type Allow,
   type Client,
@@ -12,6 +13,7 @@ import {
   createSecret,
   type JoinOptions,
 } from "../../src/index.ts";
+import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { ByteWriter } from "../../src/platform/codec/bytes.ts";
 import type { ErrorCode } from "../../src/platform/errors.ts";
 import type { Network, Socket } from "../../src/platform/runtime/environment.ts";
@@ -28,6 +30,7 @@ import { writeEnvelope } from "../../src/transport/mailbox/protocol.ts";
 import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { joinWithMachines, type WithMachines } from "./machines.ts";
 import { codeOf, eventually } from "./network.ts";
+import { connectTo } from "./pages.ts";
 import { frameOf, type LinkEnd, linkEnd, opened } from "./peers.ts";
 import { skipStalls } from "./steady-clock.ts";
 import { afterTest } from "./suite.ts";
@@ -46,6 +49,10 @@ export interface SecureCluster {
   readonly nodes: Map<string, ClusterNode>;
   start(id: string, options?: WithMachines<Partial<JoinOptions>>): Promise<ClusterNode>;
   connect(options: ConnectOptions): Promise<Client>;
+  /** Returns a gateway that has a client of its own, with the secret of the cluster. */
+  getGateway(): Promise<PageGateway>;
+  /** Connects a page to that gateway. */
+  connectPage(accessToken: PageOptions["accessToken"]): Promise<PageClient>;
   /** Returns an actor system with a secret. It can send any message, and claim anything in its hello. */
   system(secret: string, options?: Partial<SystemOptions>): ActorSystem;
   /** Opens a link to a node, over which the test can send any bytes. */
@@ -92,6 +99,7 @@ export async function withSecureCluster(count: number, body: (cluster: SecureClu
   const peers = Object.fromEntries(ports.map((port, i) => [`n${i + 1}`, `ws://127.0.0.1:${port}`]));
   const nodes = new Map<string, ClusterNode>();
   const others: { close(): Promise<void> }[] = [];
+  let gateway: Promise<PageGateway> | undefined;
   const cluster: SecureCluster = {
     folder,
     peers,
@@ -106,6 +114,8 @@ export async function withSecureCluster(count: number, body: (cluster: SecureClu
       others.push(client);
       return client;
     },
+    getGateway: () => (gateway ??= cluster.connect({ secret: SECRET }).then((client) => new PageGateway(client))),
+    connectPage: async (accessToken) => connectTo(await cluster.getGateway(), { accessToken, timeoutMs: 30_000 }),
     system: (secret, options = {}) => {
       const environment = { ...realEnvironment, security: createSecurity({ secret }) };
       const system = new ActorSystem({ environment, cluster: "conclave", name: "client", ...options });

@@ -28,7 +28,6 @@ async function open(): Promise<Store> {
       await cluster.leader();
       await cluster.restart(leader);
     },
-    connectUser: () => Promise.reject(new Error("etcd has no tokens")),
     [Symbol.asyncDispose]: async () => void (await Promise.all(clients.map((client) => client.close()))),
   };
 }

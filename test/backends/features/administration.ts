@@ -5,7 +5,9 @@ import * as os from "node:os";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { createSecret, saveBackup } from "../../../src/index.ts";
+import { PageGateway } from "../../../src/pages/gateway/gateway.ts";
 import { codeOf, eventually } from "../../support/network.ts";
+import { connectTo } from "../../support/pages.ts";
 import { afterTest } from "../../support/suite.ts";
 import { type Feature, notSupported } from "../feature.ts";
 import { room } from "./programs.ts";
@@ -16,21 +18,22 @@ export const tokens: Feature = {
   addTests(test) {
     test(
       "a token allows only what it names, until it is revoked, also after a change of leader",
-      async ([a], { connectUser, killLeader }) => {
+      async ([a, b], { killLeader }) => {
         await a.put("news/1", "hello");
         const allow = { keys: ["news/"] };
-        const logIn = (subject: string) =>
-          connectUser(a.accessToken({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 }));
-        const [ann, eve] = [await logIn("ann"), await logIn("eve")];
+        const gateway = new PageGateway(b);
+        const logIn = (subject: string) => {
+          const accessToken = a.accessToken({ subject, id: `user/${subject}`, allow, expiresInMs: 600_000 });
+          return connectTo(gateway, { accessToken, timeoutMs: 60_000 });
+        };
+        await using ann = await logIn("ann");
+        await using eve = await logIn("eve");
         assert.is((await eve.get("news/1"))?.value, "hello");
         await a.cluster.revokeSecret("user/eve");
-        const isRejected = (error: { readonly code: string }): boolean => error.code === "SECRET_EXPIRED";
-        await eventually("the rejection of the token", () =>
-          eve.get("news/1", { timeoutMs: 200 }).then(() => false, isRejected),
-        );
+        assert.is(await codeOf(eve.get("news/1")), "SECRET_EXPIRED");
         await killLeader();
         assert.is((await ann.get("news/1"))?.value, "hello");
-        for (const call of [() => ann.get("secret"), () => ann.put("news/1", ""), () => ann.queue("mails").push(1)]) {
+        for (const call of [() => ann.get("secret"), () => ann.list(""), () => ann.actor(room, "lobby").say("hello")]) {
           assert.is(await codeOf(call()), "FORBIDDEN");
         }
       },

@@ -1,9 +1,8 @@
 /** The shared suite with a real PostgreSQL, and four replicas in this process that reach only the database. */
 
 import * as assert from "uvu/assert";
-import { freePorts } from "../../../scripts/bench/ports.ts";
 import { postgres } from "../../../src/backends/postgres/index.ts";
-import { type Client, type ClusterNode, connect, join } from "../../../src/index.ts";
+import { type ClusterNode, join } from "../../../src/index.ts";
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { skipStalls } from "../../support/steady-clock.ts";
@@ -11,7 +10,6 @@ import { afterTest, type Suite } from "../../support/suite.ts";
 import type { Setup, Store } from "../feature.ts";
 import { addSharedTests, POSTGRES } from "../suite.ts";
 
-const HOST = "127.0.0.1";
 let schemas = 0;
 
 const useNetwork = (): never => {
@@ -20,18 +18,13 @@ const useNetwork = (): never => {
 const NO_NETWORK: Network = { connect: useNetwork, listen: useNetwork };
 
 /** The first replica runs the node. When it ends, one of those that have the three clients takes over. */
-async function open(url: string, { secret, restore, ...program }: Setup): Promise<Store> {
+async function open(url: string, { restore, ...program }: Setup): Promise<Store> {
   afterTest(skipStalls());
   const storage = postgres(url, { schema: `test_${schemas++}` });
-  // Users find the node at one port, as behind a load balancer.
-  const forUsers =
-    secret === undefined
-      ? { environment: { ...realEnvironment, network: NO_NETWORK } }
-      : { secret, host: HOST, port: (await freePorts(1))[0] };
-  const start = (backup?: string): Promise<ClusterNode> => join({ storage, ...program, ...forUsers, restore: backup });
+  const environment = { ...realEnvironment, network: NO_NETWORK };
+  const start = (backup?: string): Promise<ClusterNode> => join({ storage, ...program, environment, restore: backup });
   const first = await start(restore);
   const [a, b, c] = await Promise.all([start(), start(), start()]);
-  const users: Client[] = [];
   return {
     clients: [a.client, b.client, c.client],
     repeatsWrites: true,
@@ -39,13 +32,7 @@ async function open(url: string, { secret, restore, ...program }: Setup): Promis
       assert.ok(first.isLeader, "the first replica still runs the node");
       await first.close();
     },
-    async connectUser(token) {
-      const user = await connect({ nodes: [`ws://${HOST}:${forUsers.port}`], accessToken: token });
-      users.push(user);
-      return user;
-    },
     async [Symbol.asyncDispose]() {
-      await Promise.all(users.map((user) => user.close()));
       // The node moves less often if its replica is the last one.
       const nodes = [a, b, c, first].toSorted((one, other) => Number(one.isLeader) - Number(other.isLeader));
       for (const node of nodes) await node.close();

@@ -7,9 +7,12 @@
 // @own-process: it hides process warnings.
 
 import * as assert from "uvu/assert";
-import { type ClusterNode, connect, createSecret, saveBackup } from "../../../src/index.ts";
+import { type ClusterNode, connect, createSecret, defineActor, saveBackup } from "../../../src/index.ts";
+import { PageGateway } from "../../../src/pages/gateway/gateway.ts";
+import type { FromPage } from "../../../src/pages/protocol.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { CALL, RawPage } from "../../pages/raw-page.ts";
 import { Prng } from "../../simulator/engine/prng.ts";
 import { codeOf } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -129,6 +132,49 @@ test("with a port and a secret, calls leave the database alone, and go through i
   await add(node);
   assert.ok((await countRows()) > 0);
   assert.is(database.tables.cluster.epoch, 1);
+});
+
+test("no request that a page's token or limits do not allow reaches the database", async (host) => {
+  const { database, start } = createCluster(host);
+  const options = { secret: createSecret(), actors: [defineActor({ name: "room", state: () => ({}), methods: {} })] };
+  await start(options);
+  const [{ client }] = await start({ secret: options.secret });
+  const gateway = new PageGateway(client);
+  const token = client.accessToken({
+    subject: "eve",
+    allow: { keys: ["a"], actors: ["room/1"] },
+    expiresInMs: 600_000,
+  });
+  const name = "room/2";
+  const value = new Uint8Array(500_000);
+  /** Sends 20 MB a second for 2 s. Returns the bytes that the database has received. */
+  const flood = async (createRequest: (id: number) => FromPage): Promise<number> => {
+    await sleep(10_000); // Renews the user's rate.
+    const page = await RawPage.open(gateway, token);
+    const before = database.receivedBytes;
+    for (let id = 1; id <= 80; id++) {
+      page.send(createRequest(id));
+      await sleep(25);
+    }
+    page.close();
+    assert.ok(page.received.some(({ type }) => type === "forbidden" || type === "failed"));
+    return database.receivedBytes - before;
+  };
+  const text = "b".repeat(value.length);
+  const forbidden: ((id: number) => FromPage)[] = [
+    (id) => ({ ...CALL, id, name, value }),
+    (id) => ({ type: "get", id, key: text }),
+    (id) => ({ type: "list", id, prefix: "", after: text, limit: 1 }),
+    (id) => ({ type: "subscribe", id, name: text, isActor: false }),
+    () => ({ type: "token", token: text }),
+  ];
+  for (const createRequest of forbidden) {
+    const bytes = await flood(createRequest);
+    assert.ok(bytes < 10_000, `${bytes} bytes for ${createRequest}`);
+  }
+  // A user gets 4 MiB a second, and can use the rate of 2 s in advance.
+  const bytes = await flood((id) => ({ ...CALL, id, conversation: `${id}`, name: "room/1", value }));
+  assert.ok(bytes > value.length && bytes < 18_000_000, `${bytes} bytes for calls that the token allows`);
 });
 
 test("a process on a copy never reaches the original, although it has the same secret and URL", async (host) => {

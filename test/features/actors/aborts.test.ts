@@ -114,25 +114,23 @@ test("a method fails after `maxRunMs`, and a scheduled one is then repeated", as
   assert.equal([await one.add(), reasons()], [1, Array(4).fill("TIMEOUT")]);
 });
 
-test("an operator aborts the methods of an actor, and a user can't", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+test("an operator aborts the methods of an actor", () =>
+  withSecureCluster(1, async ({ start }) => {
     const { stuck } = createStuck();
     const { client } = await start("n1", { actors: [stuck] });
-    const eve = await connect({ accessToken: tokenFor("eve", { actors: ["stuck/"] }) });
     const one = client.actor(stuck, "1");
     await one.add();
     const calls = [one.hang(), one.hangBeside(), one.add()].map(outcomeOf);
     await sleep(100);
-    assert.is(await outcomeOf(eve.actors.abort(stuck, "1")), "FORBIDDEN");
     assert.equal([await client.actors.abort(stuck, "1"), await client.actors.abort(stuck, "2")], [2, 0]);
     assert.equal(await Promise.all(calls), ["ABORTED", "ABORTED", "done"]);
   }));
 
 test("a user can cancel a method only until it calls another actor", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connectPage }) => {
     const { stuck, reasons } = createStuck({ maxRunMs: 1_000 });
     await start("n1", { actors: [stuck] });
-    const eve = await connect({ accessToken: tokenFor("eve", { actors: ["stuck/"] }) });
+    const eve = await connectPage(tokenFor("eve", { actors: ["stuck/"] }));
     await eve.actor(stuck, "1").add();
     for (const method of ["hang", "payAndHang"] as const) {
       const controller = new AbortController();

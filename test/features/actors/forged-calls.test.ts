@@ -1,18 +1,19 @@
-/** Users who choose the ids and numbers in their messages to an executor. */
+/** Users who choose the ids and numbers in the calls that they send to a gateway. */
 
 import * as assert from "uvu/assert";
+import { ATTEMPTS_PER_REPETITION } from "../../../src/features/actors/caller/user-call.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { CallSequencer } from "../../../src/features/actors/executor/call-sequencer.ts";
 import { RemoteCalls } from "../../../src/features/actors/executor/remote-calls.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
-import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
-import { decodeSlots, slotOf, splitName } from "../../../src/features/actors/machine/state.ts";
-import { type ActorCall, type CallMessage, FROM_THIS_PROCESS } from "../../../src/features/actors/messages.ts";
-import type { StreamRequest } from "../../../src/features/actors/stream-messages.ts";
+import { conversationOf, GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
+import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
+import { type ActorCall, type CallMessage, FROM_THIS_PROCESS, idOf } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
+import { CALL, type RawCall, RawPage } from "../../pages/raw-page.ts";
 import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -42,35 +43,26 @@ const room = defineActor({
   },
 });
 
-/** Has every field, so that the compiler reports a new one. */
-const CALL: Required<CallMessage> = {
-  ...{
-    kind: "call",
-    conversation: "a",
-    number: 1,
-    attempt: 1,
-    sinceMs: 0,
-    timer: null,
-    root: "a.1",
-    place: null,
-    version: 1,
-  },
-  ...{ method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [], traceparent: null },
-  expectedUser: undefined,
+/** A call as a gateway sends it to the executor. */
+const FORWARDED: CallMessage = {
+  ...{ kind: "call", conversation: conversationOf("eve", "a"), number: 1, attempt: 1, sinceMs: 0, timer: null },
+  ...{ place: null, version: 1, method: "visit", args: encodeValue([0]), token: 0, timeoutMs: 5_000, chain: [] },
+  ...{ traceparent: null, onBehalfOf: { subject: "eve", secretIds: [] } },
 };
-const READ: Required<StreamRequest> = { stream: "a.1", action: "probe", round: 1, received: 0, consumed: 0 };
 
 interface Scene {
   readonly server: Client;
   /** The names of the commands and queries that the executor has sent. */
   readonly requests: string[];
-  /** Sends a message of the user to the executor, with the fencing token of the actor. */
-  send(name: string, message: object): Promise<void>;
+  /** Sends a call of the user on a new connection. By default, it is `visit(0)` of room/eve. */
+  send(fields: Partial<RawCall>): Promise<RawPage>;
+  /** Sends a call to the executor of room/eve, as one of many gateways does. */
+  forward(fields: Partial<CallMessage>): Promise<void>;
 }
 
 /** Fails if the user ends another client's stream from the lobby, or makes the lobby run a call that it can't save. */
 const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): Promise<void> =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, getGateway }) => {
     const { client: server } = await start("n1");
     const requests: string[] = [];
     const machine = new Proxy(
@@ -87,7 +79,6 @@ const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): P
       zone: null,
       machine: () => machine,
     });
-    const eve = await connect({ accessToken: tokenFor("eve", { actors: allowed }) });
     const stream = server.actor(room, "lobby").follow()[Symbol.asyncIterator]();
     await stream.next();
     const read = async (): Promise<void> => {
@@ -95,14 +86,20 @@ const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): P
     };
     const reading = outcomeOf(read());
     const slots = decodeSlots(await server.machine(actors).placement({ name: "room/" }));
-    const send: Scene["send"] = async (topic, message) => {
-      const { owner, token } = slots[slotOf(splitName(topic)[1])] ?? {};
-      const forged = "token" in message && message.token === 0 ? { ...message, token } : message;
-      await eve.messenger.send({ type: "call", topic, id: owner ?? "" }, forged);
+    const send: Scene["send"] = async (fields) => {
+      const eve = await RawPage.open(await getGateway(), tokenFor("eve", { actors: allowed }));
+      eve.call({ name: "room/eve", method: "visit", value: encodeValue([0]), ...fields });
+      await sleep(50); // Also keeps the connections within the user's rate.
+      return eve;
+    };
+    const forward: Scene["forward"] = async (fields) => {
+      const { owner, token } = slots[slotOf("eve")] ?? {};
+      const call = { ...FORWARDED, token, ...fields };
+      await messenger.send({ type: "call", topic: "room/eve", id: owner ?? "" }, { ...call, root: idOf(call) });
       await sleep(10);
     };
     lobbyRuns = 0;
-    await body({ server, requests, send });
+    await body({ server, requests, send, forward });
     const count = await server.actor(room, "lobby").add(0);
     await stream.return?.();
     await executor.close();
@@ -110,72 +107,73 @@ const withForger = (allowed: string[], body: (scene: Scene) => Promise<void>): P
   });
 
 test("a user who repeats a call that was not saved does not make the actors that it calls run again", () =>
-  withForger(["room/eve"], async ({ send }) => {
-    for (const hops of [0, 0, 2, 2]) await send("room/eve", { ...CALL, args: encodeValue([hops]) });
+  withForger(["room/eve"], async ({ forward }) => {
+    for (const hops of [0, 0, 2, 2]) await forward({ args: encodeValue([hops]) });
     assert.is(lobbyRuns, 2);
   }));
 
 test("a user who overtakes its own call in its conversation does not stop an actor that it shares with others", () =>
   withForger(["room/"], async ({ send }) => {
-    await send("room/lobby", { ...CALL, method: "add", args: encodeValue([100]) });
-    await send("room/eve", { ...CALL, method: "add", number: 2 });
-    await sleep(200);
+    await send({ name: "room/lobby", method: "add", value: encodeValue([200]) });
+    await send({ method: "add", id: 2 });
+    await sleep(300);
     lobbyRuns--; // Its save is rejected.
   }));
 
-test("no extreme value in a field of a call or of a request for items disturbs an actor outside of the token", () =>
+test("no extreme value in a field of a call or of a stream disturbs an actor outside of the token", () =>
   withForger(["room/eve"], async ({ send }) => {
-    const numbers = [0, -1, 0.5, 2 ** 31, Number.MAX_SAFE_INTEGER, 1e308, Infinity, -Infinity, Number.NaN];
-    const texts = ["", "__proto__", "3:ann/\0.", "€".repeat(64), "€".repeat(512)];
+    const counts = [0, ATTEMPTS_PER_REPETITION - 1, 2 ** 31, Number.MAX_SAFE_INTEGER];
+    const texts = ["", "__proto__", "3:ann/\0.", "room/lobby", "€".repeat(64), "€".repeat(512)];
     const others: Record<string, readonly unknown[]> = {
-      kind: ["cancel", "abort"],
-      action: ["continue", "close"],
-      timer: [{ name: "room/lobby", id: "room/1", failures: Number.MAX_SAFE_INTEGER }],
-      place: [...numbers.map((number) => [number, number, null]), ...texts.map((text) => [1, 0, text])],
-      args: [new Uint8Array(), encodeValue(Array(1_001).fill(0))],
-      chain: [Array(1_000).fill("a.1")],
+      type: [],
+      timeoutMs: [...counts, -1, 0.5, 1e308, Infinity, -Infinity, Number.NaN],
+      isCancelled: [true],
+      isStreaming: [true],
+      value: [new Uint8Array(), encodeValue(null), encodeValue(Array(1_001).fill(0))],
     };
     let count = 0;
-    for (const [field, valid] of Object.entries({ ...CALL, ...READ })) {
-      for (const value of others[field] ?? (typeof valid === "number" ? numbers : texts)) {
-        const conversation = `${++count}`;
-        if (field in READ) await send("room/eve", { ...CALL, conversation, method: "follow" });
-        const message = {
-          ...(field in READ ? { ...READ, stream: `${conversation}.1` } : { ...CALL, conversation }),
-          [field]: value,
-        };
-        for (let i = 0; i < 2; i++) await send("room/eve", message);
+    for (const [field, valid] of Object.entries(CALL)) {
+      for (const value of others[field] ?? (typeof valid === "number" ? counts : texts)) {
+        for (const method of ["visit", "follow"]) {
+          const call = { conversation: `${++count}`, method };
+          const first = await send({ ...call, [field]: value });
+          if (field === "consumed") first.send({ type: "consumed", id: 1, consumed: Number(value) });
+          const second = await send({ ...call, repetition: 1, isStreaming: method === "follow", [field]: value });
+          for (const page of [first, second]) page.send({ type: "end", id: 1 });
+          await sleep(10);
+          for (const page of [first, second]) page.close();
+        }
       }
     }
-    assert.ok(lobbyRuns > 30, `${lobbyRuns} calls have reached the lobby`);
+    assert.ok(lobbyRuns > 20, `${lobbyRuns} calls have reached the lobby`);
   }));
 
-test("the highest number of an attempt does not make an executor repeat the calls of its method without end", () =>
+test("the highest number of a repetition does not make an executor repeat the calls of its method without end", () =>
   withForger(["room/eve"], async ({ requests, send }) => {
-    await send("room/eve", { ...CALL, method: "hold", attempt: Number.MAX_SAFE_INTEGER });
+    const eve = await send({ method: "hold", repetition: ATTEMPTS_PER_REPETITION - 1 });
     await sleep(2_500);
     requests.length = 0;
     await sleep(2_000);
-    assert.equal(requests, []);
+    assert.equal([requests, eve.findResponse(1)?.type], [[], "failed"]);
   }));
 
-test("an executor does not watch the owners of types that a user invents", () =>
+test("a type that a user invents reaches no executor", () =>
   withForger([""], async ({ requests, send }) => {
     requests.length = 0;
-    await send("invented/1", CALL);
+    assert.is((await send({ name: "invented/1" })).outcomeOf(1), "INVALID_ARGUMENT");
     assert.not(requests.includes("placement"));
   }));
 
-const USER_CALL: ActorCall = { ...CALL, name: "room/eve", ...FROM_THIS_PROCESS, caller: "eve", user: "eve" };
+const USER_CALL: ActorCall = { ...FORWARDED, name: "room/eve", ...FROM_THIS_PROCESS, caller: "eve", user: "eve" };
 const READ_ANSWER = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 
 test("a large call counts toward the limit of its user while it waits, even after a small attempt has replaced it", () =>
-  withForger(["room/eve"], async ({ server, send }) => {
+  withForger(["room/eve"], async ({ server, forward }) => {
     const padding = new Uint8Array(1_000_000);
     for (let number = 1; number <= 12; number++) {
-      const call = { ...CALL, number, method: "add", args: encodeValue([3_000]) };
-      await send("room/eve", { ...call, ...(number % 2 ? { padding } : { args: encodeValue([0, padding]) }) });
-      await send("room/eve", call);
+      const call = { number, method: "add" };
+      await forward({ ...call, args: encodeValue([3_000, padding]) });
+      await forward({ ...call, args: encodeValue([3_000]) });
       await sleep(150);
     }
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 8);

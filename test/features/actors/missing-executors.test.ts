@@ -61,7 +61,7 @@ test("a user with a token gets the warning, also for a stream", () =>
   withSecureCluster(1, async (cluster) => {
     const [agent, warnings] = [define("agent"), collect()];
     await cluster.start("n1");
-    const user = await cluster.connect({ accessToken: tokenFor("ann", { actors: ["agent/ann"] }) });
+    const user = await cluster.connectPage(tokenFor("ann", { actors: ["agent/ann"] }));
     const first = user.actor(agent, "ann").list()[Symbol.asyncIterator]().next().then(String, messageOf);
     await sleep(5_000);
     assert.is(warnings.length, 1);

@@ -2,11 +2,19 @@
  * An executor whose saves a test can see and delay, and which gets calls of many users without a connection for each.
  */
 
+import type { PageClient } from "../../../src/browser.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors, type SaveRequest } from "../../../src/features/actors/machine/machine.ts";
+import { conversationOf } from "../../../src/features/actors/machine/saved-calls.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
-import type { ActorAnswer, AnswerMessage, CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
+import {
+  type ActorAnswer,
+  type AnswerMessage,
+  type CallMessage,
+  idOf,
+  type Messenger,
+} from "../../../src/features/actors/messages.ts";
 import type { Client } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
@@ -26,8 +34,8 @@ export interface ObservedExecutor {
   beforeSave(request: SaveRequest): unknown;
   /** The executor asks for the pages of an actor from the key `start` on only after this function has finished. */
   beforePages(start: string): unknown;
-  connectUser(subject: string): Promise<Client>;
-  /** Passes one attempt of a user's call to an actor, as the leader does. The default `id` is "1". */
+  connectUser(subject: string): Promise<PageClient>;
+  /** Passes one attempt of a user's call to an actor, as a gateway and the leader do. The default `id` is "1". */
   call(user: string, method: string, fields?: Partial<CallMessage>, id?: string): Promise<ActorAnswer>;
 }
 
@@ -35,7 +43,7 @@ export const withObservedExecutor = (
   definition: AnyActor,
   body: (executor: ObservedExecutor) => Promise<void>,
 ): Promise<void> =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connectPage }) => {
     const { client: program } = await start("n1", { quotaBytes: QUOTA_BYTES });
     const machine = program.machine(actors);
     const replies = new Map<string, (answer: ActorAnswer) => void>();
@@ -47,17 +55,19 @@ export const withObservedExecutor = (
       warnings: new Set(),
       beforeSave: () => {},
       beforePages: () => {},
-      connectUser: (subject) => connect({ accessToken: tokenFor(subject, { actors: [""] }) }),
+      connectUser: (subject) => connectPage(tokenFor(subject, { actors: [""] })),
       call: (user, method, fields, id = "1") =>
         new Promise((resolve) => {
           const conversation = `conversation-${replies.size}`;
           replies.set(conversation, resolve);
           const token = slots[slotOf(id)]?.token ?? 0;
-          const message: CallMessage = {
+          const stated: CallMessage = {
             ...{ kind: "call", conversation, number: 1, attempt: 1, sinceMs: 0, timer: null, place: null, version: 1 },
             ...{ method, args: encodeValue([]), token, timeoutMs: 30_000, chain: [], traceparent: null, ...fields },
           };
-          const sender = { user, caller: user, secretIds: [user], replyTo: conversation };
+          const ids = { conversation: conversationOf(user, stated.conversation), number: stated.number };
+          const message = { ...stated, ...ids, root: idOf(ids), onBehalfOf: { subject: user, secretIds: [user] } };
+          const sender = { caller: null, secretIds: [], replyTo: conversation };
           forward({ ...sender, name: `${definition.name}/${id}`, quotaBytes: QUOTA_BYTES, body: encodeValue(message) });
         }),
     };

@@ -96,9 +96,9 @@ test("a call that has changed nothing keeps its outcome, if its answer is lost a
 });
 
 test("the calls of a user keep their order beyond its share, and none waits for a method that interleaves", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connectPage }) => {
     await start("n1", { actors: [list] });
-    const ann = await connect({ accessToken: tokenFor("ann", { actors: ["list/"] }) });
+    const ann = await connectPage(tokenFor("ann", { actors: ["list/"] }));
     const names = { name: "list", methods: { push: null, read: null, wait: null } } as unknown as typeof list;
     const all = ["1", "2"].map((id) => ann.actor(names, id));
     let hasWaited = false;

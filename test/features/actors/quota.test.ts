@@ -41,7 +41,7 @@ test.virtual.slow("a receiver can run the one-way calls that have filled the sha
 );
 
 test("calls that a token causes leave the last room of a type to the program", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connectPage }) => {
     const note = defineActor({
       name: "note",
       state: () => ({ count: 0, padding: new Uint8Array(0) }),
@@ -55,9 +55,7 @@ test("calls that a token causes leave the last room of a type to the program", (
     let id = 0;
     for (const bytes of [200_000, 10_000])
       while ((await outcomeOf(client.actor(note, `${id++}`).pad(bytes))) === "done");
-    const user = await connect({
-      secret: await client.accessToken({ allow: { actors: ["note/a"] }, expiresInMs: 60_000 }),
-    });
+    const user = await connectPage(client.accessToken({ allow: { actors: ["note/a"] }, expiresInMs: 60_000 }));
     assert.is(await outcomeOf(user.actor(note, "a").count()), "QUOTA_EXCEEDED");
     assert.is(await outcomeOf(client.actor(note, "a").count()), "done");
   }));

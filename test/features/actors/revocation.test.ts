@@ -1,10 +1,18 @@
 /** The calls of actors that wait or run when their secret is revoked. */
 
 import * as assert from "uvu/assert";
-import { type ActorContext, type Client, connect, defineActor } from "../../../src/index.ts";
+import type { PageClient } from "../../../src/browser.ts";
+import { type ActorContext, type Client, defineActor } from "../../../src/index.ts";
 import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
 import { eventually } from "../../support/network.ts";
-import { outcomeOf, SECRET, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import {
+  outcomeOf,
+  SECRET,
+  type SecureCluster,
+  secretFor,
+  tokenFor,
+  withSecureCluster,
+} from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
@@ -55,18 +63,21 @@ const SECRETS = {
   "a derived secret": secretFor({ right: "write", id: "eve" }),
 };
 
+interface Scene extends Pick<SecureCluster, "connectPage"> {
+  readonly admin: Client;
+  readonly eve: Client | PageClient;
+  readonly other: PageClient;
+}
+
 /** The actors run in a process that is not a node. `other` has another token of the same user. */
-const withExecutor = (
-  nodes: number,
-  secret: string,
-  body: (clients: Record<"admin" | "eve" | "other", Client>) => Promise<void>,
-): Promise<void> =>
-  withSecureCluster(nodes, async ({ peers, start, connect }) => {
+const withExecutor = (nodes: number, secret: string, body: (scene: Scene) => Promise<void>): Promise<void> =>
+  withSecureCluster(nodes, async ({ peers, start, connect, connectPage }) => {
     await Promise.all(Object.keys(peers).map((id) => start(id)));
     await connect({ secret: SECRET, actors: [room] });
-    const other = await connect({ accessToken: tokenFor("eve", ALLOW, { id: "other" }) });
+    const other = await connectPage(tokenFor("eve", ALLOW, { id: "other" }));
     steps = 0;
-    await body({ admin: await connect({ secret: SECRET }), eve: await connect({ secret }), other });
+    const eve = await (secret === SECRETS["a derived secret"] ? connect({ secret }) : connectPage(secret));
+    await body({ admin: await connect({ secret: SECRET }), eve, other, connectPage });
   });
 
 for (const [kind, secret] of Object.entries(SECRETS)) {
@@ -107,7 +118,7 @@ test("the streams of a revoked token end before their next item", () =>
   }));
 
 test("an executor learns a revocation after earlier ones were removed, and runs calls again after its end", () =>
-  withExecutor(1, SECRETS["a token"], async ({ admin, eve, other }) => {
+  withExecutor(1, SECRETS["a token"], async ({ admin, eve, other, connectPage }) => {
     const ids = Array.from({ length: 1_100 }, (_, i) => `session/${i}`);
     await Promise.all(ids.map((id) => admin.cluster.revokeSecret(id, { expiresInMs: 1_000 })));
     await eve.actor(room, "1").add();
@@ -119,7 +130,7 @@ test("an executor learns a revocation after earlier ones were removed, and runs 
     const before = steps;
     assert.equal([await behind, steps], [2, before]);
     await sleep(5_000);
-    await using later = await connect({ nodes: [admin.leader?.url ?? ""], secret: SECRETS["a token"] });
+    const later = await connectPage(SECRETS["a token"]);
     assert.is(await later.actor(room, "1").add(), 3);
   }));
 

@@ -1,15 +1,20 @@
-/** Actors that users with tokens call. `platform/security/declarations.test.ts` has the rights of all their messages. */
+/** Actors that pages call. `forged-calls.test.ts` has more attacks, and `token-limits.test.ts` the limits. */
 
 import * as assert from "uvu/assert";
 import * as v from "valibot";
+import type { PageClient } from "../../../src/browser.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
-import { type CallMessage, isAnswerMessage, type Messenger } from "../../../src/features/actors/messages.ts";
+import type { CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
+import { PageGateway } from "../../../src/pages/gateway/gateway.ts";
+import { decodeValue, encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
-import { ANSWERS } from "../../../src/transport/protocol/topics.ts";
+import { ANSWERS, REVOCATIONS } from "../../../src/transport/protocol/topics.ts";
+import { type RawCall, RawPage } from "../../pages/raw-page.ts";
 import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../platform/codec/prototype-keys.ts";
 import { eventually } from "../../support/network.ts";
+import { connectTo } from "../../support/pages.ts";
 import { outcomeOf, type SecureCluster, secretFor, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -60,7 +65,9 @@ interface Scene {
   readonly cluster: SecureCluster;
   readonly server: Client;
   /** Connects a user who may call and subscribe to these actors. */
-  user(subject: string, ...names: string[]): Promise<Client>;
+  user(subject: string, ...names: string[]): Promise<PageClient>;
+  /** Sends one call of a user who may call all rooms, on a new connection. Resolves 1 s later. */
+  forge(subject: string, call: Partial<RawCall>, ...args: unknown[]): Promise<RawPage>;
 }
 
 const withRooms = (body: (scene: Scene) => Promise<void>): Promise<void> =>
@@ -70,11 +77,17 @@ const withRooms = (body: (scene: Scene) => Promise<void>): Promise<void> =>
     await body({
       cluster,
       server,
-      user: (subject, ...names) => cluster.connect({ accessToken: tokenFor(subject, { actors: names }) }),
+      user: (subject, ...names) => cluster.connectPage(tokenFor(subject, { actors: names })),
+      forge: async (subject, call, ...args) => {
+        const page = await RawPage.open(await cluster.getGateway(), tokenFor(subject, { actors: ["room/"] }));
+        page.call({ ...call, value: encodeValue(args) });
+        await sleep(1_000);
+        return page;
+      },
     });
   });
 
-/** Returns a caller that changes its messages before it sends them. */
+/** Returns a program that changes its messages before it sends them. */
 const createForger = async (client: Client, forge: (call: CallMessage) => unknown): Promise<Actors> =>
   new Actors({
     environment: await createClientEnvironment({}),
@@ -100,57 +113,83 @@ test("a token for one room can call it and hear it, and no room whose name begin
   }));
 
 test("a method gets the actor and the caller that the leader has verified, whatever the message states", () =>
-  withRooms(async ({ server, user }) => {
-    const stated = { name: "room/other", caller: "bob", user: null, replyTo: "1.1" };
-    const forger = await createForger(await user("ann", "room/1"), (call) => ({ ...call, ...stated }));
+  withRooms(async ({ cluster, server, user }) => {
+    const stated = { name: "room/other", caller: "bob", user: "bob", replyTo: "1.1" };
+    const shop = await cluster.connect({ secret: secretFor({ right: "write", subject: "shop" }) });
+    const forger = await createForger(shop, (call) => ({ ...call, ...stated }));
     await forger.get(room, "1", {}).say("hello");
+    await (await user("ann", "room/1")).actor(room, "1").say("hi");
     await server.actor(room, "1").say("welcome");
-    assert.equal((await server.actor(room, "1").read()).lines, ["ann: hello", "null: welcome"]);
+    assert.equal((await server.actor(room, "1").read()).lines, ["shop: hello", "ann: hi", "null: welcome"]);
     assert.equal((await server.actor(room, "other").read()).lines, []);
     await forger.close();
   }));
 
-test("a user gets neither the calls nor the answers of another one, and no topic reaches an actor's subscribers", () =>
-  withRooms(async ({ cluster, server, user }) => {
-    const eve = await cluster.connect({ accessToken: tokenFor("eve", { actors: ["room/"], topics: [""] }) });
-    const ann = await user("ann", "room/1");
-    const [overheard, heard]: [unknown[], unknown[]] = [[], []];
-    await eve.messenger.listen({ kind: "answer", topic: ANSWERS }, (answer) => overheard.push(answer));
-    await ann.actor(room, "1").subscribe((line) => heard.push(line));
-    await server.publish("room/1", Uint8Array.of(0));
-    await ann.actor(room, "1").say("hello");
-    assert.equal([overheard, heard], [[{ user: "eve" }], ["hello"]]);
-    await eve.actor(room, "1").read();
-    assert.is(overheard.filter(isAnswerMessage).length, 1);
+test("a secret with a subject can call only on behalf of that subject, and a secret without one for any user", () =>
+  withRooms(async ({ cluster, server }) => {
+    const sayAs = async (subject: string, grant: { subject?: string }): Promise<string> => {
+      const program = await cluster.connect({ secret: secretFor({ right: "write", ...grant }) });
+      const forger = await createForger(program, (call) => ({ ...call, onBehalfOf: { subject, secretIds: [] } }));
+      return outcomeOf(forger.get(room, "1", {}).say("hello")).finally(() => forger.close());
+    };
+    assert.is(await sayAs("ann", { subject: "shop" }), "FORBIDDEN");
+    assert.equal([await sayAs("shop", { subject: "shop" }), await sayAs("bob", {})], ["done", "done"]);
+    assert.equal((await server.actor(room, "1").read()).lines, ["shop: hello", "bob: hello"]);
   }));
 
-test("a user who knows the conversation of another one's call gets neither its result, nor blocks the next one", () =>
-  withRooms(async ({ user }) => {
-    let conversation = "";
-    const ann = await createForger(await user("ann", "room/1"), (call) => {
-      conversation = call.conversation;
-      return call;
-    });
-    const eve = await createForger(await user("eve", "room/2"), (call) => ({
-      ...call,
-      conversation,
-      attempt: 2,
-      place: null,
-    }));
-    await ann.get(room, "1", {}).say("one");
-    await outcomeOf(eve.get(room, "2", { timeoutMs: 100 }).say("two"));
-    await outcomeOf(eve.get(room, "2", { timeoutMs: 100 }).say("three"));
-    const reader = await user("reader", "room/");
-    assert.equal((await reader.actor(room, "2").read()).lines, ["eve: two", "eve: three"]);
-    assert.is(await ann.get(room, "1", {}).say("four"), 2);
-    await Promise.all([ann.close(), eve.close()]);
+test("a gateway whose secret has a subject calls no actor for another user that `authenticate` names", () =>
+  withRooms(async ({ cluster, server }) => {
+    const client = await cluster.connect({ secret: secretFor({ right: "write", subject: "shop" }) });
+    const authenticate = async (subject: string) => ({ subject, allow: { actors: ["room/"] } });
+    const gateway = new PageGateway(client, { authenticate });
+    await using ann = await connectTo(gateway, { accessToken: "ann" });
+    assert.is(await outcomeOf(ann.actor(room, "1").say("hello")), "FORBIDDEN");
+    assert.equal((await server.actor(room, "1").read()).lines, []);
+  }));
+
+test("a user gets neither the calls nor the answers of another one, and no topic reaches an actor's subscribers", () =>
+  withRooms(async ({ cluster, server, user }) => {
+    const eve = await RawPage.open(await cluster.getGateway(), tokenFor("eve", { actors: [""], topics: [""] }));
+    const names = [ANSWERS, REVOCATIONS, "programs", "room", "room/"];
+    for (const [i, name] of names.entries()) {
+      eve.send({ type: "subscribe", id: 2 * i + 1, name, isActor: false });
+      eve.send({ type: "subscribe", id: 2 * i + 2, name, isActor: true });
+    }
+    eve.send({ type: "subscribe", id: 100, name: "room/2", isActor: false });
+    const ann = await user("ann", "room/");
+    const heard: unknown[] = [];
+    await ann.actor(room, "1").subscribe((line) => heard.push(line));
+    await sleep(100);
+    await server.publish("room/1", Uint8Array.of(0));
+    await server.cluster.revokeSecret("bob");
+    await ann.actor(room, "2").say("unheard");
+    await ann.actor(room, "1").say("hello");
+    assert.equal(heard, ["hello"]);
+    assert.equal(eve.received.map(({ type }) => type).sort(), [
+      "accepted",
+      ...Array(5).fill("failed"),
+      ...Array(6).fill("opened"),
+    ]);
+  }));
+
+test("a user who knows the name of another one's call gets neither its result, nor blocks the next one", () =>
+  withRooms(async ({ forge }) => {
+    const say = async (subject: string, call: Partial<RawCall>): Promise<unknown> => {
+      const [, answer] = (await forge(subject, { name: "room/1", method: "say", ...call }, "hello")).received;
+      return answer?.type === "result" ? decodeValue(answer.value) : answer;
+    };
+    assert.is(await say("ann", { id: 1 }), 1);
+    assert.is(await say("eve", { id: 1, repetition: 1 }), 2);
+    assert.is(await say("eve", { id: 9 }), 3);
+    // The subject and the conversation together are the same string as those of Ann.
+    assert.is(await say("an", { id: 9, conversation: "na" }), 4);
+    assert.is(await say("ann", { id: 1, repetition: 1 }), 1);
+    assert.is(await say("ann", { id: 2 }), 5);
   }));
 
 /** Connects a page whose tokens expire after 40 seconds. */
-const connectPage = ({ cluster, server }: Scene, getUser: () => { subject?: string }): Promise<Client> =>
-  cluster.connect({
-    accessToken: async () => server.accessToken({ ...getUser(), allow: { actors: ["room/"] }, expiresInMs: 40_000 }),
-  });
+const connectPage = ({ cluster, server }: Scene, getUser: () => { subject?: string }): Promise<PageClient> =>
+  cluster.connectPage(() => server.accessToken({ ...getUser(), allow: { actors: ["room/"] }, expiresInMs: 40_000 }));
 
 const RENEWALS = [
   ["the same subject", () => ({ subject: "ann" }), []],
@@ -165,7 +204,7 @@ for (const [title, getUser, expectedCodes] of RENEWALS) {
       const lines = Array.from({ length: 20 }, (_, i) => String(i));
       const codes: string[] = [];
       for (const line of lines) await page.saySlowly(line).catch(({ code }) => codes.push(code));
-      assert.equal([(await page.read()).lines, codes], [lines, expectedCodes]);
+      assert.equal([(await page.read()).lines, [...new Set(codes)]], [lines, expectedCodes]);
     }));
 }
 
@@ -174,14 +213,6 @@ test("the first read of a page that fetches its tokens needs no write", ({ disk 
     const page = await connectPage(scene, () => ({ subject: "ann" }));
     const flush = disk.hold("sync");
     await page.actor(room, "first", { timeoutMs: 500 }).read().finally(flush.release);
-  }));
-
-test("an attempt that expects another user does not run", () =>
-  withRooms(async ({ server, user }) => {
-    const forger = await createForger(await user("ann", "room/1"), (call) => ({ ...call, expectedUser: "bob" }));
-    await outcomeOf(forger.get(room, "1", { timeoutMs: 500 }).say("hello"));
-    assert.equal((await server.actor(room, "1").read()).lines, []);
-    await forger.close();
   }));
 
 test("the calls that a page makes after it has become another user succeed, in their order", () =>
@@ -196,42 +227,23 @@ test("the calls that a page makes after it has become another user succeed, in t
   }));
 
 test("a user who repeats a call, or does not wait for it, can't make its method skip a call of another actor", () =>
-  withRooms(async ({ server, user }) => {
-    const eve = await user("eve", "room/");
+  withRooms(async ({ server, user, forge }) => {
     const countIn = async (id: string): Promise<number> => (await server.actor(room, id).read()).lines.length;
     const counts = async (): Promise<number[]> => [await countIn("paid"), await countIn("delivered")];
-    const repeater = await createForger(eve, (call) => ({
-      ...call,
-      conversation: "a",
-      number: 1,
-      attempt: 1,
-      place: null,
-    }));
-    const buy = (id: string, item: string) => outcomeOf(repeater.get(room, id, { timeoutMs: 10_000 }).buy(item));
-    for (const item of ["sword", "sword", "shield"]) await buy("shop", item);
+    for (const item of ["sword", "sword", "shield"]) await forge("eve", { name: "room/shop", method: "buy" }, item);
     assert.equal(await counts(), [1, 1]);
-    await outcomeOf(eve.actor(room, "shop", { timeoutMs: 50 }).buy("sword"));
+    await outcomeOf((await user("eve", "room/")).actor(room, "shop", { timeoutMs: 50 }).buy("sword"));
     await sleep(1_000);
     assert.equal(await counts(), [2, 2]);
-    const retrier = await createForger(eve, (call) => ({
-      ...call,
-      conversation: "b",
-      number: 1,
-      attempt: 1,
-      place: null,
-    }));
     for (const item of ["sword", "shield"])
-      await outcomeOf(retrier.get(room, "shop", { timeoutMs: 900 }).buyAndFail(item));
+      await forge("eve", { name: "room/shop", method: "buyAndFail", conversation: "b" }, item);
     assert.equal(await counts(), [4, 4]);
-    await Promise.all([repeater.close(), retrier.close()]);
   }));
 
-test("only `schedule` and other actors can call a private method, also if a user states a chain or a timer", () =>
+test("only `schedule` and other actors can call a private method", () =>
   withRooms(async ({ server, user }) => {
     const ann = await user("ann", "room/");
-    const timer = { name: "room/1", id: "t", failures: 0 };
-    const forger = await createForger(ann, (call) => ({ ...call, chain: ["x.1"], timer }));
-    for (const one of [ann.actor(room, "1"), server.actor(room, "1"), forger.get(room, "1", {})]) {
+    for (const one of [ann.actor(room, "1"), server.actor(room, "1")]) {
       assert.is(await outcomeOf(one.close()), "FORBIDDEN");
     }
     await ann.actor(room, "1").closeOther("2");
@@ -241,7 +253,6 @@ test("only `schedule` and other actors can call a private method, also if a user
       [(await server.actor(room, "1").read()).closedBy, (await server.actor(room, "2").read()).closedBy],
       ["", "null"],
     );
-    await forger.close();
   }));
 
 test("a method gets the output of its schema, and does not run if the arguments do not match", () =>
@@ -253,7 +264,7 @@ test("a method gets the output of its schema, and does not run if the arguments 
   }));
 
 test("no method or stream starts with a user's arguments that could change a prototype, but a program can pass them", () =>
-  withSecureCluster(1, async ({ start, connect }) => {
+  withSecureCluster(1, async ({ start, connect, connectPage }) => {
     let runs = 0;
     const form = defineActor({
       name: "form",
@@ -266,9 +277,9 @@ test("no method or stream starts with a user's arguments that could change a pro
       },
     });
     await start("n1", { actors: [form] });
-    const user = await connect({ accessToken: tokenFor("eve", { actors: ["form/"] }) });
+    const user = await connectPage(tokenFor("eve", { actors: ["form/"] }));
     const program = await connect({ secret: secretFor({ right: "write", subject: "shop" }) });
-    const send = async (client: Client, value: unknown): Promise<unknown[]> => {
+    const send = async (client: Client | PageClient, value: unknown): Promise<unknown[]> => {
       runs = 0;
       const one = client.actor(form, "1");
       const read = async (): Promise<void> => {
@@ -303,17 +314,17 @@ test("the executor warns of a method's wrong argument, whose reason a user does 
   }));
 
 test("an executor ignores calls with invalid fields, and answers the next one", () =>
-  withRooms(async ({ user }) => {
-    const ann = await user("ann", "room/");
+  withRooms(async ({ server }) => {
+    const onBehalfOf = { subject: "ann", secretIds: [] };
     const wrong = [null, 1n, new Date(0), -1, "x".repeat(10_000), [null], new Map()];
     let fields: string[] = [];
-    const valid = await createForger(ann, (call) => {
-      fields = Object.keys(call);
+    const valid = await createForger(server, (call) => {
+      fields = Object.keys({ ...call, onBehalfOf });
       return call;
     });
     await valid.get(room, "1", {}).read();
     for (const [field, value] of fields.flatMap((field) => wrong.map((value) => [field, value] as const))) {
-      const forger = await createForger(ann, (call) => ({ ...call, [field]: value }));
+      const forger = await createForger(server, (call) => ({ ...call, onBehalfOf, [field]: value }));
       await outcomeOf(forger.get(room, "1", { timeoutMs: 50 }).read());
       await forger.close();
     }
@@ -345,11 +356,9 @@ test("a caller ignores invalid answers of an executor, and a status an invalid s
     await executor.close();
   }));
 
-test("a derived secret runs actors, and a token that may call all of them does not", () =>
+test("a derived secret runs actors, whose calls of other actors have its subject", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client } = await start("n1");
-    await connect({ accessToken: tokenFor("eve", { actors: [""] }), actors: [room] });
-    assert.is(await outcomeOf(client.actor(room, "1").read()), "TIMEOUT");
     await connect({ secret: secretFor({ right: "write", subject: "worker" }), actors: [room] });
     await client.actor(room, "1").closeOther("2");
     assert.is((await client.actor(room, "2").read()).closedBy, "worker");

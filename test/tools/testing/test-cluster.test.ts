@@ -131,19 +131,19 @@ test("with a secret, a user has the rights and the subject of its access token, 
     allow: { actors: ["room/7"] },
     expiresInMs: 600_000,
   });
-  const ann = await cluster.connect({ accessToken: async () => accessToken });
+  const ann = await cluster.connectPage({ accessToken: async () => accessToken });
   assert.is(await ann.actor(room, "7").getCaller(), "ann");
   await cluster.restart((await cluster.leader()).id);
-  assert.is(await codeOf(ann.put("a", "1")), "FORBIDDEN");
+  assert.is(await codeOf(ann.get("a")), "FORBIDDEN");
   await (await cluster.connect()).put("a", "1");
   const stranger = await cluster.connect({ secret: createSecret() });
   assert.is(await codeOf(stranger.get("a")), "WRONG_SECRET");
 });
 
-test("without a secret, connect() rejects a secret and an access token", async () => {
+test("without a secret, connect() rejects a secret, and connectPage() an access token", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   assert.is(await codeOf(cluster.connect({ secret: createSecret() })), "SECRET_REQUIRED");
-  assert.is(await codeOf(cluster.connect({ accessToken: "token" })), "SECRET_REQUIRED");
+  assert.is(await codeOf(cluster.connectPage({ accessToken: "token" })), "SECRET_REQUIRED");
 });
 
 test("two concurrent calls of restart() restart a node once", async () => {

@@ -73,6 +73,8 @@ export class MemoryDatabase {
   /** Sessions are hidden, as by PgBouncer. */
   hasPooler = false;
   statementCount = 0;
+  /** The size of the binary values of all statements. */
+  receivedBytes = 0;
   /** Is called for each row of a relay. */
   isLost = (): boolean => false;
   /** The writes so far, oldest first. */
@@ -111,6 +113,7 @@ export class MemoryDatabase {
 
   async execute(text: string, values: unknown[], session = 0): Promise<Row[]> {
     this.statementCount++;
+    for (const value of values) if (value instanceof Uint8Array) this.receivedBytes += value.byteLength;
     if (text.includes("pg_try_advisory_lock")) return this.hasPooler ? [] : [{}];
     if (text.includes("messages WHERE receiver")) return this.#exchange(values);
     if (text.includes("RECURSIVE")) return [{ receipt: null, last_value: 1 }]; // The outbox was never used.
