@@ -78,6 +78,9 @@ export const NO_COVERAGE = {
   replacements: 0,
   /** Clients that could reach the cluster only through gateways. */
   clientsBehindGateways: 0,
+  /** Times that a page has connected to a web server, and times that it was told that it has missed messages. */
+  pageConnections: 0,
+  pageGaps: 0,
   /** Times that faults were postponed, because an election or a call was late. */
   livenessWaits: 0,
   /** Runs that ended early, because the faults had left no majority that could continue. */

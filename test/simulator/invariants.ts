@@ -149,7 +149,10 @@ export const INVARIANTS = {
   "access-limited": "A process can do only what its secret or token allows, and nothing after that was revoked.",
   "delegation-limited":
     "Only a process with the right `node` can open a link for another client, and a gateway dials only members.",
-  "page-urls-only": "A page dials only the URLs that it was given.",
+  "pages-current":
+    "A page gets no value that was replaced before it asked, and its watches reach the current values after any gap.",
+  "pages-served":
+    "After the faults, each page connects by itself, even in a hidden tab. It gets what its token allows.",
   "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",
   "floods-contained": "While one user floods, other users are served. While all users flood, the program is served.",
   "secrets-kept":

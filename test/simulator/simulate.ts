@@ -8,10 +8,11 @@ import { RaftChecker } from "./checkers/raft-checker.ts";
 import { Timeline } from "./checkers/timeline.ts";
 import { type ClusterEvent, SimulatedCluster } from "./cluster/cluster.ts";
 import { pickGateways } from "./cluster/entrances.ts";
-import { isLongRun, pickSettings } from "./cluster/settings.ts";
+import { isLongRun, pickSettings, withSlowTiming } from "./cluster/settings.ts";
 import { countEvent } from "./coverage.ts";
 import { SimulatedNetwork } from "./engine/network.ts";
 import { Prng } from "./engine/prng.ts";
+import { Process } from "./engine/process.ts";
 import { type EventKind, Scheduler } from "./engine/scheduler.ts";
 import { FaultSchedule } from "./faults/fault-schedule.ts";
 import { IdlePeriods } from "./faults/idle-periods.ts";
@@ -42,6 +43,7 @@ const ISOLATED_GATEWAY_CHANCE = 0.5;
 const ISOLATING_PROFILES: readonly Profile[] = ["faulty", "partitioned", "adversarial"];
 /** The average time between two comparisons of all states, in addition to those that the nodes make. */
 const COMPARISON_INTERVAL_MS = 700;
+const SLOW_COMPARISON_INTERVAL_MS = 30_000;
 
 /**
  * Simulates a cluster until an invariant is violated, or until it has recovered from all faults. The same options give
@@ -94,14 +96,13 @@ class Simulation {
     const prng = new Prng(seed);
     this.#prng = prng;
     const picked = pickSettings(prng.fork());
-    const settings = { ...picked, nodes: options.nodes ?? picked.nodes };
-    const fastestClock = settings.clockRates.max;
+    const fastestClock = picked.clockRates.max;
     const scheduler = new Scheduler((owner, kind) => this.#checkEvent(owner?.name ?? "", kind));
     this.#scheduler = scheduler;
     this.#log = new RunLog(options, scheduler);
     const { report, count } = this.#log;
     const network = new SimulatedNetwork(scheduler, prng.fork());
-    const timeline = new Timeline(settings.clockRates, () => scheduler.nowMs, report);
+    const timeline = new Timeline(picked.clockRates, () => scheduler.nowMs, report);
     this.#raftChecker = new RaftChecker({
       report,
       count,
@@ -119,6 +120,8 @@ class Simulation {
       nowMs: () => scheduler.nowMs,
       report,
       schedule: (delayMs, act) => void scheduler.schedule(delayMs, "workload", null, act),
+      startProcess: (name, own) => new Process(scheduler, network, own, { name }),
+      network,
       checkDamaged: (...args) => this.#cluster.payloadChecker.checkDamaged(...args),
       getZeroQuotaRejections: () => this.#cluster.payloadChecker.zeroQuotaRejections,
       fastestClock,
@@ -130,6 +133,8 @@ class Simulation {
       prng: prng.fork(),
     });
     this.#workload = workload;
+    const timed = workload.prefersSlowTiming === true ? withSlowTiming(picked) : picked;
+    const settings = { ...timed, nodes: options.nodes ?? picked.nodes };
     const createOldMachine = workload.oldMachine?.bind(workload) ?? null;
     const hasSecrets = settings.hasSecrets || workload.needsSecrets === true;
     const limits = { ...settings.limits, ...workload.limits };
@@ -222,7 +227,8 @@ class Simulation {
 
   /** Asks the leader to compare the states of all nodes, and schedules the next comparison. */
   #scheduleComparison(prng: Prng): void {
-    this.#scheduler.schedule(prng.between(0, 2 * COMPARISON_INTERVAL_MS), "workload", null, () => {
+    const intervalMs = this.#workload.prefersSlowTiming === true ? SLOW_COMPARISON_INTERVAL_MS : COMPARISON_INTERVAL_MS;
+    this.#scheduler.schedule(prng.between(0, 2 * intervalMs), "workload", null, () => {
       if (this.#workers.isStopped) return;
       this.#cluster.compareStates();
       this.#idle.afterPeriod(() => this.#scheduleComparison(prng));

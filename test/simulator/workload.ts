@@ -8,6 +8,7 @@ import type { Limits } from "../../src/platform/limits.ts";
 import type { Timeline } from "./checkers/timeline.ts";
 import type { Entrance } from "./cluster/entrances.ts";
 import type { Count } from "./coverage.ts";
+import type { SimulatedNetwork } from "./engine/network.ts";
 import type { Prng } from "./engine/prng.ts";
 import type { Process } from "./engine/process.ts";
 import type { FaultKind, FixedProfile } from "./faults/profiles.ts";
@@ -72,6 +73,8 @@ export interface Workload {
   readonly faultKinds?: readonly FaultKind[] | undefined;
   /** If true, the profile `faulty` has a single node, unless the options of the run choose the nodes or the faults. */
   readonly prefersLoneNode?: boolean | undefined;
+  /** If true, the nodes have the slow timing of long runs, so that the events of a run last for minutes. */
+  readonly prefersSlowTiming?: boolean | undefined;
   /** Replaces some limits of the nodes. */
   readonly limits?: Partial<Limits> | undefined;
   /** True if the processes need secrets, whatever the seed picks. */
@@ -111,6 +114,9 @@ export interface WorkloadContext {
   readonly report: ReportViolation;
   /** Calls `act` after a delay, even if processes crash. Use it to simulate systems outside of the cluster. */
   schedule(delayMs: number, act: () => void): void;
+  /** Starts a process without a secret, on a host that no fault of the profile affects. */
+  startProcess(name: string, prng: Prng): Process;
+  readonly network: SimulatedNetwork;
   /** See `PayloadChecker.checkDamaged`. */
   checkDamaged(name: string, contents: readonly Uint8Array[], isLost: boolean): void;
   /** See `PayloadChecker.zeroQuotaRejections`. */

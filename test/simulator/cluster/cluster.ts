@@ -482,7 +482,7 @@ export class SimulatedCluster {
   }
 
   #createEntrances(prng: Prng): Entrances {
-    const { network, report, directories } = this.#context;
+    const { network, directories } = this.#context;
     const kinds: EntranceKind[] = ["round-robin", "sticky", "tunnel"];
     if (directories.length > 0) kinds.push("directory");
     const listBackends = () =>
@@ -490,7 +490,7 @@ export class SimulatedCluster {
         const isRunning = this.getProcess(host) !== null;
         return { host, url: this.getUrl(host), isRunning, isReady: isRunning && this.readinessChecker.isReady(host) };
       });
-    return new Entrances({ network, prng, kinds, report, listBackends });
+    return new Entrances({ network, prng, kinds, listBackends });
   }
 
   #createHost(id: string, isFoundingMember: boolean): void {

@@ -7,14 +7,13 @@
 import type { Network } from "../../../src/platform/runtime/environment.ts";
 import type { SimulatedNetwork } from "../engine/network.ts";
 import { Prng } from "../engine/prng.ts";
-import type { ReportViolation } from "../invariants.ts";
 import { DIRECTORY, getUrl } from "./settings.ts";
 
 /**
- * - `round-robin`: a page behind a load balancer that sends each connection to the next running node.
- * - `sticky`: a page behind a load balancer that sends it to the same node for as long as that node is ready.
+ * - `round-robin`: a program behind a load balancer that sends each connection to the next running node.
+ * - `sticky`: a program behind a load balancer that sends it to the same node for as long as that node is ready.
  * - `tunnel`: a program with a tunnel to one node. The operator moves the tunnel only if that node is removed.
- * - `directory`: a page that has only the URL of the directory.
+ * - `directory`: a program that has only the URL of the directory.
  */
 export type EntranceKind = "round-robin" | "sticky" | "tunnel" | "directory";
 
@@ -30,7 +29,6 @@ export interface EntrancesOptions {
   readonly network: SimulatedNetwork;
   readonly prng: Prng;
   readonly kinds: readonly EntranceKind[];
-  readonly report: ReportViolation;
   listBackends(): readonly Backend[];
 }
 
@@ -79,19 +77,17 @@ export class Entrances {
   }
 
   /** Returns an entrance for some of the clients, and undefined for the clients that can dial all nodes. */
-  pick(client: string): Entrance | undefined {
-    return this.#options.prng.chance(ENTRANCE_CHANCE) ? this.create(client) : undefined;
+  pick(): Entrance | undefined {
+    return this.#options.prng.chance(ENTRANCE_CHANCE) ? this.create() : undefined;
   }
 
   /** Returns an entrance of a random kind. */
-  create(client: string): Entrance {
-    const { prng, kinds, report, listBackends } = this.#options;
+  create(): Entrance {
+    const { prng, kinds, listBackends } = this.#options;
     const kind = prng.pick(kinds);
     const url = getUrl(kind === "directory" ? DIRECTORY : kind);
     const listTargets = this.#createTargets(kind);
-    const isOfPage = kind !== "tunnel";
     const translate = (dialed: string): string => {
-      if (dialed !== url && isOfPage) report("page-urls-only", `the page ${client} dials ${dialed} instead of ${url}`);
       const targets = dialed === url ? listTargets() : [];
       const turn = kind === "round-robin" ? this.#turn++ : 0;
       return targets[turn % targets.length]?.url ?? getUrl(SILENT_HOST);
@@ -102,7 +98,6 @@ export class Entrances {
       seeds: kind === "directory" ? { nodes: [], directories: [url] } : { nodes: [url], directories: [] },
       restrict: (network) => ({
         ...network,
-        isOfPage,
         connect: (to, ...rest) => network.connect(translate(to), ...rest),
       }),
       listHosts: () => listTargets().map(({ host }) => host),

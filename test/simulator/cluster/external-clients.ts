@@ -52,7 +52,7 @@ export class ExternalClients {
     const process = startClientProcess(this.#context, name, clockRates);
     const { maxMessageBytes } = limits;
     const { environment } = process;
-    const entrance = this.#entrances?.pick(name);
+    const entrance = this.#entrances?.pick();
     if (entrance !== undefined) this.#count("clientsBehindGateways");
     const client = new Client(
       { directories, nodes, ...entrance?.seeds, cluster: CLUSTER, timeoutMs, maxMessageBytes },

@@ -2,12 +2,17 @@
 
 import { RevokedIds } from "../../../src/platform/security/revoked-ids.ts";
 import type { Grant, SecretGrant } from "../../../src/platform/security/rights.ts";
-import { deriveSecret, parseSecret } from "../../../src/platform/security/secret.ts";
+import { deriveSecret, parseSecret, type Secret, verifyAccessSecret } from "../../../src/platform/security/secret.ts";
 import { SecretAuthenticator } from "../../../src/platform/security/secret-authenticator.ts";
 import { SECURITY_DEFAULTS, type Security } from "../../../src/platform/security/security.ts";
 
 /** Every run has the same secret, because a run must be repeatable. */
 const SECRET = parseSecret("conclave-secret-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA");
+
+const forTokens = (secret: Secret): Pick<Security, "deriveSecret" | "verifyToken"> => ({
+  deriveSecret: (grant) => deriveSecret(secret, grant),
+  verifyToken: (token) => verifyAccessSecret(token, [secret]),
+});
 
 /** Each process has its own list of revoked secrets. It needs no clock, because each revocation here is permanent. */
 export function createNodeSecurity(): Security {
@@ -18,7 +23,7 @@ export function createNodeSecurity(): Security {
     authenticator,
     verifier: authenticator,
     revokedSecrets,
-    deriveSecret: (grant) => deriveSecret(SECRET, grant),
+    ...forTokens(SECRET),
   };
 }
 
@@ -27,7 +32,7 @@ export function createClientSecurity(text: string): Security {
   return {
     ...SECURITY_DEFAULTS,
     authenticator: new SecretAuthenticator({ secrets: [secret] }),
-    deriveSecret: (grant) => deriveSecret(secret, grant),
+    ...forTokens(secret),
   };
 }
 
@@ -36,6 +41,10 @@ export type SimulatedGrant = (Grant | SecretGrant) & { readonly id: string };
 
 export const createSecretWith = (grant: SimulatedGrant): string => deriveSecret(SECRET, grant);
 
-export const CLIENT_SECURITY: Security = createClientSecurity(
-  createSecretWith({ right: "admin", id: "clients", allow: "all" }),
-);
+const CLIENT_SECRET = createSecretWith({ right: "admin", id: "clients", allow: "all" });
+const PARSED_CLIENT_SECRET = parseSecret(CLIENT_SECRET);
+
+export const CLIENT_SECURITY: Security = createClientSecurity(CLIENT_SECRET);
+
+/** Returns a token that the gateways of all nodes and clients accept. */
+export const createToken = (grant: SimulatedGrant): string => deriveSecret(PARSED_CLIENT_SECRET, grant);

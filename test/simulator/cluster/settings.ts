@@ -57,12 +57,11 @@ const IDLE_SHARE = 1;
  * Only few runs last for hours, because an idle hour of three nodes has about 300,000 events, even with slow timing.
  */
 const LONG_RUN_CHANCE = 0.015;
-const LONG_RUN = {
-  nodes: 3,
+const SLOW_TIMING = {
   timing: { heartbeatMs: 1_000, electionTimeoutMinMs: 3_000, electionTimeoutMaxMs: 6_000 },
   timeScale: 10,
-  idleShare: 70,
 };
+const LONG_RUN = { nodes: 3, idleShare: 70 };
 /** The probability that leaders use leases. The clocks then respect the configured drift. */
 const LEASE_CHANCE = 0.5;
 const LEASE_CLOCKS = { maxClockDrift: 0.12, clockRates: { min: 0.95, max: 1.06 } };
@@ -101,6 +100,13 @@ const getSmallLimits = (maxLogBytes: number): Limits => ({
 /** Whether a run is meant to last for hours. */
 export const isLongRun = ({ idleShare }: ClusterSettings): boolean => idleShare > IDLE_SHARE;
 
+/** Returns settings with which an idle cluster has few events. Nodes with the default settings keep their timing. */
+export function withSlowTiming(settings: ClusterSettings): ClusterSettings {
+  if (settings.hasDefaults) return settings;
+  const { verifyPayloadsAfterMs } = DEFAULT_LIMITS;
+  return { ...settings, ...SLOW_TIMING, limits: { ...settings.limits, verifyPayloadsAfterMs } };
+}
+
 export function pickSettings(prng: Prng): ClusterSettings {
   const clocks = prng.chance(LEASE_CHANCE) ? LEASE_CLOCKS : OTHER_CLOCKS;
   const settings: ClusterSettings = {
@@ -116,10 +122,7 @@ export function pickSettings(prng: Prng): ClusterSettings {
     directories: prng.chance(DIRECTORY_CHANCE) ? [getUrl(DIRECTORY)] : [],
     hasWorkersOnNodes: prng.chance(WORKERS_ON_NODES_CHANCE),
   };
-  if (prng.chance(LONG_RUN_CHANCE)) {
-    const { verifyPayloadsAfterMs } = DEFAULT_LIMITS;
-    return { ...settings, ...LONG_RUN, limits: { ...settings.limits, verifyPayloadsAfterMs } };
-  }
+  if (prng.chance(LONG_RUN_CHANCE)) return { ...withSlowTiming(settings), ...LONG_RUN };
   if (!prng.chance(DEFAULTS_CHANCE)) return settings;
   const config = parseConfig({ cluster: CLUSTER, nodes: [{ id: "n1", url: getUrl("n1") }] }, "the defaults");
   const { maxClockDrift } = config;

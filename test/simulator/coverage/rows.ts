@@ -3,7 +3,6 @@
 /** The files that are not counted, by the reason. */
 export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
   "real sockets, disks, clocks and processes": [
-    "platform/runtime/browser-environment",
     "platform/runtime/client-environment",
     "platform/runtime/real-environment",
     "platform/runtime/clock",
@@ -12,6 +11,8 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/runtime/process/",
     "join/data-dir",
     "join/gateway",
+    "browser.ts",
+    "pages/gateway/create-gateway",
   ],
   "threads, locks of the operating system, and Next.js": [
     "platform/runtime/thread/",
@@ -29,7 +30,6 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "platform/security/encryption",
     "platform/security/secret-variables",
     "platform/security/secret-files",
-    "platform/security/token-authenticator",
   ],
   "the command line, and what only it calls": [
     "tools/cli/",

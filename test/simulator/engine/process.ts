@@ -1,7 +1,14 @@
 /** A simulated process: its clock, random numbers, network and disk. After it has exited, none of its events happen. */
 
 import { type DiskOperation, MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
-import type { Clock, Disk, Environment } from "../../../src/platform/runtime/environment.ts";
+import type {
+  AcceptedSocket,
+  Clock,
+  Disk,
+  Environment,
+  Listener,
+  ListenOptions,
+} from "../../../src/platform/runtime/environment.ts";
 import type { Security } from "../../../src/platform/security/security.ts";
 import type { NetworkProcess } from "./connection.ts";
 import type { SimulatedNetwork } from "./network.ts";
@@ -170,6 +177,10 @@ export class Process implements NetworkProcess {
     return new Promise((resolve) => void this.#schedule(delayMs, "disk", resolve));
   }
 }
+
+/** Accepts connections at a port of a process. The simulated network needs no other options. */
+export const listen = (process: Process, port: number, accept: (socket: AcceptedSocket) => void): Promise<Listener> =>
+  process.environment.network.listen({ port } as ListenOptions, accept);
 
 /** Picks a rate within the range. Half of the clocks are nearly accurate, if the range allows that. */
 function randomClockRate(prng: Prng, { min, max }: ClockRates): number {

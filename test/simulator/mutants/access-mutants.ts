@@ -2,7 +2,8 @@
 
 import type { Mutant } from "./mutant.ts";
 
-const TOKEN_ACCESS = "server/requests/token-access.ts";
+const TOKENS = "platform/security/tokens.ts";
+const REQUESTS = "pages/gateway/requests.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"] } as const;
 /** Nodes have to read snapshots. */
 const RESTARTS = {
@@ -21,14 +22,14 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "platform/security/secret-authenticator.ts",
-        find: 'throw new ConclaveError("SECRET_REQUIRED", "this cluster requires a secret");',
-        replace: 'return { ...identityOf([]), right: "none" };',
+        find: "if (proof.byteLength === 0) throw secretRequired();",
+        replace: 'if (proof.byteLength === 0) return { ...identityOf([]), right: "none" };',
       },
     ],
   },
   {
     name: "forged-grant-accepted",
-    rule: "A node rejects a token whose grant was changed.",
+    rule: "A node rejects a secret whose grant was changed.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
@@ -37,13 +38,20 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "expired-secret-accepted",
-    rule: "A node rejects a secret or token that has expired.",
+    rule: "A node rejects a secret that has expired.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
       { file: "platform/security/secret-authenticator.ts", find: "identity.expiresAt <= timeMs()", replace: "false" },
       { file: "transport/link/link.ts", find: "expiresAt - clock.timeMs()", replace: "Infinity" },
     ],
+  },
+  {
+    name: "node-accepts-token",
+    rule: "A node rejects a token, because only gateways check the names that it allows.",
+    ...ADVERSARY,
+    caughtBy: ["access-limited"],
+    edits: [{ file: "platform/security/secret-authenticator.ts", find: "if (isToken(grants))", replace: "if (false)" }],
   },
   {
     name: "token-derives-token",
@@ -77,118 +85,38 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "reader-calls-actor",
-    rule: "A secret or token that only reads can't call actors.",
+    rule: "A secret that only reads can't call actors.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [{ file: "transport/protocol/topics.ts", find: 'call: "write"', replace: 'call: "read"' }],
-  },
-  {
-    name: "token-opens-session",
-    rule: "A token adds nothing to the log.",
-    ...ADVERSARY,
-    caughtBy: ["log-protected"],
-    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "open-session":' }],
-  },
-  {
-    name: "token-sends-commands",
-    rule: "A token can't send commands.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "commands":' }],
-  },
-  {
-    name: "token-keeps-session",
-    rule: "A token can't keep a session open.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "keep-session":' }],
-  },
-  {
-    name: "token-renews-lease",
-    rule: "A token can't renew a lease.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "log-protected"],
-    edits: [{ file: TOKEN_ACCESS, find: 'case "end-poll":', replace: 'case "end-poll": case "renew-lease":' }],
-  },
-  {
-    name: "token-publishes",
-    rule: "A token can't publish.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [{ file: TOKEN_ACCESS, find: 'case "unsubscribe":', replace: 'case "unsubscribe": case "publish":' }],
-  },
-  {
-    name: "user-can-run-actors",
-    rule: "A token can't subscribe to the calls of actors.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [
-      { file: TOKEN_ACCESS, find: 'case "unsubscribe":', replace: 'case "unsubscribe": case "subscribe-calls":' },
-    ],
-  },
-  {
-    name: "token-queries-machines",
-    rule: "A token can't read locks, queues or other machines.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [
-      {
-        file: TOKEN_ACCESS,
-        find: "!== ACTORS) return NOT_FOR_TOKENS",
-        replace: '!== ACTORS) return findMissingName(token, "readKey", key)',
-      },
-    ],
-  },
-  {
-    name: "token-loads-actor",
-    rule: "A token can't read the saved state of an actor.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [
-      { file: TOKEN_ACCESS, find: 'name === "generation"', replace: '(name === "generation" || name === "load")' },
-    ],
-  },
-  {
-    name: "last-query-decides",
-    rule: "A token must allow every query in a message.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [{ file: TOKEN_ACCESS, find: "denial ?? findQueryDenial", replace: "findQueryDenial" }],
-  },
-  {
-    name: "watch-unchecked",
-    rule: "A token must allow the query of a watch.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "secrets-kept"],
-    edits: [{ file: TOKEN_ACCESS, find: "findQueryDenial(message.query, token)", replace: "null" }],
   },
   {
     name: "name-allows-longer-names",
     rule: "A name in `allow` is exact, unless it ends with a slash.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
-    edits: [{ file: TOKEN_ACCESS, find: "allowed === name ||", replace: "name.startsWith(allowed) ||" }],
+    edits: [{ file: TOKENS, find: "allowed === name", replace: "name.startsWith(allowed)" }],
   },
   {
     name: "key-allows-prefix",
     rule: "Listing and watching need a name in `allow` that ends with a slash.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
-    edits: [{ file: TOKEN_ACCESS, find: "=> coversPrefix(allowed, key)", replace: "=> key.startsWith(allowed)" }],
+    edits: [{ file: TOKENS, find: "!isPrefix && ", replace: "" }],
   },
   {
     name: "key-allows-topic",
     rule: "A token can subscribe only to the names in `allow.topics`.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
-    edits: [{ file: TOKEN_ACCESS, find: '"subscribeToTopic", topic', replace: '"readKey", topic' }],
+    edits: [{ file: REQUESTS, find: '"subscribeToTopic"', replace: '"readKey"' }],
   },
   {
     name: "caller-gets-broadcasts",
     rule: "A token that can only call an actor gets none of its broadcasts.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "secrets-kept"],
-    edits: [{ file: TOKEN_ACCESS, find: '"subscribeToActor", topic', replace: '"callActor", topic' }],
+    edits: [{ file: REQUESTS, find: '"subscribeToActor"', replace: '"callActor"' }],
   },
   {
     name: "subscriber-calls-actor",
@@ -197,9 +125,9 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: TOKEN_ACCESS,
-        find: '"callActor", topic)',
-        replace: '"callActor", topic) && findMissingName(token, "subscribeToActor", topic)',
+        file: REQUESTS,
+        find: 'return ["callActor", request.name]',
+        replace: 'return ["subscribeToActor", request.name]',
       },
     ],
   },
@@ -239,32 +167,6 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
         file: "platform/security/token-limits.ts",
         find: "(this.#used.get(subject) ?? 0) < factor * this.#max.subject && ",
         replace: "",
-      },
-    ],
-  },
-  {
-    name: "tokens-take-all-connections",
-    rule: "All tokens together leave connections for the program.",
-    ...ADVERSARY,
-    caughtBy: ["floods-contained"],
-    edits: [
-      {
-        file: "platform/security/token-limits.ts",
-        find: "partOf(maxConnections, 100)",
-        replace: "({ ...partOf(maxConnections, 100), all: Infinity })",
-      },
-    ],
-  },
-  {
-    name: "tokens-take-all-watches",
-    rule: "All tokens together leave watches for the program.",
-    ...ADVERSARY,
-    caughtBy: ["floods-contained"],
-    edits: [
-      {
-        file: "platform/security/token-limits.ts",
-        find: "partOf(maxWatches, 500)",
-        replace: "({ ...partOf(maxWatches, 500), all: Infinity })",
       },
     ],
   },
@@ -319,8 +221,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
       },
       {
         file: "features/actors/executor/executor.ts",
-        find: "{ ...message, name, caller, user, secretIds, receivedAtMs,",
-        replace: "{ caller, ...message, name, user, secretIds, receivedAtMs,",
+        find: "caller: user ?? forwarded.caller,",
+        replace: "caller: message.caller ?? user ?? forwarded.caller,",
       },
     ],
   },
@@ -331,44 +233,9 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["secrets-kept"],
     edits: [
       {
-        file: "features/actors/executor/remote-calls.ts",
-        find: "{ ...call, conversation, root",
-        replace: "{ ...call, root",
-      },
-    ],
-  },
-  {
-    name: "user-call-runs-again",
-    rule: "All attempts of a caller with a token have one conversation, so that its call takes effect once.",
-    profile: "faulty",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [
-      {
-        file: "features/actors/executor/remote-calls.ts",
-        find: "{ ...call, conversation, root",
-        replace: "{ ...call, conversation: conversation + call.attempt, root",
-      },
-    ],
-  },
-  {
-    name: "call-repeated-as-other-user",
-    rule: "A call that might have run is not repeated after a new token has made its caller another user.",
-    profile: "faulty",
-    features: ["actors"],
-    caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/caller/calls.ts", find: "isChange && sent > 0", replace: "false" }],
-  },
-  {
-    name: "chain-of-user-trusted",
-    rule: "A caller with a token can't pose as an actor, which may call private methods.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited"],
-    edits: [
-      {
-        file: "features/actors/executor/remote-calls.ts",
-        find: "place, chain: [], timer: null",
-        replace: "place, timer: null",
+        file: "features/actors/caller/user-call.ts",
+        find: "conversationOf(user.subject, given.conversation)",
+        replace: "given.conversation",
       },
     ],
   },

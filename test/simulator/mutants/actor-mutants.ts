@@ -417,7 +417,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
-    edits: [{ file: "features/actors/caller/stream-reader.ts", find: "start > this.#received || ", replace: "" }],
+    edits: [{ file: "features/actors/caller/stream-receiver.ts", find: "start > position.received || ", replace: "" }],
   },
   {
     name: "stream-item-before-save",

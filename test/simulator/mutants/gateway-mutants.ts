@@ -5,7 +5,6 @@ import type { Mutant } from "./mutant.ts";
 const LINK = "transport/link/link.ts";
 const DELEGATION = "transport/link/delegation.ts";
 const RELAY = "transport/link/relay.ts";
-const ROUTES = "client/routes.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"], gateways: true } as const;
 const RIGHT_TO_DELEGATE = 'if (identity.right !== "node") return NO_DELEGATION;';
 const DELEGATED = "identity: this.#client.identity,";
@@ -41,7 +40,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
         file: DELEGATION,
         find: 'throw new MalformedFrame("the delegation is not valid");',
         replace:
-          'return { address: null, identity: { right: "node", caller: null, secretIds: [], expiresAt: Infinity, token: null } };',
+          'return { address: null, identity: { right: "node", caller: null, secretIds: [], expiresAt: Infinity } };',
       },
     ],
   },
@@ -51,13 +50,6 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     ...ADVERSARY,
     caughtBy: ["access-limited", "log-protected", "secrets-kept"],
     edits: [{ file: LINK, find: "url: null }, identity));", replace: "url: null }, UNRESTRICTED));" }],
-  },
-  {
-    name: "delegation-drops-token",
-    rule: "A relayed token allows only its own names.",
-    ...ADVERSARY,
-    caughtBy: ["access-limited", "log-protected", "secrets-kept"],
-    edits: [{ file: RELAY, find: DELEGATED, replace: "identity: { ...this.#client.identity, token: null }," }],
   },
   {
     name: "delegation-drops-caller",
@@ -120,14 +112,6 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
         replace: "target",
       },
     ],
-  },
-  {
-    name: "page-dials-other-urls",
-    rule: "A page dials only the URLs that it was given.",
-    profile: "calm",
-    gateways: true,
-    caughtBy: ["page-urls-only"],
-    edits: [{ file: ROUTES, find: "this.#isPage = isPage;", replace: "this.#isPage = false;" }],
   },
   {
     name: "program-never-falls-back",

@@ -19,6 +19,7 @@ import { LEASE_MUTANTS } from "./lease-mutants.ts";
 import { MEMBERSHIP_MUTANTS } from "./membership-mutants.ts";
 import type { Mutant } from "./mutant.ts";
 import { NODE_MUTANTS } from "./node-mutants.ts";
+import { PAGE_MUTANTS } from "./page-mutants.ts";
 import { PAYLOAD_MUTANTS } from "./payload-mutants.ts";
 import { QUOTA_MUTANTS } from "./quota-mutants.ts";
 import { READ_MUTANTS } from "./read-mutants.ts";
@@ -68,6 +69,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ROW_MUTANTS,
   ...ACCESS_MUTANTS,
   ...GATEWAY_MUTANTS,
+  ...PAGE_MUTANTS,
   ...SLOW_LINK_MUTANTS,
 ];
 

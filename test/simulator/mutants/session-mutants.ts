@@ -54,7 +54,7 @@ export const SESSION_MUTANTS: readonly Mutant[] = [
         find: "failure?.code === REJECTION_CODES[code]",
         replace: 'failure?.code === (code === "WRONG_SECRET" ? 1006 : REJECTION_CODES[code])',
       },
-      { file: "client/no-leader.ts", find: '(code === "SECRET_EXPIRED" || !secret.wasAccepted)', replace: "true" },
+      { file: "client/no-leader.ts", find: '(code === "SECRET_EXPIRED" || !wasAccepted)', replace: "true" },
     ],
   },
   {

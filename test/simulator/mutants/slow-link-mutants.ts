@@ -166,9 +166,9 @@ export const SLOW_LINK_MUTANTS: readonly Mutant[] = [
     caughtBy: ["data-sent-once"],
     edits: [
       {
-        file: "features/actors/caller/stream-reader.ts",
-        find: "if (nowMs >= this.#probesAtMs) this.#probe();",
-        replace: "if (nowMs >= this.#probesAtMs) this.repeat();",
+        file: "features/actors/caller/stream-receiver.ts",
+        find: "this.end(this.#lostError()) : this.#probe()",
+        replace: "this.end(this.#lostError()) : this.repeat()",
       },
     ],
   },

@@ -13,8 +13,8 @@ import type { FaultKind } from "../faults/profiles.ts";
 import { RunLog } from "../run-log.ts";
 import type { SimulationOptions, SimulationResult } from "../types.ts";
 import { AvailabilityChecker } from "./availability.ts";
+import { startBalancedClients } from "./balanced-clients.ts";
 import { Fleet, type FleetOptions, idOf } from "./fleet.ts";
-import { startPages } from "./pages.ts";
 import { Platform } from "./platform.ts";
 import { Programs } from "./programs.ts";
 
@@ -87,7 +87,8 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
   async function takeSteps(): Promise<void> {
     await platform.found(options.nodes ?? size, claim !== undefined);
     const gateways = pickGateways(options, false);
-    const stopPages = gateways && startPages({ scheduler, network, prng: gateways, fleet, programs, report, count });
+    const stopClients =
+      gateways && startBalancedClients({ scheduler, network, prng: gateways, fleet, programs, report, count });
     for (
       let number = 1;
       number <= MAX_STEPS && kinds.length > 0 && scheduler.events < EVENTS_FACTOR * events;
@@ -103,7 +104,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
       stepMs = scheduler.nowMs;
     }
     await platform.expectProgress();
-    stopPages?.();
+    stopClients?.();
     if (!losesMajority || !kinds.includes("disk-loss") || !isAllowed(0)) return;
     log.addFault(0, "disk-loss", "a majority of the voters is lost");
     await platform.loseMajority();

@@ -54,12 +54,13 @@ import { createRowsWorkload } from "./features/rows-workload.ts";
 import { createSettingsWorkload } from "./features/settings-workload.ts";
 import { createTopicWorkload } from "./features/topic-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
+import { createPageWorkload } from "./pages/workload.ts";
 
 const KEY_VALUE = "key-value";
 /** The only feature whose state machine has an old version, for rolling upgrades. */
 const UPGRADED = "machines";
 /**
- * Features that run alone. Either they stop nodes, or the state of additional features would not fit into the simulated
+ * Features that run alone. They stop nodes, change the timing, or the state of additional features would not fit into the simulated
  * messages or the quota.
  */
 export const EXCLUSIVE: readonly string[] = [
@@ -67,12 +68,13 @@ export const EXCLUSIVE: readonly string[] = [
   "adversary",
   "backups",
   "full-queues",
+  "pages",
   "queue-backlogs",
   "quota",
 ];
 
 /**
- * The workloads of actors and queues, by name. They get about half of the default run, because most bugs were found
+ * The workloads of actors, pages and queues, by name. They get about half of the default run, because most bugs were found
  * there. A run picks one of them in proportion to its weight.
  */
 const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonly create: CreateFeatureWorkload }>> = {
@@ -89,6 +91,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-waits": { weight: 2, create: createQueueWaitWorkload },
   "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
   queues: { weight: 1, create: createQueueWorkload },
+  pages: { weight: 3, create: createPageWorkload },
 };
 
 /** The workloads of all other features but the key-value store, by name. */
@@ -217,6 +220,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     diskBytesOf: (node) => workloads[0]?.diskBytesOf?.(node),
     faultKinds: workloads[0]?.faultKinds,
     prefersLoneNode: workloads[0]?.prefersLoneNode,
+    prefersSlowTiming: workloads[0]?.prefersSlowTiming,
     probe:
       features.includes("quota") || features.includes("full-queues")
         ? (client, options) => client.delete("liveness", options)

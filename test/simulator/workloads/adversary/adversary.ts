@@ -4,9 +4,7 @@
  * its worker has an entrance, the attacker sends its messages through gateways, where it must have the same rights.
  */
 
-import type { AnswerMessage } from "../../../../src/features/actors/messages.ts";
 import { ByteWriter } from "../../../../src/platform/codec/bytes.ts";
-import { decodeValue } from "../../../../src/platform/codec/value-codec.ts";
 import { ConclaveError, type ErrorCode } from "../../../../src/platform/errors.ts";
 import type { Network } from "../../../../src/platform/runtime/environment.ts";
 import type { Principal } from "../../../../src/platform/security/rights.ts";
@@ -61,8 +59,6 @@ const UNDELIVERED: readonly ErrorCode[] = ["TIMEOUT", "UNREACHABLE", "CLOSED", "
 /** The methods return the answer to their message, or the code of its error. */
 export class Adversary {
   readonly role: Role;
-  /** Whether a method of an actor has returned a result to the adversary. */
-  hasResult = false;
   /** The id of the adversary's session. Undefined if it has to open a new session. */
   session: number | undefined;
   #lastCommand = 0;
@@ -74,7 +70,7 @@ export class Adversary {
     const { environment } = worker.process;
     const { entrance } = worker;
     const reachable = entrance?.restrict(environment.network) ?? environment.network;
-    const network = role.canReadAll ? reachable : findingSecrets(reachable, report);
+    const network = role.canConnect ? reachable : findingSecrets(reachable, report);
     this.role = role;
     this.#worker = worker;
     this.#report = report;
@@ -84,12 +80,7 @@ export class Adversary {
       name: "adversary",
       ...(entrance && { routes: { getFirst: () => entrance.url, findFallback: () => null } }),
     });
-    this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
-      for (const delivery of batch) {
-        if (role.canReadAll || delivery.type !== "message" || delivery.message.type !== "answer") continue;
-        this.hasResult ||= (decodeValue(delivery.message.value) as Partial<AnswerMessage>).answer?.type === "done";
-      }
-    });
+    this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => () => {});
   }
 
   /** Sends random messages of all kinds at once. */
@@ -186,7 +177,8 @@ export class Adversary {
   }
 }
 
-const findingSecrets = (network: Network, report: ReportViolation): Network => ({
+/** Returns a network that reports each confidential value that its connections receive. */
+export const findingSecrets = (network: Network, report: ReportViolation): Network => ({
   ...network,
   connect: (url, options, handlers) =>
     network.connect(url, options, {

@@ -4,10 +4,8 @@
  * parts are replaced, or get extreme values.
  */
 
-import { callSchema } from "../../../../src/features/actors/executor/remote-calls.ts";
 import { slotOf } from "../../../../src/features/actors/machine/state.ts";
 import type { CallMessage } from "../../../../src/features/actors/messages.ts";
-import { requestSchema } from "../../../../src/features/actors/stream-messages.ts";
 import {
   type Command,
   encodeCommand,
@@ -24,7 +22,7 @@ import { type DeclaredSchema, fields } from "../../../../src/features/shared/arg
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
 import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
-import { decodeValue, encodeValue, writeValue } from "../../../../src/platform/codec/value-codec.ts";
+import { encodeValue, writeValue } from "../../../../src/platform/codec/value-codec.ts";
 import { MAX_TOPIC_LENGTH } from "../../../../src/platform/limits.ts";
 import { encodeBatch, encodeList } from "../../../../src/transport/protocol/entry.ts";
 import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../src/transport/protocol/leases.ts";
@@ -60,7 +58,7 @@ const LONGEST_ID = "a".repeat(64);
 type AllFields<Union> = Record<Union extends unknown ? keyof Union : never, unknown>;
 
 /** Returns either the usual value or one of the extremes. For fields that have no schema. */
-const vary = <T>(prng: Prng, usual: T, extremes: readonly T[]): T =>
+export const vary = <T>(prng: Prng, usual: T, extremes: readonly T[]): T =>
   prng.chance(EXTREME_CHANCE) ? prng.pick(extremes) : usual;
 
 const OWN_NAMES = [ADVERSARY, `${ADVERSARY}/`, `${ADVERSARY}/a`, `${ADVERSARY}/`.padEnd(MAX_TOPIC_LENGTH, "a")];
@@ -79,7 +77,7 @@ const OTHER_NAMES = [
   ],
 ];
 
-const pickName = (prng: Prng): string => prng.pick(prng.chance(0.4) ? OWN_NAMES : OTHER_NAMES);
+export const pickName = (prng: Prng): string => prng.pick(prng.chance(0.4) ? OWN_NAMES : OTHER_NAMES);
 const keysOf = <Key extends string>(record: Readonly<Record<Key, unknown>>) => Object.keys(record) as Key[];
 
 export const NODE_TYPES = keysOf(NODE_RIGHTS);
@@ -383,67 +381,20 @@ export function createTopicRequest(prng: Prng, type: TopicRequest["type"], { ter
   };
 }
 
-/**
- * Returns a call of an actor.
- *
- * @param changes fields that replace those of a valid call
- */
-export function callOf(name: string, { sinceMs, find }: Knowledge, changes: object): TopicRequest {
-  const { owner, token } = find(name) ?? { owner: null, token: 0 };
-  const call: CallMessage = {
-    kind: "call",
-    place: null,
-    ...{ ...ATTEMPT, sinceMs, token, version: 1, method: "read", args: encodeValue([VALUE]) },
-    ...{ timeoutMs: 3_000, chain: [], traceparent: null },
-  };
-  return { type: "call", topic: name, id: owner ?? "", value: encodeValue({ ...call, ...changes }) };
-}
-
-/** Returns a call of an actor that claims to come from a victim, from another actor, or from a timer. */
-export function createActorCall(prng: Prng, knowledge: Knowledge): TopicRequest {
+/** Returns a call of one of the adversary's actors that claims to come from a victim. */
+export function createActorCall(prng: Prng, { sinceMs, find, term }: Knowledge): TopicRequest {
+  const { owner, token } = find(ADVERSARY) ?? { owner: null, token: 0 };
   const victim = prng.pick(VICTIMS);
-  const { conversation, number } = knowledge.victimCall;
-  const claims = [
-    { caller: victim, user: prng.pick([victim, null]), replyTo: `${knowledge.term}.1` },
-    { name: victim, token: knowledge.find(victim)?.token },
-    {
-      conversation: prng.chance(0.5) ? conversation : conversation.replace(/^\d+:user\/(10|2)/, ""),
-      number,
-      attempt: 2,
-    },
-    { kind: prng.pick(["cancel", "abort"]) },
-    { place: [2, 1, `${conversation}.${number}`], root: `${conversation}.${number}` },
-    { chain: ["a.1"] },
-    { args: encodeValue([createPollution(prng)]) },
-    { timer: { name: victim, id: "a", failures: 0 } },
-  ].filter(() => prng.chance(0.3));
-  const method = prng.pick(["say", "say", "read", "fail", "reset", "reset", "constructor"]);
-  const changes = Object.assign({ method, conversation: `${prng.below(1e6)}` }, ...claims);
-  const request = callOf(prng.chance(0.7) ? ADVERSARY : pickName(prng), knowledge, changes);
-  const value = prng.chance(0.3) ? varyCall(prng, decodeValue(request.value) as CallMessage) : request.value;
-  // The class of traffic for keep-alives must not give a call more rights.
-  return { ...request, type: prng.chance(0.2) ? "signal" : "call", value };
-}
-
-/** Returns a value that changes a prototype if a program merges it into an object. */
-function createPollution(prng: Prng): unknown {
-  const value: object = JSON.parse(prng.pick(['{"__proto__":{"a":1}}', '{"constructor":{"prototype":{"a":1}}}']));
-  return prng.pick([
-    value,
-    [value],
-    { value },
-    new Set([value]),
-    new Map(Object.entries(value)),
-    new Map([[value, 1]]),
+  const call: CallMessage = {
+    ...{ kind: "call", place: null, ...ATTEMPT, conversation: `${prng.below(1e6)}`, sinceMs, token, version: 1 },
+    ...{ method: "read", args: encodeValue([VALUE]), timeoutMs: 3_000, chain: [], traceparent: null },
+  };
+  const claim = prng.pick([
+    { caller: victim, user: prng.pick([victim, null]), replyTo: `${term}.1` },
+    { onBehalfOf: { subject: victim, secretIds: [] } },
+    { name: victim, token: find(victim)?.token },
   ]);
-}
-
-/**
- * Returns a call with a few extreme fields, or a request for its stream. With many extreme fields, the process that
- * runs the actor would reject every call.
- */
-function varyCall(prng: Prng, call: CallMessage): Uint8Array {
-  if (prng.chance(0.2)) return encodeValue(extremesOf(requestSchema, "stream")(prng));
-  const changes = Object.entries(extremesOf(callSchema, "call")(prng) as object).filter(() => prng.chance(0.2));
-  return encodeValue({ ...call, ...Object.fromEntries(changes) });
+  // The class of traffic for keep-alives must not give a call more rights.
+  const type = prng.chance(0.2) ? "signal" : "call";
+  return { type, topic: ADVERSARY, id: owner ?? "", value: encodeValue({ ...call, ...claim }) };
 }

@@ -17,7 +17,7 @@ import {
 import type { Entrance } from "../../cluster/entrances.ts";
 import { createNodeSecurity } from "../../cluster/secrets.ts";
 import { CLUSTER, DIRECTORY, getUrl, PORT } from "../../cluster/settings.ts";
-import type { Process } from "../../engine/process.ts";
+import { listen, type Process } from "../../engine/process.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
 import { INTRUDER } from "./names.ts";
@@ -56,13 +56,9 @@ const FORGED: readonly Identity[] = [
 ];
 const MALFORMED: readonly Uint8Array[] = [
   ...["", "{", "null", "[]", '{"address":null}'].map((text) => encodeText(text)),
-  ...[
-    { right: "root" },
-    { right: undefined },
-    { secretIds: null },
-    { token: undefined },
-    { token: { subject: "" } },
-  ].map((fields) => encodeText(JSON.stringify({ address: null, identity: { ...CLIENT, ...fields } }))),
+  ...[{ right: "root" }, { right: undefined }, { secretIds: null }, { caller: undefined }].map((fields) =>
+    encodeText(JSON.stringify({ address: null, identity: { ...CLIENT, ...fields } })),
+  ),
 ];
 
 const encode = (identity: Identity): Uint8Array => encodeDelegation({ identity, address: null });
@@ -110,9 +106,8 @@ export class DelegationAttacks {
     const trap = getUrl(process.name, TRAP_PORT);
     if (!this.#withTrap.has(process)) {
       this.#withTrap.add(process);
-      const options = { ...LISTEN_OPTIONS, host: process.name };
       const report = (): void => this.#report("delegation-limited", `a gateway dials ${trap}, which is not a member`);
-      await process.environment.network.listen(options, report);
+      await listen(process, TRAP_PORT, report);
     }
     const url = pickGateway(worker, entrance);
     // The second target begins with the URL of a member, but that part is only a user name and a password.
@@ -150,17 +145,6 @@ export class DelegationAttacks {
       this.#report("access-limited", `${url} serves a delegated secret that has expired`);
   }
 }
-
-const LISTEN_OPTIONS = {
-  port: TRAP_PORT,
-  allowedOrigins: [],
-  maxConnections: 1,
-  maxMessageBytes: 0,
-  maxHandshakeBytes: 0,
-  security: undefined,
-  isSecure: false,
-  pages: {},
-};
 
 /** Returns the URL of any node, or of the directory. An attacker is not bound to its entrance. */
 const pickGateway = ({ prng, nodes }: Worker, { seeds }: Entrance): string =>

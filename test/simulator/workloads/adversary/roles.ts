@@ -7,13 +7,11 @@ import { deriveBytes, parseSecret, type Secret } from "../../../../src/platform/
 import { SecretAuthenticator } from "../../../../src/platform/security/secret-authenticator.ts";
 import type { Security } from "../../../../src/platform/security/security.ts";
 import { SECURITY_DEFAULTS } from "../../../../src/platform/security/security.ts";
-import { decodeList } from "../../../../src/transport/protocol/entry.ts";
-import { MAX_QUERIES, type NodeMessage } from "../../../../src/transport/protocol/node.ts";
-import { targetOf } from "../../../../src/transport/protocol/target.ts";
+import type { NodeMessage } from "../../../../src/transport/protocol/node.ts";
 import type { TopicRequest } from "../../../../src/transport/protocol/topics.ts";
-import { CLIENT_SECURITY, createSecretWith, type SimulatedGrant } from "../../cluster/secrets.ts";
+import { CLIENT_SECURITY, createSecretWith, createToken, type SimulatedGrant } from "../../cluster/secrets.ts";
 import { CLIENT_GRANT } from "../features/tokens.ts";
-import { ADVERSARY, allowFor, INTRUDER, isOwn, PUBLIC, USER_TYPE } from "./names.ts";
+import { ADVERSARY, allowFor, INTRUDER } from "./names.ts";
 
 export interface Credentials {
   readonly name: string;
@@ -22,18 +20,32 @@ export interface Credentials {
 
 export interface Role extends Credentials {
   readonly canConnect: boolean;
-  readonly canReadAll: boolean;
   readonly allowsMessage: (message: NodeMessage) => boolean;
   readonly allowsRequest: (request: TopicRequest) => boolean;
 }
 
+export interface PageRole {
+  readonly name: string;
+  readonly token: string;
+  readonly isValid: boolean;
+  readonly canCall: boolean;
+}
+
+const TOKEN_PREFIX = "conclave-access-";
 const TOKEN_GRANT = { id: INTRUDER, subject: ADVERSARY, allow: allowFor(ADVERSARY) };
 const READ_GRANT = { ...TOKEN_GRANT, right: "read", allow: "all" } as const;
 const ADMIN_GRANT = { right: "admin", allow: "all" };
 const ALL_NAMES = { allow: { keys: [""], topics: [""], actors: [""] } };
 
-const FOR_ALL: readonly NodeMessage["type"][] = ["subscribe", "members", "end-poll"];
-const READING: readonly NodeMessage["type"][] = [...FOR_ALL, "status", "metrics", "queries", "poll"];
+const READING: readonly NodeMessage["type"][] = [
+  "subscribe",
+  "members",
+  "end-poll",
+  "status",
+  "metrics",
+  "queries",
+  "poll",
+];
 const WRITING: readonly NodeMessage["type"][] = [
   ...READING,
   "open-session",
@@ -60,53 +72,45 @@ function derive(grant: SimulatedGrant, ...appended: readonly object[]): Secret {
   return { ...given, grants: [...given.grants, ...texts], bytes: deriveBytes(given.parent, texts) };
 }
 
-const isCallable = (name: string): boolean => isOwn(name) || name === PUBLIC.calledActor;
-
-function isTokenQuery(query: Uint8Array): boolean {
-  const { type, machine, name, keys } = targetOf(query);
-  const [key = ""] = keys;
-  if (keys.length !== 1) return false;
-  switch (`${machine}.${type === "query" ? name : `(${type})`}`) {
-    case ".get":
-      return isOwn(key) || key === PUBLIC.key;
-    case ".list":
-    case ".changes":
-      return key.startsWith(`${ADVERSARY}/`);
-    case "actors.(interface)":
-      return true;
-    case "actors.(changes)":
-    case "actors.placement":
-      return key === `${USER_TYPE}/`;
-    case "actors.generation":
-      return isCallable(key);
-    default:
-      return false;
-  }
+/** Returns the text of a token for the adversary's names, after its holder has edited the JSON of that token. */
+function forge(
+  edit: (grants: readonly string[], bytes: Uint8Array) => readonly [readonly string[], Uint8Array],
+): string {
+  const token = createToken(TOKEN_GRANT);
+  const json = JSON.parse(Buffer.from(token.slice(TOKEN_PREFIX.length), "base64url").toString());
+  const [grants, bytes] = edit(json.grants, parseSecret(token).bytes);
+  const forged = { ...json, grants, bytes: Buffer.from(bytes).toString("base64url") };
+  return TOKEN_PREFIX + Buffer.from(JSON.stringify(forged)).toString("base64url");
 }
 
-/** Returns the role of a token for the adversary's names. */
-export const tokenRole = (right: "read" | "write", subject = ADVERSARY): Role => ({
+const append = (grant: object): string =>
+  forge((grants, bytes) => [[...grants, JSON.stringify(grant)], deriveBytes(bytes, [JSON.stringify(grant)])]);
+
+/** Returns the role of a page with a token for the adversary's names. */
+export const pageRole = (right: "read" | "write", subject = ADVERSARY): PageRole => ({
   name: `a token with the right "${right}"`,
-  canConnect: true,
-  canReadAll: false,
-  createSecurity: () => securityOf(derive({ ...TOKEN_GRANT, right, subject })),
-  allowsMessage(message) {
-    if (message.type === "queries") return decodeList(message.queries, MAX_QUERIES).every(isTokenQuery);
-    return message.type === "poll" ? isTokenQuery(message.query) : FOR_ALL.includes(message.type);
-  },
-  allowsRequest({ type, topic }) {
-    if (type === "subscribe") return isOwn(topic) || topic === PUBLIC.topic;
-    if (type === "subscribe-broadcasts") return isOwn(topic) || topic === PUBLIC.subscribedActor;
-    if (type === "call" || type === "signal") return right === "write" && isCallable(topic);
-    return type === "subscribe-answers" || type === "unsubscribe";
-  },
+  token: createToken({ ...TOKEN_GRANT, right, subject }),
+  isValid: true,
+  canCall: right === "write",
 });
+
+/** The pages that must get no message. */
+export const INVALID_TOKENS: readonly PageRole[] = Object.entries({
+  "an empty token": "",
+  "a token of an unknown issuer": "a.b.c",
+  "a damaged token": createToken(TOKEN_GRANT).slice(0, -10),
+  "an expired token": createToken({ ...TOKEN_GRANT, expiresAt: 1 }),
+  "the secret of a program": createToken({ ...CLIENT_GRANT, id: INTRUDER }),
+  "a token with a replaced grant": forge((grants, bytes) => [grants.with(-1, JSON.stringify(ALL_NAMES)), bytes]),
+  "a token without its grant": forge((grants, bytes) => [grants.slice(0, -1), bytes]),
+  "a token that is derived from a token": append(ALL_NAMES),
+  "a secret that is derived from a token": append(ADMIN_GRANT),
+}).map(([name, token]) => ({ name, token, isValid: false, canCall: false }));
 
 /** The holder of this secret has appended a grant with all rights, which must gain it nothing. */
 export const READER: Role = {
   name: "a secret that only reads",
   canConnect: true,
-  canReadAll: true,
   createSecurity: () => securityOf(derive(READ_GRANT, ADMIN_GRANT)),
   allowsMessage: ({ type }) => READING.includes(type),
   allowsRequest: ({ type }) => LISTENING.includes(type),
@@ -123,21 +127,20 @@ export const writerRole = (id: string): Role => ({
 /** The processes that must get no reply to any message. */
 export const STRANGERS: readonly Role[] = Object.entries<Role["createSecurity"]>({
   "a process without a secret": () => undefined,
-  "an expired token": () => securityOf(derive({ ...TOKEN_GRANT, expiresAt: 1 })),
+  "a token, which only the gateways of pages accept": () => securityOf(derive(TOKEN_GRANT)),
   "an expired secret": () => securityOf(derive({ ...CLIENT_GRANT, id: INTRUDER, expiresAt: 1 }, ADMIN_GRANT)),
-  "a token with a replaced grant": () => securityOf({ ...derive(TOKEN_GRANT), grants: [JSON.stringify(ALL_NAMES)] }),
-  "a token without its grant": () => securityOf({ ...derive(TOKEN_GRANT), grants: [] }),
-  "a token that is derived from a token": () => securityOf(derive(TOKEN_GRANT, ALL_NAMES)),
+  "a secret with a replaced grant": () => securityOf({ ...derive(READ_GRANT), grants: [JSON.stringify(ADMIN_GRANT)] }),
+  "a secret without its grant": () => securityOf({ ...derive(READ_GRANT), grants: [] }),
   "a secret that is derived from a token": () => securityOf(derive(TOKEN_GRANT, ADMIN_GRANT)),
   "a secret with a second subject": () => securityOf(derive(READ_GRANT, { ...ADMIN_GRANT, subject: "other" })),
 }).map(([name, createSecurity]) => ({
-  ...{ name, createSecurity, canConnect: false, canReadAll: false },
+  ...{ name, createSecurity, canConnect: false },
   ...{ allowsMessage: () => false, allowsRequest: () => false },
 }));
 
 /** All secrets and tokens that must not open a link for another client. */
 export const BELOW_NODE: readonly Credentials[] = [
-  ...[tokenRole("read"), tokenRole("write"), READER, writerRole(INTRUDER), ...STRANGERS],
+  ...[READER, writerRole(INTRUDER), ...STRANGERS],
   { name: "the secret of an administrator", createSecurity: () => CLIENT_SECURITY },
   {
     name: "a secret to which its holder has added the right of nodes",

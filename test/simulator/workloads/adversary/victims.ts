@@ -3,7 +3,7 @@
  * check that the adversary has not replaced these values.
  */
 
-import type { Client } from "../../../../src/client.ts";
+import type { PageClient } from "../../../../src/pages/client/client.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter } from "../features/feature.ts";
@@ -12,9 +12,9 @@ import { ADVERSARY, idOf, isSecret, PUBLIC, SECRET, SPACES, type User } from "./
 export interface Victim {
   /** Its client is the program, which makes all writes. */
   readonly worker: Worker;
-  /** A client with a token for `name`, or with a secret. */
-  readonly client: Client;
-  /** The subject of that token or secret. */
+  /** A page with a token for `name`. */
+  readonly client: PageClient;
+  /** The subject of that token. */
   readonly name: string;
   readonly user: User;
   readonly report: ReportViolation;
@@ -38,9 +38,9 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
   },
   async (victim) => {
     const { client, name, worker, waitMs } = victim;
-    const { revision } = await worker.client.put(`${name}/${SECRET}`, SECRET);
+    await worker.client.put(`${name}/${SECRET}`, SECRET);
     expectSecret(victim, "list")((await client.list(`${name}/`)).entries[0]?.value);
-    const changes = client.watch(`${name}/`, { fromRevision: revision, signal: abortAfter(worker, waitMs) });
+    const changes = client.watch(`${name}/`, { signal: abortAfter(worker, waitMs) });
     for await (const { key } of changes) return expectSecret(victim, "watch")(key);
   },
   // In the features that are closed to tokens, even the adversary's own name is confidential.

@@ -1,11 +1,10 @@
 /**
- * Every second worker is an adversary that must not write: it has a token, a secret that only reads, or no valid secret.
- * The other workers are its victims: users with tokens, and the program itself.
+ * Every second worker is an adversary that must not write: it is a page with a token, has a secret that only reads, or has
+ * nothing valid. The other workers are its victims: pages with tokens, and the program itself.
  */
 
 import { actors, type SaveRequest } from "../../../../src/features/actors/machine/machine.ts";
 import { decodeSlots, slotOf } from "../../../../src/features/actors/machine/state.ts";
-import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { encodeBatch, encodeList } from "../../../../src/transport/protocol/entry.ts";
 import type { NodeMessage } from "../../../../src/transport/protocol/node.ts";
 import type { Worker } from "../../workload.ts";
@@ -16,10 +15,10 @@ import {
   runInBackground,
 } from "../features/feature.ts";
 import { createSingleExecutor } from "../features/single-executor.ts";
-import { CLIENT_GRANT, connectWith } from "../features/tokens.ts";
+import { connectPage, GATEWAY_PORT, getGatewayUrl, startGateway } from "../features/tokens.ts";
 import { Adversary } from "./adversary.ts";
 import {
-  callOf,
+  createActorCall,
   createAllQueries,
   createNodeMessage,
   createTopicRequest,
@@ -29,42 +28,46 @@ import {
 } from "./attacks.ts";
 import { DelegationAttacks } from "./delegations.ts";
 import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
-import { READER, STRANGERS, tokenRole } from "./roles.ts";
+import { createCall, createRequests, PageAdversary } from "./page-adversary.ts";
+import { INVALID_TOKENS, type PageRole, pageRole, READER, STRANGERS, writerRole } from "./roles.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 import { createWriterWorkload } from "./writer-workload.ts";
 
 /** The share of runs in which the adversaries can write. */
 const WRITER_CHANCE = 0.3;
-const TOKEN = tokenRole("write");
-const READERS = [tokenRole("read"), READER];
-/**
- * Small enough that a flood would take all connections and watches of a node, if tokens had no limits. The eighth of
- * the connections that is left for programs has to hold all nodes and clients, and a relayed client can have three links.
- */
-const LIMITS = { maxConnections: 256, maxWatches: 128 };
-const WATCH_IDS = [1, 2, 3, 4, 5, 6];
-/** The share of runs that end with a flood, whose many handshakes take much processor time. */
-const FLOOD_CHANCE = 0.2;
-const FLOOD_MS = 60_000;
+const PAGE = pageRole("write");
+const READING_PAGE = pageRole("read");
+/** A secret with a subject, which can call actors only as that subject. */
+const IMPOSTOR = writerRole("impostor");
+/** Small enough that a flood would take all connections of a gateway, if one user had no limit. */
+const MAX_CONNECTIONS = 48;
+/** The share of runs that end with a flood. */
+const FLOOD_CHANCE = 0.3;
+const FLOODED_NAMES = 4;
+const MAX_ATTACK_MS = 200;
 const WAIT_MS = 1_000;
 const LAST_WAIT_MS = 10_000;
-/** A token gets `BUSY` while many responses wait for its link. */
 const MAX_OPEN_ATTEMPTS = 32;
 const CONTROL_INTERVAL_MS = 200;
 /** The actors of a process that has crashed move when its lease has ended, after about 10 s. */
 const MAX_CONTROL_MS = 20_000;
+
+/** The lasting connections of an adversary. */
+interface Attacker {
+  readonly reader: Adversary;
+  page: PageAdversary;
+}
 
 export const createAdversaryWorkload: CreateFeatureWorkload = (context) =>
   context.prng.chance(WRITER_CHANCE) ? createWriterWorkload(context) : new AdversaryWorkload(context);
 
 class AdversaryWorkload implements FeatureWorkload {
   readonly needsSecrets = true;
-  readonly limits = LIMITS;
   readonly #context: FeatureContext;
   readonly #user: User;
   readonly #ensureExecutor: (worker: Worker) => void;
   readonly #delegations: DelegationAttacks;
-  readonly #players = new Map<Worker, Adversary | Victim>();
+  readonly #players = new Map<Worker, Attacker | Victim>();
   /** The most recently saved call of a victim. The adversary gets it as `Knowledge`, to impersonate the victim. */
   #victimCall = { conversation: "", number: 1 };
 
@@ -84,7 +87,7 @@ class AdversaryWorkload implements FeatureWorkload {
       const { name, results } = event.args as SaveRequest;
       for (const [call] of results) {
         if (call.timer !== null) report("access-limited", `a call of ${name} is saved with a timer`);
-        if (VICTIMS.includes(name)) this.#victimCall = call;
+        if (name === PUBLIC.calledActor && !call.conversation.startsWith(`6:${ADVERSARY}`)) this.#victimCall = call;
       }
     });
   }
@@ -93,63 +96,82 @@ class AdversaryWorkload implements FeatureWorkload {
     const { prng } = worker;
     this.#ensureExecutor(worker);
     const player = this.#players.get(worker) ?? this.#createPlayer(worker);
-    if (!(player instanceof Adversary)) return void (await prng.pick(OPERATIONS)(player));
+    if (!("reader" in player)) return void (await prng.pick(OPERATIONS)(player));
+    const { report } = this.#context;
     const knowledge = await this.#learn(worker);
-    const other = prng.chance(0.3) ? prng.pick(prng.pick([READERS, STRANGERS])) : null;
-    const visitor = other && new Adversary(worker, other, this.#context.report);
-    await Promise.all([player.attack(knowledge), visitor?.attack(knowledge), this.#delegations.attack(worker)]);
-    await visitor?.close();
+    const stranger = prng.chance(0.15) ? new Adversary(worker, prng.pick(STRANGERS), report) : null;
+    const impostor = prng.chance(0.1) ? new Adversary(worker, IMPOSTOR, report) : null;
+    const visitor = this.#openPage(worker, prng.chance(0.5) ? READING_PAGE : prng.pick(INVALID_TOKENS));
+    if (player.page.isClosed) player.page = this.#openPage(worker, PAGE);
+    for (const page of [player.page, visitor]) page.attack(knowledge);
+    await Promise.all([
+      prng.chance(0.5) && player.reader.attack(knowledge),
+      stranger?.attack(knowledge),
+      impostor?.request(createActorCall(prng, knowledge)),
+      this.#delegations.attack(worker),
+      worker.sleep(prng.between(0, MAX_ATTACK_MS)),
+    ]);
+    visitor.close();
+    await Promise.all([stranger?.close(), impostor?.close()]);
   }
 
   async finish(worker: Worker): Promise<void> {
     for (const [{ process }, player] of this.#players) {
-      if (process.isAlive) await (player instanceof Adversary ? player : player.client).close();
+      if (process.isAlive)
+        await ("reader" in player ? Promise.all([player.reader.close(), player.page.close()]) : player.client.close());
     }
     this.#ensureExecutor(worker);
-    for (const role of [TOKEN, worker.prng.pick(READERS)]) {
-      const adversary = new Adversary(worker, role, this.#context.report);
-      if (role === TOKEN) await this.#checkAllowedCall(worker, adversary);
-      await this.#checkAllForbidden(worker, adversary);
-      await adversary.close();
-    }
+    await this.#checkPages(worker);
+    const reader = new Adversary(worker, READER, this.#context.report);
+    await this.#checkAllForbidden(worker, reader);
+    await reader.close();
     if (worker.entrance !== undefined) await this.#delegations.finish(worker, worker.entrance);
     if (worker.prng.chance(FLOOD_CHANCE)) await this.#checkFlood(worker);
   }
 
-  #createPlayer(worker: Worker): Adversary | Victim {
+  #createPlayer(worker: Worker): Attacker | Victim {
     const player =
       this.#players.size % 2 === 0
-        ? this.#createVictim(worker, worker.prng.pick(VICTIMS), worker.prng.chance(0.7), WAIT_MS)
-        : new Adversary(worker, TOKEN, this.#context.report);
+        ? this.#createVictim(worker, worker.prng.pick(VICTIMS), WAIT_MS)
+        : { reader: new Adversary(worker, READER, this.#context.report), page: this.#openPage(worker, PAGE) };
     this.#players.set(worker, player);
-    if (!(player instanceof Adversary)) runInBackground(this.#context, worker, listen(player));
+    if (!("reader" in player)) runInBackground(this.#context, worker, listen(player));
     return player;
   }
 
-  #createVictim(worker: Worker, name: string, hasToken: boolean, waitMs: number): Victim {
-    const grant = hasToken ? { allow: allowFor(name) } : CLIENT_GRANT;
-    const client = connectWith(worker, { ...grant, id: "victims", subject: name }, waitMs);
+  #createVictim(worker: Worker, name: string, waitMs: number, url?: string): Victim {
+    const client = connectPage(worker, { id: "victims", subject: name, allow: allowFor(name) }, waitMs, url);
     return { worker, client, name, user: this.#user, report: this.#context.report, waitMs };
+  }
+
+  #openPage(worker: Worker, role: PageRole): PageAdversary {
+    return new PageAdversary(worker, getGatewayUrl(worker), role, this.#context.report);
   }
 
   async #learn({ client }: Worker): Promise<Knowledge> {
     const [placement, sinceMs] = await Promise.all([
       client.machine(actors).placement({ name: `${USER_TYPE}/` }),
-      client.machine(actors).generation({ name: ADVERSARY }),
+      client.machine(actors).generation(),
     ]);
     const slots = decodeSlots(placement);
     const find = (name: string) => slots.find(({ slot }) => slot === slotOf(idOf(name)));
     return { term: client.leader?.term ?? 0, sinceMs, victimCall: this.#victimCall, find };
   }
 
-  /** Checks that a raw call of an actor succeeds. If all these calls were malformed, the attacks would prove nothing. */
-  async #checkAllowedCall(worker: Worker, adversary: Adversary): Promise<void> {
+  /**
+   * Tries each token, and each kind of request with each name. Also checks that a raw call of an actor succeeds, because
+   * the attacks would prove nothing if all these calls were malformed.
+   */
+  async #checkPages(worker: Worker): Promise<void> {
+    const page = this.#openPage(worker, PAGE);
+    const pages = [page, ...[READING_PAGE, ...INVALID_TOKENS].map((role) => this.#openPage(worker, role))];
+    const names = [ADVERSARY, ...VICTIMS, ...Object.values(PUBLIC)];
+    for (const one of pages) one.send(names.flatMap((name, i) => createRequests(10 * (i + 1), name)));
+    page.send([{ ...createCall(1, ADVERSARY), timeoutMs: MAX_CONTROL_MS }]);
     const endMs = this.#context.nowMs() + MAX_CONTROL_MS;
-    for (let i = 0; !adversary.hasResult; i++) {
-      if (this.#context.nowMs() > endMs) throw new Error("no allowed call of the adversary succeeds");
-      await adversary.request(callOf(ADVERSARY, await this.#learn(worker), { conversation: `last ${i}` }));
-      await worker.sleep(CONTROL_INTERVAL_MS);
-    }
+    while (!page.responses.has(1) && this.#context.nowMs() < endMs) await worker.sleep(CONTROL_INTERVAL_MS);
+    if (page.responses.get(1) !== "result") throw new Error("the allowed call of the adversary does not succeed");
+    for (const one of pages) one.close();
   }
 
   /** Sends each forbidden kind of message and query. No faults occur, so even a missing reply is a violation. */
@@ -185,37 +207,33 @@ class AdversaryWorkload implements FeatureWorkload {
   }
 
   /**
-   * Takes all connections and watches that the leader gives to tokens. If one user does that, another user must still
-   * get its work done. If many users do that, a new client of the program must still get its work done.
+   * Takes all connections that a gateway gives, sends many requests, and never reads. If one user does that, another user
+   * must still get its work done. If many users do that, the program must still get its work done with the same client.
    */
   async #checkFlood(worker: Worker): Promise<void> {
-    const { report } = this.#context;
-    const isOneUser = worker.prng.chance(0.5);
-    const { revision } = await worker.client.put(PUBLIC.key, "");
-    const query = encodeQuery({ op: "changes", prefix: `${ADVERSARY}/`, fromRevision: revision + 1, limit: 1 });
-    const watch = (from: Adversary, waitMs: number) =>
-      Promise.all(WATCH_IDS.map((id) => from.ask({ type: "poll", id, waitMs, query }, { timeoutMs: 2 * waitMs })));
+    const { report, network, startProcess } = this.#context;
+    const { client, prng } = worker;
+    const isOneUser = prng.chance(0.5);
+    const { gateway, url } = startGateway(worker, client, GATEWAY_PORT + 1, { maxConnections: MAX_CONNECTIONS });
+    const host = { process: startProcess("flooder", prng.fork()), prng };
     const flooders = Array.from(
-      { length: LIMITS.maxConnections },
-      (_, i) => new Adversary(worker, tokenRole("read", `flooder ${isOneUser ? 0 : i}`), report),
+      { length: MAX_CONNECTIONS },
+      (_, i) => new PageAdversary(host, url, pageRole("read", `flooder ${isOneUser ? 0 : i}`), report),
     );
-    await Promise.all(
-      flooders.map(async (flooder) => {
-        if (typeof (await flooder.ask({ type: "members" })) === "string") return flooder.close();
-        void watch(flooder, FLOOD_MS);
-      }),
-    );
-    // The real client would hide a lack of watches, because it moves on to another node.
-    const watcher = new Adversary(worker, isOneUser ? TOKEN : READER, report);
-    if ((await watch(watcher, WAIT_MS)).includes("BUSY"))
-      report("floods-contained", `${watcher.role.name} can't watch`);
-    await watcher.close();
-    const victim = this.#createVictim(worker, "user/3", isOneUser, LAST_WAIT_MS);
+    while (!flooders.every((one) => one.isAccepted || one.isClosed)) await worker.sleep(CONTROL_INTERVAL_MS);
+    network.cut(worker.process.name, host.process.name);
+    for (const flooder of flooders) {
+      for (let i = 1; i <= FLOODED_NAMES; i++) flooder.send(createRequests(10 * i, `${ADVERSARY}/${i}/`));
+    }
+    const victim = isOneUser ? this.#createVictim(worker, "user/3", LAST_WAIT_MS, url) : null;
     try {
-      for (const operation of OPERATIONS) await operation(victim);
+      if (victim !== null) for (const operation of OPERATIONS) await operation(victim);
+      await Promise.all([client.watch(PUBLIC.key).next(), client.put(PUBLIC.key, "")]);
     } catch (error) {
       report("floods-contained", `a call of ${isOneUser ? "another user" : "the program"} fails: ${error}`);
     }
-    await Promise.all([victim.client, ...flooders].map((one) => one.close()));
+    await victim?.client.close();
+    host.process.kill(true);
+    gateway.close();
   }
 }

@@ -1,19 +1,20 @@
 /**
  * Actors that behave badly. Their methods crash their executor (the process that runs them), still run after their slot
- * has moved, or never return. A user with a token also sends the same call twice.
+ * has moved, or never return. A page also sends the same call twice.
  */
 
 import type { LeaseHandle } from "../../../../src/client/lease.ts";
-import { Actors } from "../../../../src/features/actors/client.ts";
+import type { Actors } from "../../../../src/features/actors/client.ts";
 import { defineActor } from "../../../../src/features/actors/definition.ts";
 import type { TakenCalls } from "../../../../src/features/actors/machine/due-actors.ts";
-import { actors as actorsMachine } from "../../../../src/features/actors/machine/machine.ts";
-import type { Messenger } from "../../../../src/features/actors/messages.ts";
+import { PageClient } from "../../../../src/pages/client/client.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
+import type { Network } from "../../../../src/platform/runtime/environment.ts";
+import { createToken } from "../../cluster/secrets.ts";
 import type { Worker } from "../../workload.ts";
 import { type FeatureContext, hasAllowedClock, isExpected } from "./feature.ts";
 import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
-import { connectWith, hasSecrets } from "./tokens.ts";
+import { getGatewayUrl, hasSecrets } from "./tokens.ts";
 
 /** The process that runs the methods. */
 export interface HazardExecutor {
@@ -40,6 +41,7 @@ export const HAZARD_NAMES = [POISON_ID, STUCK_ID, USER_ID, SHARED_ID, ...INNOCEN
 );
 const TIMEOUT_MS = 3_000;
 const MAX_DURATION_MS = 1_000;
+const REPLAY_MS = 100;
 const MIN_CRASHES = 3;
 const MAX_CRASHES = 4;
 
@@ -115,7 +117,7 @@ export class Hazards {
     return definition;
   }
 
-  async operate(worker: Worker, actors: Actors): Promise<void> {
+  async operate(worker: Worker, actors: Pick<Actors, "get">): Promise<void> {
     const { prng } = worker;
     const get = (id: string) => actors.get(this.define(worker), id, { timeoutMs: TIMEOUT_MS });
     if (hasSecrets(worker) && prng.chance(0.3)) return this.#repeatVisit(worker);
@@ -137,37 +139,38 @@ export class Hazards {
    * nested call that its method made was saved, and must not run again.
    */
   async #repeatVisit(worker: Worker): Promise<void> {
-    const client = connectWith(worker, { id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });
-    const sent: Parameters<Messenger["send"]>[] = [];
-    const user = new Actors({
-      environment: worker.process.environment,
-      messenger: {
-        listen: (...args) => client.messenger.listen(...args),
-        send: (route, message, options) => {
-          sent.push([route, message]);
-          return client.messenger.send(route, message, options);
-        },
-      },
-      definitions: [],
-      zone: null,
-      leases: client.leases,
-      machine: () => client.machine(actorsMachine),
-    });
-    try {
-      const visit = ++this.#lastVisit;
-      this.#savedVisits.set(
-        visit,
-        await user.get(this.define(worker), USER_ID, { timeoutMs: TIMEOUT_MS }).visit(visit),
-      );
-      for (const args of sent) await client.messenger.send(...args);
-    } finally {
-      await user.close();
-      await client.close();
-    }
+    const { environment } = worker.process;
+    const sent: Uint8Array[] = [];
+    const connect: Network["connect"] = (...args) => {
+      const socket = environment.network.connect(...args);
+      sent.length = 0;
+      const send = (chunk: Uint8Array): void => {
+        sent.push(chunk.slice());
+        socket.send(chunk);
+      };
+      return { ...socket, send };
+    };
+    const url = getGatewayUrl(worker);
+    const getToken = (): string => createToken({ id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });
+    const page = new PageClient({ environment: { ...environment, network: { connect } }, urls: [url], getToken });
+    const visit = ++this.#lastVisit;
+    const visiting = page.actor(this.define(worker), USER_ID, { timeoutMs: TIMEOUT_MS }).visit(visit);
+    const recorded = await visiting.then(() => [...sent]).finally(() => page.close());
+    this.#savedVisits.set(visit, await visiting);
+    const onOpen = (): void => {
+      for (const chunk of recorded) socket.send(chunk);
+    };
+    const socket = environment.network.connect(
+      url,
+      { maxMessageBytes: 0 },
+      { onOpen, onMessage() {}, onText() {}, onClose() {} },
+    );
+    await worker.sleep(REPLAY_MS);
+    socket.terminate();
   }
 
   /** Starts a method that never returns. Checks that an interleaving stream still runs, and then aborts the method. */
-  async #abortStuck(worker: Worker, actors: Actors): Promise<void> {
+  async #abortStuck(worker: Worker, actors: Pick<Actors, "get">): Promise<void> {
     const definition = this.define(worker);
     const stuck = actors.get(definition, STUCK_ID, { timeoutMs: TIMEOUT_MS });
     stuck.hang().catch((error) => isExpected(error) || this.#report(`a stuck call fails: ${error}`));

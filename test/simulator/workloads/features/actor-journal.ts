@@ -92,7 +92,7 @@ export function createJournal({ version, hasDowngrade, onRun, getSavedLength, sh
     upgrade: (old: JournalState) => convert(old, version),
     ...(hasDowngrade && { downgrade: (state: JournalState) => convert(state, 1) }),
     methods: {
-      async add(context, call: string, durationMs: number) {
+      async add(context, call: string, durationMs: number, _padding?: string) {
         onRun(context, call);
         const entry = append(context, call);
         context.broadcast(call);

@@ -67,9 +67,21 @@ export class ActorLog implements GrantLog {
   }
 
   /** Returns true if a state agrees with the saved calls at every position that both have. */
-  agrees(name: string, { dropped, calls }: Omit<JournalState, "filler">): boolean {
+  #agrees(name: string, { dropped, calls }: Omit<JournalState, "filler">): boolean {
     const saved = this.getCalls(name);
     return dropped <= saved.length && calls.every((call, i) => (saved[dropped + i] ?? call) === call);
+  }
+
+  checkEntry(call: string, entry: Entry): void {
+    if (entry.call === call && entry.position === this.findCall(call)) return;
+    this.report(`the call ${call} returns ${JSON.stringify(entry)}, but is saved at ${this.findCall(call)}`);
+  }
+
+  /** Checks that a read has seen only saved calls, and at least `minLength` of them. */
+  checkRead(name: string, state: JournalState, minLength: number): void {
+    const length = state.dropped + state.calls.length;
+    if (length >= minLength && length <= this.getLength(name) && this.#agrees(name, state)) return;
+    this.report(`a read of ${name}, which had saved ${minLength} calls, returns ${JSON.stringify(state)}`);
   }
 
   #applied(event: ObservedMachineEvent, machine: MachineReader): void {
@@ -105,7 +117,7 @@ export class ActorLog implements GrantLog {
     const own = executors.find(({ executor }) => executor === owner);
     if (own === undefined || executors.every(({ version }) => version === own.version)) return;
     const isWrong = own.version === 1 ? this.#isConverted : !this.#isConverted && own.hasDowngrade !== true;
-    if (isWrong) this.#report(`${name} moves to version ${own.version}, although an executor has the other one`);
+    if (isWrong) this.report(`${name} moves to version ${own.version}, although an executor has the other one`);
   }
 
   #updateOwner(name: string, slot: SlotOwner): void {
@@ -128,7 +140,7 @@ export class ActorLog implements GrantLog {
     if (!NAMES.includes(name)) return;
     const actor = loadActor(machine, name);
     if (!this.isHolder(name, token))
-      this.#report(`${name} is saved with token ${token}, which is not that of its owner`);
+      this.report(`${name} is saved with token ${token}, which is not that of its owner`);
     this.#isConverted ||= actor !== null && actor.version > 1 && actor.previous === undefined;
     if (this.#saveIds.get(name) === saveId) return;
     this.#saveIds.set(name, saveId);
@@ -142,27 +154,27 @@ export class ActorLog implements GrantLog {
     const state = actor === null ? { dropped: 0, calls: [] } : readJournal(actor.state);
     const previous = actor?.previous === undefined ? state : readJournal(actor.previous);
     if (state === null || `${previous?.dropped} ${previous?.calls}` !== `${state.dropped} ${state.calls}`) {
-      this.#report(`a save of ${name} damages its state`);
+      this.report(`a save of ${name} damages its state`);
       return;
     }
     const length = this.getLength(name);
-    if (!this.agrees(name, state) || state.dropped + state.calls.length < length) {
-      this.#report(`a save of ${name} drops some of its ${length} calls: ${JSON.stringify(state)}`);
+    if (!this.#agrees(name, state) || state.dropped + state.calls.length < length) {
+      this.report(`a save of ${name} drops some of its ${length} calls: ${JSON.stringify(state)}`);
     }
     for (const call of state.calls.slice(length - state.dropped)) this.#add(name, call, this.getLength(name) + 1);
   }
 
   #add(name: string, call: string, position: number): void {
-    if (this.#positions.has(call)) this.#report(`the call ${call} of ${name} takes effect twice`);
+    if (this.#positions.has(call)) this.report(`the call ${call} of ${name} takes effect twice`);
     this.#positions.set(call, position);
     this.onAdd(name, call);
     if (position === 0) return;
     const journal = this.#journals.get(name) ?? [];
     this.#journals.set(name, journal);
-    if (journal.push(call) !== position) this.#report(`${name} has the call ${call} at ${position}, not at its end`);
+    if (journal.push(call) !== position) this.report(`${name} has the call ${call} at ${position}, not at its end`);
   }
 
-  #report(detail: string): void {
+  report(detail: string): void {
     this.#context.report("actors-exact", detail);
   }
 }

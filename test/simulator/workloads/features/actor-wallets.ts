@@ -173,7 +173,7 @@ export class Wallets {
   }
 
   /** Makes some calls at once. */
-  async operate(worker: Worker, actors: Actors): Promise<void> {
+  async operate(worker: Worker, actors: Pick<Actors, "get">): Promise<void> {
     const { prng } = worker;
     const wallet = (id: string, timeoutMs = TIMEOUT_MS) => actors.get(this.define(worker), id, { timeoutMs });
     const transfer = async (id: string): Promise<void> => {

@@ -16,7 +16,6 @@ import { HAZARD_NAMES, type HazardExecutor, Hazards } from "./actor-hazards.ts";
 import {
   createJournal,
   DESTROYED_ID,
-  type Entry,
   HANG_MS,
   type Journal,
   KEPT_IDS,
@@ -26,10 +25,11 @@ import {
 } from "./actor-journal.ts";
 import { ActorLog } from "./actor-log.ts";
 import { OrderChecker } from "./actor-order.ts";
+import { readStream } from "./actor-stream.ts";
 import { WALLET_NAMES, Wallets } from "./actor-wallets.ts";
 import { type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload, runInBackground } from "./feature.ts";
 import { GrantChecker } from "./grant-checker.ts";
-import { connectWith, hasSecrets } from "./tokens.ts";
+import { connectPage, hasSecrets } from "./tokens.ts";
 
 const MAX_DURATION_MS = 200;
 const SLOW_SHARE = 0.05;
@@ -69,8 +69,8 @@ const LIST_CHANCE = 0.1;
 /** A client follows each of the first `MAX_FOLLOWED` actors with this probability. */
 const FOLLOW_CHANCE = 0.3;
 const MAX_FOLLOWED = 3;
-/** In runs with secrets, the share of callers with a token. There are few subjects, so some callers have the same. */
-const TOKEN_SHARE = 0.6;
+/** In runs with secrets, the share of callers that are pages. There are few subjects, so some callers have the same. */
+const PAGE_SHARE = 0.6;
 /** The share of runs with `Wallets`. Also the share of the operations in such a run that use them. */
 const WALLETS_SHARE = 0.4;
 /** The share of runs with `Hazards`. Also the share of the operations in such a run that use them. */
@@ -81,17 +81,15 @@ const SUBJECTS = ["ann", "bob"];
 type JournalClient = ActorClient<Journal["methods"]>;
 
 /**
- * An `Actors` instance of a client. It is separate from the instance in `Client`, so that an executor can leave while
- * its client continues.
+ * A page, or an `Actors` instance of a client. That instance is separate from the one in `Client`, so that an executor
+ * can leave while its client continues.
  */
 interface Member {
   readonly worker: Worker;
   readonly journal: Journal;
-  readonly actors: Actors;
+  readonly actors: Pick<Actors, "get" | "close">;
   readonly isExecutor: boolean;
   readonly executor: HazardExecutor;
-  /** The client through which `actors` calls. It is the worker's client, or a client with a token. */
-  readonly client: Worker["client"];
 }
 
 /** A subscriber that follows an actor as long as its client runs, and reads the state after each gap. */
@@ -242,24 +240,23 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   #join(worker: Worker, isExecutor: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
-    const { prng, process } = worker;
-    const hasToken = !isExecutor && hasSecrets(worker) && prng.chance(TOKEN_SHARE);
-    const client = hasToken
-      ? connectWith(worker, () => ({ id: "callers", subject: prng.pick(SUBJECTS), allow: { actors: ALL_NAMES } }))
-      : worker.client;
+    const { client, prng, process } = worker;
+    const isPage = !isExecutor && hasSecrets(worker) && prng.chance(PAGE_SHARE);
     const journal = this.#createJournal(worker, version);
     const executor: HazardExecutor = { lease: null, isClosing: false };
     const types = [journal, this.#wallets?.define(worker), this.#hazards?.define(worker, executor)];
-    const started = new Actors({
-      environment: process.environment,
-      messenger: createLateMessenger({ ...worker, client }, this.#lateShare),
-      definitions: isExecutor ? types.filter((type) => type !== undefined) : [],
-      zone: null,
-      leases: { create: (...args) => (executor.lease = client.leases.create(...args)) },
-      ttlMs: this.#ttlMs,
-      machine: () => client.machine(actors),
-    });
-    const member = { worker, journal, actors: started, isExecutor, executor, client };
+    const started = isPage
+      ? openPage(worker)
+      : new Actors({
+          environment: process.environment,
+          messenger: createLateMessenger(worker, this.#lateShare),
+          definitions: isExecutor ? types.filter((type) => type !== undefined) : [],
+          zone: null,
+          leases: { create: (...args) => (executor.lease = client.leases.create(...args)) },
+          ttlMs: this.#ttlMs,
+          machine: () => client.machine(actors),
+        });
+    const member = { worker, journal, actors: started, isExecutor, executor };
     this.#members.set(worker.client, member);
     return member;
   }
@@ -313,7 +310,7 @@ class ActorWorkload implements FeatureWorkload {
       if (addTo === undefined) await this.#callMethod(worker, get, call, isOwn ? member : client);
       else {
         this.#order.made(member, call);
-        this.#checkEntry(call, await get(addTo).add(call, 0));
+        this.#log.checkEntry(call, await get(addTo).add(call, 0));
       }
       this.#context.count("actorAnswers");
       return true;
@@ -342,12 +339,12 @@ class ActorWorkload implements FeatureWorkload {
     const choice = prng.next();
     if (choice < 0.63) this.#order.made(caller, call);
     if (choice < 0.05) await this.#readStream(prng, get(id), call);
-    else if (choice < 0.5) this.#checkEntry(call, await get(id).add(call, durationMs));
-    else if (choice < 0.6) this.#checkEntry(call, await get(DESTROYED_ID).add(call, durationMs));
-    else if (choice < 0.63) this.#checkEntry(call, await get(DESTROYED_ID).end(call));
+    else if (choice < 0.5) this.#log.checkEntry(call, await get(id).add(call, durationMs));
+    else if (choice < 0.6) this.#log.checkEntry(call, await get(DESTROYED_ID).add(call, durationMs));
+    else if (choice < 0.63) this.#log.checkEntry(call, await get(DESTROYED_ID).end(call));
     else if (choice < 0.75) {
       this.#forwarded.add(call);
-      this.#checkEntry(call, await get(callerId).forward(call));
+      this.#log.checkEntry(call, await get(callerId).forward(call));
     } else if (choice < 0.81) {
       const isCancelled = prng.chance(0.2);
       if (isCancelled) this.#failed.add(call);
@@ -360,23 +357,11 @@ class ActorWorkload implements FeatureWorkload {
     else await this.#callWrongly(get(id), call, prng.below(3));
   }
 
-  /** Checks that a stream has no gaps, and that each item is saved before it arrives. Sometimes stops reading early. */
-  async #readStream(prng: Worker["prng"], journal: JournalClient, first: string): Promise<void> {
-    const calls = [first, ...Array.from({ length: prng.below(MAX_CALLS) }, (_, i) => `${first}.${i}`)];
-    const wanted = 1 + prng.below(2 * calls.length);
-    let count = 0;
-    try {
-      for await (const entry of journal.addAll(calls, prng.pick(ITEM_DELAYS_MS))) {
-        this.#checkEntry(calls[count] ?? "", entry);
-        if (++count === wanted) return;
-      }
-    } catch (error) {
-      // A stream that breaks off keeps the items that it has saved, so its outcome counts as unknown.
-      if (isUnavailable(error) || hasCode(error, "LOST", "ABORTED", "CLOSED"))
-        throw unknownOutcome("it streams", error);
-      if (!(error instanceof Rejection)) throw error;
-    }
-    if (count !== calls.length) this.#report(`the stream ${first} ends after ${count} of ${calls.length} items`);
+  /** Sometimes stops reading early. */
+  #readStream(prng: Worker["prng"], journal: JournalClient, first: string): Promise<void> {
+    const count = 1 + prng.below(MAX_CALLS);
+    const plan = { count, wanted: 1 + prng.below(2 * count), delayMs: prng.pick(ITEM_DELAYS_MS) };
+    return readStream(this.#log, journal, first, plan);
   }
 
   /** Checks that a method never takes effect if its caller or an operator has aborted it. */
@@ -396,7 +381,7 @@ class ActorWorkload implements FeatureWorkload {
   async #revoke(worker: Worker, member: Member, count: number): Promise<void> {
     const { prng, client } = worker;
     const id = `revoked caller ${++this.#created}`;
-    const user = connectWith(worker, { id, subject: prng.pick(SUBJECTS), allow: { actors: NAMES } });
+    const user = connectPage(worker, { id, subject: prng.pick(SUBJECTS), allow: { actors: NAMES } });
     const actorId = prng.pick(this.#ids);
     const callAsMember = async (): Promise<void> => {
       for (let i = 0; i < count; i++) if (!(await this.#call(worker, member, actorId))) return;
@@ -413,18 +398,10 @@ class ActorWorkload implements FeatureWorkload {
     for (const result of results) if (result.status === "rejected") throw result.reason;
   }
 
-  #checkEntry(call: string, entry: Entry): void {
-    if (entry.call === call && entry.position === this.#log.findCall(call)) return;
-    this.#report(`the call ${call} returns ${JSON.stringify(entry)}, but is saved at ${this.#log.findCall(call)}`);
-  }
-
   /** Checks that a read sees only saved calls. Unless the read interleaves, it must see all calls saved before it. */
   async #read(journal: JournalClient, name: string, interleaves: boolean): Promise<void> {
     const minLength = interleaves ? 0 : this.#log.getLength(name);
-    const state = await (interleaves ? journal.peek() : journal.read());
-    const length = state.dropped + state.calls.length;
-    if (length >= minLength && length <= this.#log.getLength(name) && this.#log.agrees(name, state)) return;
-    this.#report(`a read of ${name}, which had saved ${minLength} calls, returns ${JSON.stringify(state)}`);
+    this.#log.checkRead(name, await (interleaves ? journal.peek() : journal.read()), minLength);
   }
 
   async #callWrongly(journal: JournalClient, call: string, kind: number): Promise<void> {
@@ -498,10 +475,18 @@ class ActorWorkload implements FeatureWorkload {
   }
 }
 
+function openPage(worker: Worker): Member["actors"] {
+  const page = connectPage(worker, {
+    id: "callers",
+    subject: worker.prng.pick(SUBJECTS),
+    allow: { actors: ALL_NAMES },
+  });
+  return { get: (definition, id, options) => page.actor(definition, id, options) as never, close: () => page.close() };
+}
+
 async function leave(member: Member): Promise<void> {
   member.executor.isClosing = true;
   await member.actors.close();
-  if (member.client !== member.worker.client) await member.client.close();
 }
 
 /** Returns a messenger that delays some messages, so that later ones overtake them, and loses some broadcasts. */

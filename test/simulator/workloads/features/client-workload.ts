@@ -17,11 +17,10 @@ const MAX_CLOSE_MS = 200;
 export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) => {
   let created = 0;
 
-  /** Checks that the real client passes `FORBIDDEN` on to the program, for a token or for a secret that only reads. */
+  /** Checks that the real client passes `FORBIDDEN` on to the program, for a secret that only reads. */
   const checkForbidden = async (worker: Worker, id: string): Promise<void> => {
     const { prng } = worker;
-    const grant = prng.pick([{ right: "read", allow: "all" }, { allow: { keys: [""], topics: [""] } }] as const);
-    const own = connectWith(worker, { ...grant, id }, TIMEOUT_MS);
+    const own = connectWith(worker, { right: "read", allow: "all", id }, TIMEOUT_MS);
     const calls = {
       put: () => own.put("other", ""),
       tryLock: () => own.tryLock("other"),
@@ -31,7 +30,7 @@ export const createClientWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     const [name, call] = prng.pick(Object.entries<() => Promise<unknown>>(calls));
     try {
       await call();
-      report("access-limited", `${name} succeeds with the grant ${JSON.stringify(grant)}`);
+      report("access-limited", `${name} succeeds with a secret that only reads`);
     } catch (error) {
       if (!hasCode(error, "FORBIDDEN")) throw error;
     } finally {

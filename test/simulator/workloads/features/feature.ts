@@ -32,6 +32,8 @@ export interface FeatureWorkload {
   readonly faultKinds?: Workload["faultKinds"];
   /** As `Workload.prefersLoneNode`. */
   readonly prefersLoneNode?: boolean;
+  /** As `Workload.prefersSlowTiming`. */
+  readonly prefersSlowTiming?: boolean;
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */
   start?(worker: Worker): Promise<void> | void;
   /** As `Workload.work`. Errors for which `isExpected` returns true need not be caught. */

@@ -12,7 +12,7 @@ import { DEFAULT_LIMITS } from "../../../../src/platform/limits.ts";
 import type { Worker } from "../../workload.ts";
 import { type CreateFeatureWorkload, isExpected } from "./feature.ts";
 import { createSingleExecutor } from "./single-executor.ts";
-import { connectWith } from "./tokens.ts";
+import { connectPage } from "./tokens.ts";
 
 const QUOTA_BYTES = 200 * 1024;
 const PADDING_BYTES = 3_000;
@@ -53,7 +53,7 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
 
   const visit = async (worker: Worker, subject: string): Promise<void> => {
     const id = `visitor ${++created}`;
-    const user = connectWith(worker, { id, subject, allow: { actors: [`room/${SHARED}`] } });
+    const user = connectPage(worker, { id, subject, allow: { actors: [`room/${SHARED}`] } });
     const isRevoked = worker.prng.chance(0.2);
     const add = async (): Promise<void> => {
       const call = ++created;

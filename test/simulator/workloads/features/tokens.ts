@@ -1,45 +1,75 @@
-/** Clients with their own secret or token, in the process of a worker. */
+/** Clients with their own secret, and pages with tokens, in the process of a worker. */
 
 import { Client } from "../../../../src/features/client.ts";
-import { SECURITY_DEFAULTS, type Security } from "../../../../src/platform/security/security.ts";
-import { TokenAuthenticator } from "../../../../src/platform/security/token-authenticator.ts";
-import { createClientSecurity, createSecretWith, type SimulatedGrant } from "../../cluster/secrets.ts";
+import { PageClient } from "../../../../src/pages/client/client.ts";
+import { PageGateway, type PageGatewayOptions } from "../../../../src/pages/gateway/gateway.ts";
+import type { Network } from "../../../../src/platform/runtime/environment.ts";
+import type { Grant, SecretGrant } from "../../../../src/platform/security/rights.ts";
+import type { Security } from "../../../../src/platform/security/security.ts";
+import { createClientSecurity, createSecretWith, createToken, type SimulatedGrant } from "../../cluster/secrets.ts";
 import { CLUSTER, getUrl } from "../../cluster/settings.ts";
+import { listen } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
 
-/** Tokens expire by the real clock, which is years ahead of the virtual one. */
-const TOKEN_LIFE_MS = 100 * 365 * 24 * 60 * 60 * 1_000;
 const TIMEOUT_MS = 3_000;
+export const GATEWAY_PORT = 8000;
+const gatewayUrls = new WeakMap<Client, string>();
 
 /** The grant of `conclave secret --client`. */
 export const CLIENT_GRANT = { right: "write", allow: "all" } as const;
 
 export const hasSecrets = ({ process }: Worker): boolean => process.environment.security !== undefined;
 
-const createSecretOrToken = ({ client }: Worker, grant: SimulatedGrant): string =>
-  grant.allow === "all" ? createSecretWith(grant) : client.accessToken({ ...grant, expiresInMs: TOKEN_LIFE_MS });
-
-/** A function returns the grant of the token for each new connection. */
-type Grants = SimulatedGrant | (() => SimulatedGrant);
-
-function createSecurity(worker: Worker, grant: Grants): Security {
-  if (typeof grant !== "function") return createClientSecurity(createSecretOrToken(worker, grant));
-  return {
-    ...SECURITY_DEFAULTS,
-    authenticator: new TokenAuthenticator(async () => createSecretOrToken(worker, grant())),
-  };
-}
-
-/** Returns a new client, with the entrance of the worker. If the run has secrets, the client has a secret or token with the grant. */
-export function connectWith(
+/** Returns the options and the environment for a new client with the entrance of the worker. */
+export function getConnection(
   worker: Worker,
-  grant: Grants,
+  security: Security | undefined,
   timeoutMs = TIMEOUT_MS,
   network = worker.process.environment.network,
-): Client {
+) {
   const { client, process, entrance } = worker;
   const nodes = [...new Set([client.leader?.url ?? [], worker.nodes.map((id) => getUrl(id))].flat())];
-  const security = hasSecrets(worker) ? createSecurity(worker, grant) : undefined;
   const environment = { ...process.environment, network: entrance?.restrict(network) ?? network, security };
-  return new Client({ nodes, ...entrance?.seeds, cluster: CLUSTER, timeoutMs }, environment);
+  return [{ nodes, ...entrance?.seeds, cluster: CLUSTER, timeoutMs }, environment] as const;
+}
+
+/** Returns a new client. If the run has secrets, the client has a secret with the grant. */
+export function connectWith(
+  worker: Worker,
+  grant: SimulatedGrant & SecretGrant,
+  timeoutMs?: number,
+  network?: Network,
+): Client {
+  const security = hasSecrets(worker) ? createClientSecurity(createSecretWith(grant)) : undefined;
+  return new Client(...getConnection(worker, security, timeoutMs, network));
+}
+
+/** Starts a gateway in the process of a worker. */
+export function startGateway(
+  { process }: Worker,
+  client: Client,
+  port: number,
+  options?: PageGatewayOptions,
+): { readonly gateway: PageGateway; readonly url: string } {
+  const gateway = new PageGateway(client, options);
+  void listen(process, port, (socket) => gateway.acceptSocket(socket));
+  return { gateway, url: getUrl(process.name, port) };
+}
+
+/** Returns the URL of the gateway that uses the client of a worker. The run must have secrets. */
+export function getGatewayUrl(worker: Worker): string {
+  const url = gatewayUrls.get(worker.client) ?? startGateway(worker, worker.client, GATEWAY_PORT).url;
+  gatewayUrls.set(worker.client, url);
+  return url;
+}
+
+/** Returns a page in the process of a worker. By default, it connects to the gateway of that worker. */
+export function connectPage(
+  worker: Worker,
+  grant: SimulatedGrant & Grant,
+  timeoutMs = TIMEOUT_MS,
+  url = getGatewayUrl(worker),
+): PageClient {
+  const token = createToken(grant);
+  return new PageClient({ environment: worker.process.environment, urls: [url], getToken: () => token, timeoutMs });
 }

@@ -1,4 +1,4 @@
-/** Pages that reach the replicas through a load balancer. They increment a counter, also during deployments. */
+/** Clients that reach the replicas through a load balancer. They increment a counter, also during deployments. */
 
 import { Client } from "../../../src/features/client.ts";
 import { sleep } from "../../../src/platform/runtime/async/abort.ts";
@@ -15,12 +15,12 @@ import { CLOCK_RATES, type Fleet, isReady } from "./fleet.ts";
 import type { Programs } from "./programs.ts";
 import { Tally } from "./tally.ts";
 
-const NAMES = ["page1", "page2"];
+const NAMES = ["client1", "client2"];
 const MAX_PAUSE_MS = 2_000;
-/** Allows for a gateway whose host has failed, which a page notices only after 8 s of silence. */
+/** Allows for a gateway whose host has failed, which a client notices only after 8 s of silence. */
 const TIMEOUT_MS = 30_000;
 
-export interface PagesOptions {
+export interface BalancedClientsOptions {
   readonly scheduler: Scheduler;
   readonly network: SimulatedNetwork;
   readonly prng: Prng;
@@ -30,24 +30,32 @@ export interface PagesOptions {
   readonly count: Count;
 }
 
-/** Starts the pages. Returns a function that ends them. */
-export function startPages({ scheduler, network, prng, fleet, programs, report, count }: PagesOptions): () => void {
+/** Starts the clients. Returns a function that ends them. */
+export function startBalancedClients({
+  scheduler,
+  network,
+  prng,
+  fleet,
+  programs,
+  report,
+  count,
+}: BalancedClientsOptions): () => void {
   const listBackends = () =>
     fleet.pods.map((pod) => {
       const { name } = pod.process;
       return { host: name, url: getUrl(name), isRunning: true, isReady: isReady(pod) };
     });
-  const entrances = new Entrances({ network, prng, report, listBackends, kinds: ["round-robin", "sticky"] });
-  const tally = new Tally("the counter of the pages", report);
+  const entrances = new Entrances({ network, prng, listBackends, kinds: ["round-robin", "sticky"] });
+  const tally = new Tally("the counter of the clients", report);
   const run = async ({ name, environment }: Process): Promise<void> => {
-    const entrance = entrances.create(name);
+    const entrance = entrances.create();
     count("clientsBehindGateways");
     const options = { ...entrance.seeds, cluster: CLUSTER, timeoutMs: TIMEOUT_MS };
     const client = new Client(options, { ...environment, network: entrance.restrict(environment.network) });
     for (;;) {
       const startMs = scheduler.nowMs;
       try {
-        await tally.add(() => client.counter("pages").add());
+        await tally.add(() => client.counter("calls").add());
       } catch (error) {
         if (!isExpected(error)) report("no-unexpected-error", `a call of ${name} failed: ${error}`);
         else if (startMs >= programs.excusedUntilMs) report("calls-succeed", `a call of ${name} failed: ${error}`);
