@@ -164,7 +164,6 @@ const UNSUPPORTED: { readonly [_ in Exclude<keyof Client, keyof EtcdClient>]: st
   cluster: "administration by this client, only by etcdctl",
   leader: "information about its leader for this client",
   on: "information about its leader for this client",
-  gatewayContext: "pages",
   accessToken: "secrets and access tokens of Conclave, only users of its own",
 };
 

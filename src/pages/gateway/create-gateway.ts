@@ -59,7 +59,7 @@ export interface Gateway {
  */
 export async function createGateway(client: Client, options: GatewayOptions = {}): Promise<Gateway> {
   checkOptions("createGateway", options, { authenticate: "function?" });
-  if (typeof client?.gatewayContext !== "object") {
+  if (typeof client?.["gatewayContext"] !== "object") {
     throw invalidArgument("createGateway needs a client of Conclave: `node.client`, or the result of `connect`.");
   }
   const { authenticate } = ownFields(bindCallbacks(options));

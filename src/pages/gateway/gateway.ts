@@ -74,7 +74,7 @@ export class PageGateway implements Shared {
   /** @throws ConclaveError `SECRET_REQUIRED` */
   constructor(client: Client, options: PageGatewayOptions = {}) {
     const { security, authenticate, maxConnections = DEFAULT_LIMITS.maxConnections, onEvent } = ownFields(options);
-    const context = client.gatewayContext;
+    const context = client["gatewayContext"];
     const getSecurity = () => security ?? context.getTokenSecurity();
     if (getSecurity()?.verifyToken === undefined) throw new ConclaveError("SECRET_REQUIRED", NEEDS_SECRET);
     const { clock } = context.environment;
