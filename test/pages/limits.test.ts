@@ -186,10 +186,13 @@ test(
 );
 
 test(
-  "a page that sends empty messages, ignores the window of requests, or announces too much loses the connection",
+  "a page that sends empty or needless messages, ignores the window of requests, or announces too much loses the connection",
   withGateway(async ({ open }) => {
     const attacks: ((page: RawPage) => unknown)[] = [
       (page) => numbers(30_000).map(() => page.sendChunk(new Uint8Array())),
+      ...(["consumed", "end"] as const).map(
+        (type) => (page: RawPage) => page.send(...numbers(15_000).map((consumed) => ({ type, id: 1, consumed }))),
+      ),
       (page) => numbers(3 * REQUEST_WINDOW).map(() => page.start(GET)),
       (page) => page.start(callOf("sink/1", "take", [new Uint8Array(MAX_REQUEST_BYTES)])),
       (page) => page.sendChunk(new Uint8Array(MAX_CHUNK_BYTES + 1)),
@@ -280,6 +283,12 @@ test(
       silent.findIndex(({ ending }) => ending === null),
       100,
     );
+    const hasty = new RawPage(gateway);
+    hasty.send(
+      { type: "hello", version: 1, token: EVE },
+      ...numbers(2_000).map(() => ({ type: "end", id: 1 }) as const),
+    );
+    assert.is(hasty.ending, "broken");
     const large = new RawPage(gateway);
     large.send({ type: "hello", version: 1, token: "x".repeat(3 * MAX_CHUNK_BYTES) });
     assert.equal([large.ending, await (await open(EVE)).ask(GET)], ["broken", "done"]);

@@ -52,8 +52,8 @@ const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002 };
 const RECEIVED_BYTES_PER_MS = 256 * 1024;
 /** A user loses a connection if the user keeps sending until the rate is exceeded for longer than this. */
 const FLOODING_MS = 1_000;
-/** A connection can send this many WebSocket messages before its token is accepted, and after it was closed. */
-const MAX_UNCOUNTED_CHUNKS = 2 * REQUEST_WINDOW;
+/** A connection can send this many chunks and messages before its token is accepted, and after it was closed. */
+const MAX_UNCOUNTED_MESSAGES = 2 * REQUEST_WINDOW;
 
 const EXPIRED = "The token has expired.";
 const REVOKED = "The token was revoked.";
@@ -106,7 +106,7 @@ export class Page implements Requester {
   readonly #open = new Map<number, OpenRequest>();
   readonly #behind = new Set<Following>();
   /** The input for which no user is charged. */
-  readonly #uncounted = { bytes: 0, chunks: 0 };
+  readonly #uncounted = { bytes: 0, chunks: 0, messages: 0 };
   #hasHello = false;
   #silentBeats = 0;
   #isClosed = false;
@@ -248,22 +248,29 @@ export class Page implements Requester {
       const uncounted = this.#uncounted;
       uncounted.bytes += chunk.length;
       // Breaking the connection at the first late message could discard the reason of the close.
-      if (uncounted.bytes > MAX_OPENING_BYTES || ++uncounted.chunks > MAX_UNCOUNTED_CHUNKS) this.terminate();
+      if (uncounted.bytes > MAX_OPENING_BYTES || ++uncounted.chunks > MAX_UNCOUNTED_MESSAGES) this.terminate();
       if (this.#isClosed) return;
     }
     if (!this.#isChecking) this.#silentBeats = 0;
     const messages = this.#inbox.add(chunk);
-    if (this.#user !== null) {
+    if (this.#user === null) {
+      this.#uncounted.messages += messages.length;
+      if (this.#uncounted.messages > MAX_UNCOUNTED_MESSAGES) this.terminate();
+    } else {
       const { receiving } = this.shared;
-      receiving.add(
-        this.#user.subject,
-        COST_MS.chunk + messages.length * COST_MS.message + chunk.length / RECEIVED_BYTES_PER_MS,
-      );
+      const messagesMs = messages.reduce((sum, message) => sum + this.#costMsOf(message), 0);
+      receiving.add(this.#user.subject, COST_MS.chunk + messagesMs + chunk.length / RECEIVED_BYTES_PER_MS);
       if (receiving.ownWaitMs(this.#user.subject) > FLOODING_MS) this.close("BUSY", FLOODING);
       if (this.#inbox.isReceiving) this.#sendHeartbeat(true);
     }
     for (const message of messages) if (!this.#isClosed) this.#receive(message);
     if (!this.#isClosed) this.shared.updateBuffers(this);
+  }
+
+  /** A `consumed` goes to the executor at once, and an `end` might have to search the waiting requests. */
+  #costMsOf(message: FromPage): number {
+    const isCostly = message.type === "consumed" || (message.type === "end" && !this.#open.has(message.id));
+    return isCostly ? COST_MS.request : COST_MS.message;
   }
 
   /** @throws RangeError if the page breaks the protocol */
