@@ -298,4 +298,20 @@ test(
   }),
 );
 
+test.slow(
+  "a user who fills the buffers with many connections loses those, and not the larger buffer of another user",
+  withGateway(async ({ open }) => {
+    const upload = async (token: string, chunks: number): Promise<RawPage> => {
+      const page = await open(token);
+      page.sendChunk(new Uint8Array(Uint32Array.of(MAX_REQUEST_BYTES).buffer));
+      for (let i = 0; i < chunks; i++) page.sendChunk(new Uint8Array(MAX_CHUNK_BYTES));
+      await sleep(100);
+      return page;
+    };
+    const pages = [await upload(ANN, 60)];
+    for (const _ of numbers(90)) pages.push(await upload(EVE, 50));
+    assert.equal([pages[0]?.ending, pages.some(({ ending }) => ending === "broken")], [null, true]);
+  }),
+);
+
 test.run();

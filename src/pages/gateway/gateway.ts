@@ -39,7 +39,7 @@ const POLL_MS = 20;
 const BEAT_PRECISION_MS = 250;
 /** With more connections that have no accepted token, a new connection closes the oldest one. */
 const MAX_UNAUTHENTICATED = 1_000;
-/** The buffers of all pages together, without those up to `SMALL_BYTES`. Beyond this, the largest ones are closed. */
+/** The buffers of all pages together, without those up to `SMALL_BYTES`. See `updateBuffers`. */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
 const MAX_EVENTS_PER_MINUTE = 100;
 const MINUTE_MS = 60_000;
@@ -149,12 +149,21 @@ export class PageGateway implements Shared {
     this.context.environment.clock.defer(() => this.#takeTurn());
   }
 
-  /** If all buffers are too large, closes pages until a quarter of the limit is free. */
+  /** If all buffers are too large, closes pages of the users with the most, until a quarter of the limit is free. */
   updateBuffers(page: Page): void {
     this.#setBuffered(page, page.bufferedBytes);
     if (this.#bufferedBytes <= MAX_BUFFERED_BYTES) return;
     for (const other of this.#buffers.keys()) this.#setBuffered(other, other.bufferedBytes);
-    for (const [largest] of [...this.#buffers].sort(([, a], [, b]) => b - a)) {
+    // A buffer ranks by its size plus the smaller buffers of its user, so that many connections do not hide a user.
+    const totals = new Map<string | null, number>();
+    const ranked = [...this.#buffers]
+      .sort(([, a], [, b]) => a - b)
+      .map(([other, bytes]) => {
+        const total = (totals.get(other.subject) ?? 0) + bytes;
+        totals.set(other.subject, total);
+        return [other, total] as const;
+      });
+    for (const [largest] of ranked.sort(([, a], [, b]) => b - a)) {
       if (this.#bufferedBytes > (3 / 4) * MAX_BUFFERED_BYTES) largest.terminate();
     }
   }

@@ -121,6 +121,11 @@ export class Page implements Requester {
     });
   }
 
+  /** Null until the gateway has accepted a token. */
+  get subject(): string | null {
+    return this.#user?.subject ?? null;
+  }
+
   get isCongested(): boolean {
     return this.#outbox.bufferedBytes > CONGESTED_BYTES;
   }
