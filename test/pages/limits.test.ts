@@ -314,4 +314,23 @@ test.slow(
   }),
 );
 
+test(
+  "a watch with a long prefix fails at once, also while its page is too far behind to read the keys",
+  withGateway(async ({ server, open }) => {
+    await server.put("a", new Uint8Array(MiB));
+    const eve = await open(EVE);
+    eve.isReading = false;
+    eve.start(GET);
+    await sleep(100);
+    const watch = server.watch.bind(server);
+    let watchCount = 0;
+    Object.assign(server, { watch: (prefix: string, options: object) => ++watchCount && watch(prefix, options) });
+    const id = eve.start({ type: "watch", prefix: `a/${"x".repeat(2_000)}` });
+    await sleep(100);
+    eve.isReading = true;
+    await sleep(100);
+    assert.equal([eve.outcomeOf(id), watchCount], ["TOO_LARGE", 0]);
+  }),
+);
+
 test.run();

@@ -67,18 +67,23 @@ export function accessOf(request: PageRequest): Access {
 /** Matches `TYPE/ID`. The processes of a program use other names among themselves. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
 const MAX_CONVERSATION_LENGTH = 64;
+/** No limit counts the memory of the prefix that a watch and its feed keep. */
+const MAX_PREFIX_LENGTH = 1_024;
 /** The memory of a call, besides its arguments and its result. */
 const CALL_BYTES = 2 * 1024;
 /** The arguments of a call up to this size do not count as `requestBytes`. */
 export const SMALL_BYTES = 16 * 1024;
 
-/** @throws ConclaveError `INVALID_ARGUMENT`, `BUSY` */
+/** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `BUSY` */
 export function startRequest(page: Requester, user: User, request: PageRequest): OpenRequest {
   const { client } = page.shared.context;
   const access = accessOf(request);
   const [action, name] = access;
   if (action.endsWith("Actor") && !(ACTOR_NAME.test(name) && name.length <= MAX_TOPIC_LENGTH)) {
     throw invalidArgument(`An actor needs a type and an id, with at most ${MAX_TOPIC_LENGTH} characters together.`);
+  }
+  if (request.type === "watch" && name.length > MAX_PREFIX_LENGTH) {
+    throw new ConclaveError("TOO_LARGE", `The prefix of a watch can have at most ${MAX_PREFIX_LENGTH} characters.`);
   }
   if (request.type === "call") return new PageCall(page, user, request);
   if (request.type === "watch") return new Following(page, request.id, "prefix", access);
