@@ -122,7 +122,14 @@ const SIZE_BYTES = 4;
 /** The memory of a buffered array besides its bytes. */
 const PIECE_BYTES = 128;
 
-/** A queue of bytes. It does not copy the arrays that are added, so that many pages can share one value. */
+/** V8 keeps arrays up to this size on its heap. Copying such an array is cheaper than reading its `buffer`. */
+const MAX_ON_HEAP_BYTES = 64;
+
+/** Copies a small view of a large buffer, such as a slab, because the view would keep the whole buffer in memory. */
+export const compact = (bytes: Uint8Array): Uint8Array =>
+  bytes.length > MAX_ON_HEAP_BYTES && bytes.buffer.byteLength <= 2 * bytes.length ? bytes : new Uint8Array(bytes);
+
+/** A queue of bytes. It does not copy compact arrays, so that many pages can share one value. */
 class ByteQueue {
   readonly #pieces: Uint8Array[] = [];
   byteLength = 0;
@@ -138,13 +145,13 @@ class ByteQueue {
   }
 
   protected push(piece: Uint8Array): void {
-    if (piece.length > 0) this.#pieces.push(piece);
+    if (piece.length > 0) this.#pieces.push(compact(piece));
     this.byteLength += piece.length;
   }
 
-  /** Removes the first bytes, and returns a copy of them. */
-  protected shift(length: number): Uint8Array {
-    const bytes = allocate(length);
+  /** Moves the first bytes into an array, and returns that array. */
+  protected shift(bytes: Uint8Array): Uint8Array {
+    const { length } = bytes;
     let count = 0;
     for (let at = 0; at < length; ) {
       const piece = this.#pieces[count] as Uint8Array;
@@ -189,7 +196,7 @@ export class Outbox<Message extends { readonly type: string }> extends ByteQueue
 
   /** Returns the next WebSocket message. */
   takeChunk(): Uint8Array {
-    return this.shift(Math.min(this.byteLength, MAX_CHUNK_BYTES));
+    return this.shift(allocate(Math.min(this.byteLength, MAX_CHUNK_BYTES)));
   }
 }
 
@@ -215,12 +222,10 @@ export class Inbox<Message> extends ByteQueue {
   add(chunk: Uint8Array): Message[] {
     if (chunk.length > MAX_CHUNK_BYTES) throw new RangeError("a WebSocket message is too large");
     // Copies the chunk, because it might be a view of a much larger buffer, which its server might also reuse.
-    const copy = allocate(chunk.length);
-    copy.set(chunk);
-    this.push(copy);
+    this.push(new Uint8Array(chunk));
     const messages: Message[] = [];
     while (this.byteLength >= (this.#size ?? SIZE_BYTES)) {
-      const reader = new ByteReader(this.shift(this.#size ?? SIZE_BYTES));
+      const reader = new ByteReader(this.shift(new Uint8Array(this.#size ?? SIZE_BYTES)));
       if (this.#size !== null) messages.push(this.#decode(reader));
       this.#size = this.#size === null ? reader.u32() : null;
       if ((this.#size ?? 0) > this.#maxBytes) throw new RangeError("a message is too large");

@@ -4,10 +4,12 @@ import * as assert from "uvu/assert";
 import { defineActor } from "../../src/index.ts";
 import {
   FROM_PAGE_CODEC,
+  Inbox,
   MAX_CHUNK_BYTES,
   MAX_REQUEST_BYTES,
   Outbox,
   REQUEST_WINDOW,
+  TO_PAGE_CODEC,
 } from "../../src/pages/protocol.ts";
 import { TOKEN_LIMITS } from "../../src/platform/security/token-limits.ts";
 import { eventually } from "../support/network.ts";
@@ -332,5 +334,15 @@ test(
     assert.equal([eve.outcomeOf(id), watchCount], ["TOO_LARGE", 0]);
   }),
 );
+
+test("the buffers of a page keep no more memory than they count", () => {
+  const slab = new Uint8Array(16 * 1024);
+  const outbox = new Outbox(TO_PAGE_CODEC);
+  outbox.add({ type: "item", id: 1, value: slab.subarray(0, 100) });
+  slab.fill(1);
+  const [item] = new Inbox(TO_PAGE_CODEC, MiB).add(outbox.takeChunk());
+  assert.ok(item?.type === "item");
+  assert.equal([item.value[0], item.value.buffer.byteLength], [0, 102]);
+});
 
 test.run();

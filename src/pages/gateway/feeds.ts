@@ -12,6 +12,7 @@ import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
+import { compact } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
 
 export type FeedKind = "topic" | "actor" | "prefix";
@@ -129,6 +130,6 @@ function activate(feed: Feed): void {
 function pass(feed: Feed, message: unknown, { key, revision }: typeof NO_KEY): void {
   const followers = [...feed.followers].filter(({ prefix }) => key.startsWith(prefix));
   if (followers.length === 0) return;
-  const value = { bytes: encodeValue(message), revision, followerCount: followers.length };
+  const value = { bytes: compact(encodeValue(message)), revision, followerCount: followers.length };
   for (const follower of followers) follower.onValue(value);
 }
