@@ -345,4 +345,19 @@ test("the buffers of a page keep no more memory than they count", () => {
   assert.equal([item.value[0], item.value.buffer.byteLength], [0, 102]);
 });
 
+test(
+  "a user who subscribes to one topic many times gets its messages at a limited rate, and other users get them at once",
+  withGateway(async ({ server, gateway, open }) => {
+    const [eve, ann] = [await open(EVE), await open(ANN)];
+    const subscribe: RawRequest = { type: "subscribe", name: "news", isActor: false };
+    for (const page of [ann, ...numbers(7).map(() => eve)]) await page.ask(subscribe);
+    const countItems = (page: RawPage): number => page.received.filter(({ type }) => type === "item").length;
+    await server.subscribe("news", () => gateway.sending.add("eve", 250)); // Uses up the burst.
+    void server.publish("news", new Uint8Array(MiB / 2));
+    await eventually("the first message", () => countItems(ann) === 1);
+    assert.ok(countItems(eve) < 4, `${countItems(eve)} messages`);
+    await eventually("all messages", () => countItems(eve) === 7);
+  }),
+);
+
 test.run();

@@ -55,6 +55,7 @@ export class PageGateway implements Shared {
   readonly limits: Shared["limits"];
   readonly work: TokenRate;
   readonly receiving: TokenRate;
+  readonly sending: TokenRate;
   readonly actorTypes = new Set<string>();
   readonly #onEvent: PageGatewayOptions["onEvent"];
   readonly #closing = new AbortController();
@@ -90,6 +91,7 @@ export class PageGateway implements Shared {
     };
     this.work = new TokenRate(clock);
     this.receiving = new TokenRate(clock);
+    this.sending = new TokenRate(clock);
     this.#onEvent = onEvent;
     this.#beatAlarm = new Alarm(clock, () => this.#beat());
     this.#pollAlarm = new Alarm(clock, () => this.#wakeAll(this.#blocked));

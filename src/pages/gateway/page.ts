@@ -49,7 +49,7 @@ const MAX_SILENT_BEATS = 2;
 const WAITING_BYTES = 256;
 /** Estimates of the time for a connection, a request, a WebSocket message and each message in it. */
 const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002 };
-const RECEIVED_BYTES_PER_MS = 256 * 1024;
+const SOCKET_BYTES_PER_MS = 256 * 1024;
 /** A user loses a connection if the user keeps sending until the rate is exceeded for longer than this. */
 const FLOODING_MS = 1_000;
 /** A connection can send this many chunks and messages before its token is accepted, and after it was closed. */
@@ -70,6 +70,8 @@ export interface Shared extends Services {
   readonly work: TokenRate;
   /** The rate of input. It is separate from `work`, because input costs time even while its requests wait. */
   readonly receiving: TokenRate;
+  /** The rate of output, which one request can multiply through subscriptions. Above it, the outbox fills. */
+  readonly sending: TokenRate;
   /** The types of actors that processes have run, as far as `readActorTypes` has seen. */
   readonly actorTypes: ReadonlySet<string>;
   /** Never rejects. */
@@ -99,6 +101,8 @@ export class Page implements Requester {
   #heldBytes = 0;
   /** The part of the outbox that counts toward other pages, which share its values. */
   #sharedBytes = 0;
+  /** The messages in the outbox that do not count toward `sending` yet. */
+  #addedCount = 0;
   /** The request for which the types of actors were read most recently. */
   #checked: Waiting | null = null;
   /** True while a token or a type of actors is checked. The later requests wait for that. */
@@ -142,6 +146,7 @@ export class Page implements Requester {
   send(message: ToPage, pageCount = 1): void {
     if (this.#isClosed) return;
     this.#outbox.add(message);
+    this.#addedCount++;
     if ("value" in message) this.#sharedBytes += Math.floor(message.value.length * (1 - 1 / pageCount));
     this.shared.wake(this);
   }
@@ -190,6 +195,10 @@ export class Page implements Requester {
   }
 
   #flush(): void {
+    const { sending } = this.shared;
+    const subject = this.subject ?? "";
+    const { byteLength } = this.#outbox;
+    if (byteLength === 0 || sending.ownWaitMs(subject) > 0) return;
     let count = 0;
     while (
       this.#outbox.byteLength > 0 &&
@@ -200,6 +209,9 @@ export class Page implements Requester {
       this.#sharedBytes = Math.max(0, this.#sharedBytes - chunk.length);
       this.#socket.send(chunk);
     }
+    const sentBytes = byteLength - this.#outbox.byteLength;
+    sending.add(subject, this.#addedCount * COST_MS.message + sentBytes / SOCKET_BYTES_PER_MS);
+    this.#addedCount = 0;
     if (count > 0 && this.#outbox.byteLength > 0) this.shared.wake(this);
   }
 
@@ -264,7 +276,7 @@ export class Page implements Requester {
     } else {
       const { receiving } = this.shared;
       const messagesMs = messages.reduce((sum, message) => sum + this.#costMsOf(message), 0);
-      receiving.add(this.#user.subject, COST_MS.chunk + messagesMs + chunk.length / RECEIVED_BYTES_PER_MS);
+      receiving.add(this.#user.subject, COST_MS.chunk + messagesMs + chunk.length / SOCKET_BYTES_PER_MS);
       if (receiving.ownWaitMs(this.#user.subject) > FLOODING_MS) this.close("BUSY", FLOODING);
       if (this.#inbox.isReceiving) this.#sendHeartbeat(true);
     }
