@@ -360,4 +360,14 @@ test(
   }),
 );
 
+test(
+  "a page that sends new tokens again and again has to wait",
+  withGateway(async ({ open }) => {
+    const eve = await open(EVE);
+    eve.send(...numbers(200).map(() => ({ type: "token", token: EVE }) as const));
+    await sleep(1_000);
+    assert.ok(eve.received.length > 60 && eve.received.length < 90, `${eve.received.length} tokens`);
+  }),
+);
+
 test.run();

@@ -350,8 +350,11 @@ export class Page implements Requester {
     this.#checked = null;
     this.#heldBytes -= sizeOf(request);
     this.addBytes(sizeOf(request));
-    if (request.type === "token") void this.#check(this.#acceptToken(request.token));
-    else this.#start(user, request, actorType);
+    if (request.type === "token") {
+      // A new token is checked against all open requests, and might call `authenticate`.
+      this.shared.work.add(user.subject, COST_MS.connection);
+      void this.#check(this.#acceptToken(request.token));
+    } else this.#start(user, request, actorType);
     return true;
   }
 
