@@ -30,6 +30,7 @@ const sink = defineActor({
   name: "sink",
   state: () => ({}),
   methods: {
+    hang: () => sleep(20_000),
     take: (_, bytes: Uint8Array) => bytes.length,
     count: (_, value: object) => (value instanceof Set ? value.size : Object.keys(value).length),
   },
@@ -368,6 +369,24 @@ test(
     await sleep(1_000);
     assert.ok(eve.received.length > 60 && eve.received.length < 90, `${eve.received.length} tokens`);
   }),
+);
+
+test.slow(
+  "the calls that an executor has no room for are repeated at the rate of their user",
+  withGateway(async ({ server, open }) => {
+    const eve = await open(EVE);
+    for (const i of numbers(500)) eve.start(callOf(`sink/${i}`, "hang", [new Uint8Array(16_000)], `${i}`));
+    await sleep(3_000);
+    const { messenger } = server;
+    const send = messenger.send.bind(messenger);
+    let count = 0;
+    messenger.send = (route, message, options) => {
+      if ("args" in Object(message)) count++;
+      return send(route, message, options);
+    };
+    await sleep(2_000);
+    assert.ok(count > 200 && count < 400, `${count} attempts`);
+  }, WITH_SINK),
 );
 
 test.run();

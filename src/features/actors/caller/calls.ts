@@ -16,6 +16,7 @@ import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
+import { HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
 import { ANSWERS } from "../../../transport/protocol/topics.ts";
 import type { ActorExecutor } from "../executor/executor.ts";
 import type { MethodRun } from "../executor/method-run.ts";
@@ -70,6 +71,8 @@ const LONG_MS = GENERATION_MS / 2;
 /** The minimum delay of the timer for repetitions and keep-alives, so that one timer serves many calls. */
 const CHECK_MS = 25;
 const MAX_CALLS = 100_000;
+/** The estimated time that all processes spend on an attempt, without its arguments. */
+const ATTEMPT_MS = 0.25;
 
 const WITHDRAWN = new ConclaveError("ABORTED", "The attempt is no longer needed.");
 
@@ -88,6 +91,8 @@ export class ActorCalls implements CallOwner {
   readonly #interleaving = new Set<string>();
   /** The open streams, by the id of their call. */
   readonly #readers = new Map<string, StreamReceiver>();
+  /** The rate of each user's further attempts. A gateway counts only the first attempt of a call. */
+  readonly #repetitions: TokenRate;
   #isClosed = false;
   #isSubscribed = false;
   /**
@@ -106,6 +111,7 @@ export class ActorCalls implements CallOwner {
     this.#options = options;
     this.#calls = new Calls({ environment, timeoutMs: DEFAULT_TIMEOUT_MS, maxCalls: MAX_CALLS });
     this.#alarm = new Alarm(environment.clock, () => this.#sendDue());
+    this.#repetitions = new TokenRate(environment.clock);
     this.#conversations = new Conversations(environment, machine);
     this.#missingExecutors = new MissingExecutors(options, (type) => this.#waitsForOtherExecutor(type));
     placement.onChange((isAfterCrash) => this.#ownersChanged(isAfterCrash));
@@ -252,6 +258,8 @@ export class ActorCalls implements CallOwner {
     }
     const nowMs = environment.clock.nowMs();
     const attempt = ++call.attempt;
+    if (call.forPage !== null && call.executor !== "")
+      this.#repetitions.add(userOf(call), ATTEMPT_MS + fields.args.length / HANDLED_BYTES_PER_MS);
     call.token = token;
     call.executor = owner;
     if (call.forPage?.isStreaming === true) {
@@ -506,10 +514,13 @@ export class ActorCalls implements CallOwner {
     for (const call of [...this.#open.values()]) {
       if (call.dueMs > nowMs) this.#setDue(call, call.dueMs);
       else if (call.keepAlive !== null) void this.#sendKeepAlive(call, call.keepAlive);
+      else if (call.forPage !== null && this.#repetitions.ownWaitMs(userOf(call)) > 0) this.#setDue(call, nowMs);
       else if (nowMs < call.deadlineMs || call.hasEnded) this.#send(call);
     }
   }
 }
+
+const userOf = ({ fields }: Call): string => fields.onBehalfOf?.subject ?? "";
 
 const methodOf = ({ fields: { name, method } }: Call): string => `${splitName(name)[0]}/${method}`;
 
