@@ -173,4 +173,35 @@ test(
   }),
 );
 
+const ticker = defineActor({
+  name: "ticker",
+  state: () => ({}),
+  methods: {
+    async *tick() {
+      yield await sleep(1_000).then(() => "secret");
+    },
+  },
+});
+
+test(
+  "a user can't continue a stream under the name of another actor",
+  withGateway(
+    async ({ server, open }) => {
+      const first = await open(tokenFor("eve", { actors: ["ticker/closed"] }));
+      const second = await open(tokenFor("eve", { actors: ["ticker/open"] }));
+      await first.ask(callOf("ticker/closed", "tick"));
+      await sleep(100);
+      // The executor gets the second request only after it has sent the item.
+      const { messenger } = server;
+      const send = messenger.send.bind(messenger);
+      messenger.send = (route, ...rest) =>
+        route.topic === "ticker/open" ? sleep(1_000).then(() => send(route, ...rest)) : send(route, ...rest);
+      const id = second.start({ ...callOf("ticker/open", "tick"), isStreaming: true, repetition: 1 } as RawRequest);
+      await sleep(1_500);
+      assert.equal([second.outcomeOf(id), second.itemsOf(id)], ["done", []]);
+    },
+    { actors: [ticker] },
+  ),
+);
+
 test.run();

@@ -31,6 +31,8 @@ export interface StreamRequest {
 
 export interface StreamItems {
   readonly stream: string;
+  /** The actor. The id of the stream does not imply it, because a page chooses that id. */
+  readonly name: string;
   /** The round in which the executor has sent this message. */
   readonly round: number;
   /** The position of the first of these items in the stream, from 0. */
@@ -51,6 +53,7 @@ export const requestSchema = v.object({
 
 const itemsSchema = v.object({
   stream: v.string(),
+  name: v.string(),
   round: COUNT,
   start: COUNT,
   items: v.array(BYTES),

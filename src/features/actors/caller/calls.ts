@@ -432,6 +432,7 @@ export class ActorCalls implements CallOwner {
     const source = {
       clock: environment.clock,
       id,
+      name,
       title: `${name}.${method}`,
       hasMoved: () => placement.find(name)?.owner !== executor,
       send,

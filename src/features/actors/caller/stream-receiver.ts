@@ -15,6 +15,8 @@ export interface StreamSource {
   readonly clock: Clock;
   /** The id of the call. */
   readonly id: string;
+  /** The actor, such as `agent/1`. */
+  readonly name: string;
   /** The actor and the method, such as `agent/1.answer`. */
   readonly title: string;
   /** Whether the actor has moved away from the executor that produces the stream. */
@@ -52,9 +54,9 @@ export class StreamReceiver {
     this.#probe();
   }
 
-  receive({ round, start, items, end }: StreamItems): void {
+  receive({ name, round, start, items, end }: StreamItems): void {
     const position = this.#position;
-    if (this.#phase !== "open") return;
+    if (this.#phase !== "open" || name !== this.#source.name) return;
     // A gap in an earlier round needs no new request, because the missing items are on their way again.
     if (start > position.received && round === position.round) this.repeat();
     if (start > position.received || start + items.length < position.received) return;

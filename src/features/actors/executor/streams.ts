@@ -87,7 +87,7 @@ export class Streams {
     if (stream?.run.call.name === name && stream.read(request, send)) return;
     if (request.action === "close") return;
     // Tells the caller that the stream is lost. The caller ignores this message if it has received more items by now.
-    send({ stream: request.stream, round: request.round, start: request.received, items: [], end: MOVED })?.catch(
+    send({ stream: request.stream, name, round: request.round, start: request.received, items: [], end: MOVED })?.catch(
       () => {},
     );
   }
@@ -318,8 +318,9 @@ export class Stream {
    * gone.
    */
   #fail(end: ActorAnswer, items = this.#items.slice(this.#received - this.#consumed)): void {
+    const { name } = this.run.call;
     this.#reader
-      ?.send({ stream: this.#reader.id, round: this.#round, start: this.#received, items, end })
+      ?.send({ stream: this.#reader.id, name, round: this.#round, start: this.#received, items, end })
       ?.catch(() => {});
     this.leave();
   }
@@ -339,7 +340,9 @@ export class Stream {
     if (this.#reader === null || this.hasLeft || (isConfirmed && this.#end === null)) return;
     this.#sent += items.length;
     for (const { byteLength } of items) this.run.call.usage?.addBytes(byteLength);
-    this.#reader.send({ stream: this.#reader.id, round: this.#round, start, items, end: this.#end })?.catch((error) => {
+    const { name } = this.run.call;
+    const message = { stream: this.#reader.id, name, round: this.#round, start, items, end: this.#end };
+    this.#reader.send(message)?.catch((error) => {
       if (hasCode(error, "TOO_LARGE")) this.#fail(failed(new InvalidCall(error.code, error.message)), []);
     });
   }
