@@ -1,5 +1,6 @@
 /** Users take all that they can get of a gateway. One user stops no other user, and all users leave room for the program. */
 
+import { EventEmitter } from "node:events";
 import * as assert from "uvu/assert";
 import { defineActor } from "../../src/index.ts";
 import {
@@ -11,6 +12,7 @@ import {
   REQUEST_WINDOW,
   TO_PAGE_CODEC,
 } from "../../src/pages/protocol.ts";
+import { adoptSocket, type PageSocket } from "../../src/platform/runtime/network/adopt-socket.ts";
 import { TOKEN_LIMITS } from "../../src/platform/security/token-limits.ts";
 import { eventually } from "../support/network.ts";
 import { outcomeOf, tokenFor } from "../support/secure-cluster.ts";
@@ -387,6 +389,27 @@ test.slow(
     await sleep(2_000);
     assert.ok(count > 200 && count < 400, `${count} attempts`);
   }, WITH_SINK),
+);
+
+test(
+  "a socket of another server is broken if it floods with text, pings or pongs, or ignores its close",
+  withGateway(async ({ gateway }) => {
+    const connect = (type: string, count: number) => {
+      const socket = Object.assign(new EventEmitter(), {
+        ...{ isBroken: false, bufferedAmount: 0, send: () => {}, close: () => {} },
+        terminate: () => Object.assign(socket, { isBroken: true }),
+      }) as EventEmitter & PageSocket & { isBroken: boolean };
+      const { onMessage } = adoptSocket(socket, (accepted) => gateway.acceptSocket(accepted));
+      socket.on("text", () => onMessage("text"));
+      for (let i = 0; i < count; i++) socket.emit(type);
+      return socket;
+    };
+    for (const type of ["text", "ping", "pong"]) assert.ok(connect(type, 1_000).isBroken, type);
+    const closed = connect("text", 1);
+    assert.not(closed.isBroken);
+    await sleep(1_500);
+    assert.ok(closed.isBroken);
+  }),
 );
 
 test.run();

@@ -2,7 +2,8 @@
 
 import { invalidArgument } from "../../errors.ts";
 import { IN_PROCESS } from "../../security/admission.ts";
-import type { AcceptedSocket, SocketHandlers } from "../environment.ts";
+import { standardClock } from "../clock.ts";
+import type { AcceptedSocket, SocketHandlers, Timer } from "../environment.ts";
 import { shortened } from "./close-reason.ts";
 
 /** A WebSocket of the package `ws`, of `Deno.upgradeWebSocket` or of `Bun.serve`. With Hono, it is `ws.raw`. */
@@ -23,11 +24,16 @@ interface AnySocket extends PageSocket {
   readonly bufferedAmount?: number;
   getBufferedAmount?(): number;
   terminate?(): void;
+  on?(type: "ping" | "pong", listener: () => void): unknown;
   addEventListener?(type: string, listener: (event: { readonly data: string | ArrayBuffer }) => void): void;
 }
 
 /** Deno allows only this code, and those from 3000 on. */
 const NORMAL_CLOSURE = 1000;
+/** The time limit for the other side to answer a close. `ws` would wait for 30 s. */
+const CLOSE_TIMEOUT_MS = 1_000;
+/** Stands for a frame without binary data, so that the limits of the gateway count that frame too. */
+const EMPTY = new Uint8Array();
 /** The program's server is responsible for TLS, and knows the address. */
 const CHANNEL = { ...IN_PROCESS, isLoopback: false, tls: "none" } as const;
 
@@ -38,14 +44,21 @@ export function adoptSocket(socket: AnySocket, accept: (socket: AcceptedSocket) 
     throw invalidArgument("accept needs a WebSocket of `ws`, Deno or Bun. With Hono, pass `ws.raw`.");
   }
   let handlers: Omit<SocketHandlers, "onOpen"> | undefined;
+  let closing: Timer | undefined;
+  const countFrame = (): void => handlers?.onMessage(EMPTY);
   const events: PageSocketEvents = {
     onMessage: (data) => {
-      if (typeof data === "string") handlers?.onText();
-      else if (ArrayBuffer.isView(data))
+      if (typeof data === "string") {
+        handlers?.onText();
+        countFrame();
+      } else if (ArrayBuffer.isView(data))
         handlers?.onMessage(new Uint8Array(data.buffer, data.byteOffset, data.byteLength));
       else handlers?.onMessage(new Uint8Array(data));
     },
-    onClose: () => handlers?.onClose(NORMAL_CLOSURE, ""),
+    onClose: () => {
+      closing?.cancel();
+      handlers?.onClose(NORMAL_CLOSURE, "");
+    },
   };
   /** Some sockets throw after they have closed. */
   const attempt = (use: () => unknown): void => {
@@ -61,6 +74,8 @@ export function adoptSocket(socket: AnySocket, accept: (socket: AcceptedSocket) 
     socket.addEventListener("close", events.onClose);
     socket.addEventListener("error", events.onClose); // Without a listener, an error of `ws` would end the process.
   }
+  for (const type of ["ping", "pong"] as const) socket.on?.(type, countFrame);
+  const terminate = (): void => attempt(() => (socket.terminate ? socket.terminate() : socket.close(NORMAL_CLOSURE)));
   accept({
     channel: CHANNEL,
     certificate: undefined,
@@ -69,8 +84,11 @@ export function adoptSocket(socket: AnySocket, accept: (socket: AcceptedSocket) 
       return socket.bufferedAmount ?? socket.getBufferedAmount?.() ?? 0;
     },
     send: (message) => attempt(() => socket.send(message as Uint8Array<ArrayBuffer>)),
-    close: (code, reason) => attempt(() => socket.close(code, shortened(reason))),
-    terminate: () => attempt(() => (socket.terminate ? socket.terminate() : socket.close(NORMAL_CLOSURE))),
+    close: (code, reason) => {
+      closing ??= standardClock.setTimer(CLOSE_TIMEOUT_MS, terminate);
+      attempt(() => socket.close(code, shortened(reason)));
+    },
+    terminate,
     handle: (given) => {
       handlers = given;
     },
