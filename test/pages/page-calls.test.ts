@@ -130,4 +130,21 @@ test("the calls of a server that closes continue at another server", async () =>
   assert.is(await waited, 1);
 });
 
+test("a page that leaves a stream while it waits at a new gateway can still call the actor", async () => {
+  await using site = await startSite([till]);
+  const { tab, page } = await site.open();
+  const one = page.actor(till, "1");
+  const items = one.count(1_000)[Symbol.asyncIterator]();
+  await items.next();
+  for (let i = 0; i < 3; i++) site.gateways[1]?.work.add("ann", 250);
+  tab.server = 1;
+  tab.drop();
+  await stateOf(page, "connected");
+  await sleep(10);
+  await items.return?.();
+  await sleep(5_000);
+  await site.cluster.restart("n1"); // The actor forgets the call of the stream.
+  assert.is(await one.add(), 1);
+});
+
 test.run();

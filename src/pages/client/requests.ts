@@ -186,8 +186,12 @@ export class Requests implements ConnectionUser {
       return;
     }
     const request = this.#all.get(message.id);
-    if (request === undefined) return;
-    if (message.type === "item") request.handler.onItem?.(message.value);
+    if (request === undefined) {
+      if (message.type !== "result" && message.type !== "failed") return;
+      // The response might belong to a stream that was left. Later calls would wait until its `end`.
+      this.connection.add({ type: "end", id: message.id });
+      this.connection.flush();
+    } else if (message.type === "item") request.handler.onItem?.(message.value);
     else if (message.type === "forbidden") this.#handleForbidden(request, message.reason);
     else this.#handleResponse(request, message);
   }
