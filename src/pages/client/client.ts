@@ -96,7 +96,7 @@ export class PageClient {
 
   /** Lists the keys with a prefix, in order, one page at a time. The default timeout is 10 seconds. */
   async list(prefix: string, options: Omit<ListOptions, "consistency" | "node"> = {}): Promise<KeyValuePage> {
-    const { after = "", limit = DEFAULT_LIST_LIMIT } = options;
+    const { after = "", limit = DEFAULT_LIST_LIMIT } = options ?? {};
     checkArguments("list", [prefix, after], options, [...CALL_OPTIONS, "limit", "after"]);
     return this.#read("list", prefix + after, options, (id) => ({ type: "list", id, prefix, after, limit }));
   }
@@ -110,7 +110,7 @@ export class PageClient {
    * `CLOSED`
    */
   watch(prefix: string, options: Pick<CallOptions, "signal"> = {}): AsyncIterableIterator<Change> {
-    return watch(this.#requests, prefix, options.signal, () => checkArguments("watch", [prefix], options, ["signal"]));
+    return watch(this.#requests, prefix, options?.signal, () => checkArguments("watch", [prefix], options, ["signal"]));
   }
 
   /**
@@ -222,6 +222,8 @@ export function checkArguments(
   const wrong = texts.findIndex((text) => typeof text !== "string");
   if (wrong >= 0)
     throw invalidArgument(`${title} needs a string, and has got a value of the type ${typeof texts[wrong]}.`);
+  if (typeof options !== "object" || options === null)
+    throw invalidArgument(`The options of ${title} must be an object.`);
   const [name] = Object.entries(options).find(([one, value]) => value !== undefined && !known.includes(one)) ?? [];
   if (name === undefined) return;
   throw invalidArgument(`In a page, ${title} has no option "${name}". Its options are: ${known.join(", ")}.`);

@@ -46,6 +46,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   const worker = client.queue("b").work(() => {});
   const redlock = new Redlock(client);
   const lock = await redlock.acquire(["a"], 60_000);
+  const page = await cluster.connectPage({ accessToken: client.accessToken({ expiresInMs: 60_000 }) });
   const run = (): undefined => {};
   const rejecting: Calls = {
     "join(options)": conclave.join,
@@ -57,6 +58,13 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "TestCluster.connect(options)": cluster.connect,
     "TestCluster.advanceTime(options)": (o) => cluster.advanceTime(1, o),
     "TestCluster.restart(options)": (o) => cluster.restart("n1", o),
+    "TestCluster.connectPage(options)": cluster.connectPage,
+    "createGateway(options)": (o) => conclave.createGateway(client, o),
+    "PageClient.get(options)": (o) => page.get("a", o),
+    "PageClient.list(options)": (o) => page.list("a", o),
+    "PageClient.watch(options)": (o) => page.watch("a", o).next(),
+    "PageClient.subscribe(options)": (o) => page.subscribe("a", run, o),
+    "PageActor.subscribe(options)": (o) => page.actor(relay, "a").subscribe(run, o),
     "Client.get(options)": (o) => client.get("a", o),
     "Client.put(options)": (o) => client.put("a", "1", o),
     "Client.delete(options)": (o) => client.delete("a", o),
@@ -161,6 +169,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Client.watchInstances(options)": (o) => client.watchInstances("a", o),
     "Client.accessToken(options)": (o) => client.accessToken(o),
     "Client.actor(options)": (o) => client.actor(relay, "a", o),
+    "PageClient.actor(options)": (o) => page.actor(relay, "a", o),
     "Client.queue(options)": (o) => client.queue("a", o),
     "Client.rateLimiter(limit)": (o) => client.rateLimiter("a", o),
     "ClusterAdmin.backup(options)": (o) => client.cluster.backup(o),
@@ -184,11 +193,11 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
 const NOT_OPTIONS = [
   // Conclave calls these functions, or uses them only internally.
   /^(\w+Options|Authenticator|Verifier|Security|Network|Timers|\w*Machines?)\./,
-  /^(Client|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
+  /^(Client|PageClient|ClusterAdmin|etcd\.EtcdClient|KeyvStore|ConclaveError)\(/,
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
   // Implementations of interfaces, results of other functions.
-  /\((client|database|root|job|task|definition|machine|failing)\)$/,
+  /\((client|database|root|job|task|definition|machine|failing|socket)\)$/,
 ];
 
 function assertInvalid(name: string, error: unknown, message: RegExp): void {
@@ -205,7 +214,8 @@ function thrownBy(call: () => unknown): unknown {
   }
 }
 
-const startCluster = (): Promise<testing.TestCluster> => testing.testCluster({ nodes: 1, actors: [relay] });
+const startCluster = (): Promise<testing.TestCluster> =>
+  testing.testCluster({ nodes: 1, actors: [relay], secret: conclave.createSecret() });
 
 for (const [mistake, options, message] of [
   ["an unknown option", { misspelt: 1 }, /"misspelt"/],
