@@ -180,7 +180,9 @@ const NOT_CHECKED = [
   // These functions never reject, or only after a failure of the disk.
   /\.(release|unregister)$|^(?!QueueWorker)\w+\.close$|^(QueueWorker\.pause|Job\.log|TestCluster\.leader)$/,
   // These functions create their errors in a chain of `await`, or throw them before their first `await`.
-  /^(Job\.progress|etcd\.connect|Redlock\.\w+|Lock\.extend)$/,
+  /^(createGateway|Job\.progress|etcd\.connect|Redlock\.\w+|Lock\.extend)$/,
+  // The client of pages leaves this out, because its script has to be small.
+  /^Page(Client|Actor)\./,
   // Conclave calls these functions, or uses them only internally.
   /^(\w+Options|Network|Resolver|Authenticator|Verifier|Disk|DiskFile|FolderLock|StandardSchema)\./,
   // Other packages call these functions, or define them.
