@@ -364,12 +364,13 @@ test(
 );
 
 test(
-  "a page that sends new tokens again and again has to wait",
-  withGateway(async ({ open }) => {
+  "a page that sends new tokens again and again has to wait, and delays no other user",
+  withGateway(async ({ gateway, open }) => {
     const eve = await open(EVE);
     eve.send(...numbers(200).map(() => ({ type: "token", token: EVE }) as const));
     await sleep(1_000);
     assert.ok(eve.received.length > 60 && eve.received.length < 90, `${eve.received.length} tokens`);
+    assert.ok(gateway.work.waitMs("ann") < -1_900);
   }),
 );
 

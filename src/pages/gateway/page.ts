@@ -351,15 +351,16 @@ export class Page implements Requester {
     this.#heldBytes -= sizeOf(request);
     this.addBytes(sizeOf(request));
     if (request.type === "token") {
-      // A new token is checked against all open requests, and might call `authenticate`.
-      this.shared.work.add(user.subject, COST_MS.connection);
+      // A new token is checked against all open requests, and might call `authenticate`. It does not count as `work`,
+      // because all pages renew at about the same time after a restart, and the requests of all users would wait.
+      this.shared.receiving.add(user.subject, COST_MS.connection + this.#open.size * COST_MS.message);
       void this.#check(this.#acceptToken(request.token));
     } else this.#start(user, request, actorType);
     return true;
   }
 
   #canStart(request: Waiting): boolean {
-    if (request.type === "token") return this.#canUse(null);
+    if (request.type === "token") return this.#canUse(null) && this.shared.receiving.ownWaitMs(this.subject ?? "") <= 0;
     if (this.isCongested) return false;
     if (request.type !== "call") return this.#canUse(request.type === "subscribe" ? null : "reads");
     return this.#canUse("requests") && (request.value.length <= SMALL_BYTES || this.#canUse("requestBytes"));
