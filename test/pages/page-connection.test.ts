@@ -145,15 +145,16 @@ test("a watch yields the current values and no history, also after a gap", async
   assert.is(await codeOf(page.watch("news/", { fromRevision: 1 } as never).next()), "INVALID_ARGUMENT");
 });
 
-test("a watch gets only its own keys from the watch that it shares with others", async () => {
+test("a watch gets only its own keys, and the end of their transaction, from the watch that it shares with others", async () => {
   await using site = await startSite();
   const { page } = await site.open();
   const changes = ["news/a", "news/b"].map((prefix) => page.watch(prefix).next());
   await sleep(100);
-  for (const key of ["news/c", "news/b1", "news/a1"]) await site.client.put(key, "");
+  const keys = ["news/c", "news/b1", "news/a1", "news/b2", "other"];
+  await site.client.transaction({ then: keys.map((put) => ({ put, value: "" })) });
   assert.equal(
-    (await Promise.all(changes)).map(({ value }) => value.key),
-    ["news/a1", "news/b1"],
+    (await Promise.all(changes)).map(({ value }) => `${value.key} ${value.more}`),
+    ["news/a1 undefined", "news/b1 true"],
   );
 });
 

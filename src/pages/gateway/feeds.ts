@@ -8,6 +8,7 @@
 
 import { splitName } from "../../features/actors/machine/state.ts";
 import type { GatewayContext } from "../../features/client.ts";
+import type { Change } from "../../features/key-value/answers.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
@@ -46,7 +47,6 @@ interface Feed {
  */
 const MAX_FEEDS = { subscriptions: 7_500, watches: 4_096 };
 
-const NO_KEY = { key: "", revision: 0 };
 /** A list after this key has the revision of the store, and no values. */
 const LAST_KEY = "\u{10ffff}";
 
@@ -89,7 +89,7 @@ export class Feeds {
   async #subscribe(kind: FeedKind, name: string, feed: Feed): Promise<void> {
     const { client, environment } = this.#context;
     const options = { signal: feed.ending.signal, onGap: () => activate(feed) };
-    const onMessage = (message: unknown): void => pass(feed, message, NO_KEY);
+    const onMessage = (message: unknown): void => pass([...feed.followers], message, 0);
     const [type, id] = splitName(name);
     const subscribe = () =>
       kind === "topic"
@@ -110,10 +110,14 @@ export class Feeds {
         signal,
       );
       activate(feed);
+      const changes: Change[] = [];
       try {
         for await (const change of client.watch(prefix, { fromRevision: revision + 1, signal })) {
+          changes.push(change);
+          if (change.more) continue;
+          const transaction = changes.splice(0);
           // A change can overtake the announcement of an earlier revocation.
-          void this.#cluster.refresh().then(() => pass(feed, change, change));
+          void this.#cluster.refresh().then(() => passTransaction(feed, transaction));
         }
       } catch (error) {
         if (!hasCode(error, "COMPACTED")) throw error;
@@ -127,8 +131,20 @@ function activate(feed: Feed): void {
   for (const follower of feed.followers) follower.onActive();
 }
 
-function pass(feed: Feed, message: unknown, { key, revision }: typeof NO_KEY): void {
-  const followers = [...feed.followers].filter(({ prefix }) => key.startsWith(prefix));
+/** The last change that a follower gets has no `more`, even if the transaction continues with other keys. */
+function passTransaction(feed: Feed, changes: readonly Change[]): void {
+  const all = [...feed.followers];
+  const lasts = all.map(({ prefix }) => changes.findLast(({ key }) => key.startsWith(prefix)));
+  for (const change of changes) {
+    const { more: _, ...end } = change;
+    const continuing = all.filter(({ prefix }, i) => lasts[i] !== change && change.key.startsWith(prefix));
+    const ending = all.filter((_, i) => lasts[i] === change);
+    pass(continuing, change, change.revision);
+    pass(ending, end, change.revision);
+  }
+}
+
+function pass(followers: readonly Follower[], message: unknown, revision: number): void {
   if (followers.length === 0) return;
   const value = { bytes: compact(encodeValue(message)), revision, followerCount: followers.length };
   for (const follower of followers) follower.onValue(value);
