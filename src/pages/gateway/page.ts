@@ -47,8 +47,8 @@ const MAX_CHUNKS_PER_TURN = 16;
 const MAX_SILENT_BEATS = 2;
 /** The memory of a waiting request, besides its strings and its value. */
 const WAITING_BYTES = 256;
-/** Estimates of the time for a connection, a request, a WebSocket message and each message in it. */
-const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002 };
+/** Estimates of the time for a connection, a request, a WebSocket message, each message in it, and a sent message. */
+const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002, sent: 0.005 };
 const SOCKET_BYTES_PER_MS = 256 * 1024;
 /** A user loses a connection if the user keeps sending until the rate is exceeded for longer than this. */
 const FLOODING_MS = 1_000;
@@ -210,7 +210,7 @@ export class Page implements Requester {
       this.#socket.send(chunk);
     }
     const sentBytes = byteLength - this.#outbox.byteLength;
-    sending.add(subject, this.#addedCount * COST_MS.message + sentBytes / SOCKET_BYTES_PER_MS);
+    sending.add(subject, this.#addedCount * COST_MS.sent + sentBytes / SOCKET_BYTES_PER_MS);
     this.#addedCount = 0;
     if (count > 0 && this.#outbox.byteLength > 0) this.shared.wake(this);
   }
