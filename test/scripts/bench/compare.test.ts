@@ -10,6 +10,7 @@ import * as assert from "uvu/assert";
 import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog/results.ts";
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
+import { type CrowdResults, crowdText } from "../../../scripts/bench/crowd/results.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
 import { type QuietResults, quietText } from "../../../scripts/bench/quiet/results.ts";
 import {
@@ -35,17 +36,19 @@ const TABLES = {
   moves: movesText,
   backlog: backlogText,
   quiet: quietText,
+  crowd: crowdText,
   backends: backendsText,
 };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
-const PUBLISHED = /^(<!-- (ratios|details|moves|backlog|quiet|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+const PUBLISHED =
+  /^(<!-- (ratios|details|moves|backlog|quiet|crowd|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
 const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
 /** The calls per second of one system, such as `2,600<!-- rate in compare.json: puts 64 Conclave -->`. */
 const RATE = /[\d.,]+(<!-- rate in (\w+\.json): (.+?) -->)/g;
 
-const readResults = (name: string): Comparison & BacklogResults & QuietResults =>
+const readResults = (name: string): Comparison & BacklogResults & QuietResults & CrowdResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
 
 function quote(_: string, comment: string, work: string, callers: string, system: string): string {
