@@ -1,8 +1,10 @@
-/** `npm run bench:gateway`: compares reads through gateways with reads over a direct link to the leader. */
+/** `npm run bench:gateway`: compares the reads of programs through gateways with reads over a direct link to the leader. */
 
 import { once } from "node:events";
 import * as path from "node:path";
 import { type Client, connect, createSecret } from "../../src/index.ts";
+import { portOf } from "../../src/platform/config/index.ts";
+import type { Network } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { createSecurity } from "../../src/platform/security/create-security.ts";
 import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
@@ -17,6 +19,7 @@ import { usageOf } from "./usage.ts";
 
 const PROGRAM = path.join(import.meta.dirname, "gateway", "web-process.ts");
 const SECRET = createSecret();
+const CLOSED_PORT = "ws://127.0.0.1:1";
 const ROUND_MS = 1_000;
 
 const { rounds } = createCommand("npm run bench:gateway --")
@@ -51,15 +54,13 @@ async function deploy(name: string, optionsOf: (i: number, ports: readonly numbe
     "`server` of the leader": `ws://127.0.0.1:${webPorts[leader]}/conclave`,
     "`server` of another process": `ws://127.0.0.1:${webPorts[other]}/conclave`,
   };
-  // The client dials only its URL, like a page. It has a secret, because the rate of a token is limited.
   const { clock, random, network } = realEnvironment;
-  const environment = {
-    clock,
-    random,
-    network: { ...network, isOfPage: true },
-    security: createSecurity({ secret: SECRET }),
-  };
+  const security = createSecurity({ secret: SECRET });
   const routes = Object.entries(urls).map(async ([route, url]) => {
+    // The client reaches only its URL, as in a tunnel.
+    const dial: Network["connect"] = (to, ...rest) =>
+      network.connect(portOf(to) === portOf(url) ? to : CLOSED_PORT, ...rest);
+    const environment = { clock, random, network: { ...network, connect: dial }, security };
     const client = await connect({ nodes: [url], environment, timeoutMs: 60_000 });
     return { name: `${name}: ${route}`, client, pids };
   });
