@@ -74,7 +74,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     placement: actor,
     load: actor,
     pages: { ...actor, start: "", maxBytes: 1 },
-    generation: actor,
+    generation: undefined,
     status: { ...actor, call },
     takeCalls: { executor: "h", maxActors: 1 },
     returnCalls: { executor: "h", ...actor, ids: ["t"] },

@@ -183,7 +183,7 @@ test("a call is kept for two generations, and can't be saved again after that", 
   save(machine, [callOf()]);
   nextGeneration(machine);
   assert.is(statusOf(machine, callOf()), "saved");
-  const later = callOf({ number: 2, sinceMs: machine.query("generation", { name }) });
+  const later = callOf({ number: 2, sinceMs: machine.query("generation", undefined) });
   nextGeneration(machine);
   assert.is(statusOf(machine, callOf()), "forgotten");
   assert.throws(() => save(machine, [callOf()]), /REPEATED/);
@@ -412,7 +412,7 @@ test("the memory of old calls is freed, even if they are too many for one comman
   save(machine, [callOf()]);
   machine.advance(3 * GENERATION_MS);
   const { quotaBytes } = machine;
-  const sinceMs = machine.query("generation", { name });
+  const sinceMs = machine.query("generation", undefined);
   const calls = Array.from({ length: 6_000 }, (_, i) => callOf({ conversation: `${i}`, sinceMs }));
   machine.command("save", saveRequest(machine, { revision: 1, results: calls.map((call) => [call, Uint8Array.of()]) }));
   machine.advance(2 * GENERATION_MS);

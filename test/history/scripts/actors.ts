@@ -148,7 +148,7 @@ function callActor(log: ScriptedLog, prng: Prng, number: number): void {
       conversation,
       number: number + prng.below(2),
       attempt: prng.below(3),
-      sinceMs: prng.chance(0.2) ? 0 : (call("generation", { name }) ?? 0),
+      sinceMs: prng.chance(0.2) ? 0 : (call("generation", undefined) ?? 0),
       timer: timer !== undefined && prng.chance(0.4) ? { name, id: timer.id, failures: prng.below(2) } : null,
       ...some(prng, { root: prng.pick([`${conversation}.${number}`, "k.0"]) }, 0.7),
     };
