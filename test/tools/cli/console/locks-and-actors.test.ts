@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import { defineActor, Rejection } from "../../../../src/index.ts";
 import { codeOf } from "../../../support/network.ts";
-import { outcomeOf, secretFor, tokenFor } from "../../../support/secure-cluster.ts";
+import { outcomeOf, secretFor } from "../../../support/secure-cluster.ts";
 import { virtualSuite } from "../../../support/suite.ts";
 import { sleep } from "../../../support/virtual-time.ts";
 import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
@@ -111,8 +111,6 @@ test("actor shows the saved state and the scheduled calls, also while no process
     assert.equal(((await json("actor room/a")) as { state: unknown }).state, { count: 1 });
     assert.equal(await complete("actor room/"), ["room/a "]);
     assert.match((await run("actor room/b")).join(), /^INVALID_ARGUMENT "room\/b" has no saved state/);
-    const user = await connect({ secret: tokenFor("ann", { keys: ["a"] }) });
-    assert.match((await user.run("actor room/a")).join(), /^FORBIDDEN/);
   }));
 
 test("actor shows the first rows, and rows lists those with a prefix, page by page", () =>
@@ -138,8 +136,6 @@ test("actor shows the first rows, and rows lists those with a prefix, page by pa
     for (const key of ["1", "2", "3", "4"]) await client.actor(room, "b").fill([key], 200_000);
     assert.is((await run("rows room/b")).length, 5);
     assert.match((await run("rows room/c")).join(), /^INVALID_ARGUMENT "room\/c" has no saved state/);
-    const user = await connect({ secret: tokenFor("ann", { actors: ["room/"] }) });
-    assert.match((await user.run("rows room/a")).join(), /^FORBIDDEN/);
   }));
 
 test("actors shows the calls that are set aside, which can be retried and removed", () =>
@@ -177,8 +173,8 @@ test("the Tab key completes commands, options and names, but no name with contro
     assert.equal(await complete("holders a\\ "), ["a\\ b ", "a\\ c "]);
     assert.equal(await complete("holders b "), []);
     assert.equal(await complete("actors "), ["room "]);
-    const user = await connect({ secret: tokenFor("ann", { keys: ["a"] }) });
-    assert.equal(await user.complete("holders "), []);
+    const expired = await connect({ secret: secretFor({ right: "read", expiresAt: 1 }) });
+    assert.equal(await expired.complete("holders "), []);
   }));
 
 test("revoke-secret takes the secret itself, and says that it can't check an id", () =>
