@@ -99,15 +99,23 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
       if (event.type === "link-rejected" || event.type === "protocol-error") onEvent?.(event);
     },
   });
-  const whyNotReady = async (): Promise<string | null> =>
-    (await ownField(options, "node")?.whyNotReady()) ??
-    (client.leader === null ? "this process knows no leader" : null);
-  const { allowedOrigins } = config;
-  await system.listen({ host: "", port: 0, allowedOrigins, maxConnections, whyNotReady, getMetrics: null });
   const pages = servePages(network, options);
+  const findObstacle = (): string | null => {
+    if (client.leader === null) return "this process knows no leader";
+    return pages.cluster.isLost ? "this process can't read from the cluster" : null;
+  };
+  const whyNotReady = async (): Promise<string | null> =>
+    (await ownField(options, "node")?.whyNotReady()) ?? findObstacle();
+  const { allowedOrigins } = config;
   const close = (): Promise<void> => {
     pages.close();
     return system.close();
   };
+  try {
+    await system.listen({ host: "", port: 0, allowedOrigins, maxConnections, whyNotReady, getMetrics: null });
+  } catch (error) {
+    pages.close();
+    throw error;
+  }
   return { handleRequest: network.handleRequest, close };
 }
