@@ -361,7 +361,8 @@ export class Page implements Requester {
 
   #canStart(request: Waiting): boolean {
     if (request.type === "token") return this.#canUse(null) && this.shared.receiving.ownWaitMs(this.subject ?? "") <= 0;
-    if (this.isCongested) return false;
+    // Without the second condition, a call could start before `accepted` is sent, which `CLOSE_CODES` rules out.
+    if (this.isCongested || this.shared.sending.ownWaitMs(this.subject ?? "") > 0) return false;
     if (request.type !== "call") return this.#canUse(request.type === "subscribe" ? null : "reads");
     return this.#canUse("requests") && (request.value.length <= SMALL_BYTES || this.#canUse("requestBytes"));
   }
