@@ -32,7 +32,7 @@ export const TOKEN_LIMITS = {
   /** The size of their arguments, without those of small calls. */
   requestBytes: { subject: 2 * MiB, all: 16 * MiB },
   /** The reads that a gateway has sent to the cluster. They are few, because each response can have megabytes. */
-  reads: { subject: 16, all: 512 },
+  reads: { subject: 4, all: 512 },
   /** The subscriptions and watches of the pages of one gateway. */
   subscriptions: { subject: 1_000, all: 200_000 },
   /** The calls that run or wait in one process that runs actors. */
