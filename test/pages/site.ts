@@ -12,7 +12,7 @@ import { testCluster } from "../../src/tools/testing/index.ts";
 const HIDDEN_TIMER_MS = 60_000;
 
 /** The browser and the network of one page. A test changes the fields. */
-export class Tab {
+class Tab {
   /** The index of the server that gets the next connection; null while the page is offline. */
   server: number | null = 0;
   /** The messages to the page are lost. */

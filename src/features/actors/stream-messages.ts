@@ -43,7 +43,7 @@ export interface StreamItems {
   readonly end: ActorAnswer | null;
 }
 
-export const requestSchema = v.object({
+const requestSchema = v.object({
   stream: text(512),
   action: v.picklist(["continue", "probe", "close"]),
   round: COUNT,

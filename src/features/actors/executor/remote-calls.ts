@@ -37,7 +37,7 @@ const PERIOD_MS = GENERATION_MS / 2;
 const SAVED_CALL_BYTES = 300;
 const OTHER_SUBJECT = "The secret of the server has a subject, so the server can't act for another user.";
 
-export const callSchema = v.object({
+const callSchema = v.object({
   kind: v.picklist(["call", "cancel", "abort"]),
   conversation: text(MAX_CONVERSATION_LENGTH),
   number: COUNT,
