@@ -156,7 +156,7 @@ export const INVARIANTS = {
   "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",
   "floods-contained": "While one user floods, other users are served. While all users flood, the program is served.",
   "secrets-kept":
-    "A process with a token receives no data from outside the names that it allows, and no internal error text.",
+    "A page receives no data from outside the names that its token allows, and no internal error text. No caller gets the answers of another.",
 
   // The engine of the features, with machines that only the simulator has
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",

@@ -192,7 +192,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     name: "gateway-hides-gap",
     rule: "A gateway passes its own gaps on to its pages.",
     ...PAGES,
-    profile: "faulty",
     caughtBy: ["topics-exact"],
     edits: [{ file: "pages/gateway/feeds.ts", find: "onGap: () => activate(feed)", replace: "onGap: () => {}" }],
   },

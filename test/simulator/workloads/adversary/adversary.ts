@@ -80,7 +80,14 @@ export class Adversary {
       name: "adversary",
       ...(entrance && { routes: { getFirst: () => entrance.url, findFallback: () => null } }),
     });
-    this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => () => {});
+    this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
+      for (const delivery of batch) {
+        if (delivery.type !== "message" || delivery.message.type !== "answer") continue;
+        // The calls of victims return `SECRET` and their subject.
+        const isOfVictim = textOf(delivery.message.value).includes(`${SECRET} `);
+        if (isOfVictim) report("secrets-kept", `${role.name} gets the answer to a victim's call`);
+      }
+    });
   }
 
   /** Sends random messages of all kinds at once. */

@@ -12,7 +12,7 @@ import type { FeatureContext } from "../features/feature.ts";
 import type { Tab } from "./tab.ts";
 
 /** A refused call changes nothing, but might succeed if it ran again. */
-const REFUSED_SHARES = [0.05, 0.3, 0.5];
+const REFUSED_SHARES = [0.1, 0.4, 0.5];
 const TIMEOUTS_MS = [200, 3_000, 30_000, 30_000, 300_000];
 const DURATIONS_MS = [0, 0, 0, 0, 20, 1_000];
 const ITEM_DELAYS_MS = [0, 20, 500];
@@ -40,7 +40,7 @@ export class PageCalls {
   readonly #failed = new Map<string, unknown>();
   /** The time at which each call was saved. */
   readonly savedMs = new Map<string, number>();
-  #refusedShare: number;
+  readonly #refusedShare: number;
 
   constructor(context: FeatureContext, log: ActorLog) {
     this.#context = context;
@@ -95,11 +95,6 @@ export class PageCalls {
 
   stream(tab: Tab, room: string, options: CallOptions, plan: Parameters<typeof readStream>[3]): Promise<void> {
     return this.#make(tab, room, (call) => readStream(this.#log, this.getJournal(tab, room, options), call, plan));
-  }
-
-  /** From now on, no method refuses a call. */
-  stopRefusing(): void {
-    this.#refusedShare = 0;
   }
 
   async #read(tab: Tab, room: string, options: CallOptions): Promise<void> {

@@ -14,7 +14,7 @@ const SUBJECTS = ["ann", "bob"];
 const LONG_LIFE_MS = 150_000;
 const LIVES_MS = [4_000, 30_000, LONG_LIFE_MS];
 const ROOM_CHANCE = 0.75;
-const SUBJECT_CHANGE_CHANCE = 0.3;
+const SUBJECT_CHANGE_CHANCE = 0.6;
 
 /** The content of all tokens between two changes. Its times are infinite until the event has happened. */
 export interface Session {
@@ -53,8 +53,9 @@ export class Login {
   }
 
   /** Gives the next tokens another id, other rooms, and sometimes another subject. */
-  change(): Session {
+  change(lifeMs = this.#lifeMs): Session {
     const prng = this.#prng;
+    this.#lifeMs = lifeMs;
     this.#current = this.#addSession(prng.chance(SUBJECT_CHANGE_CHANCE) ? prng.pick(SUBJECTS) : this.#current.subject);
     return this.#current;
   }

@@ -7,7 +7,12 @@ import { actors } from "../../../../src/features/actors/machine/machine.ts";
 import { DEFAULT_LIMITS } from "../../../../src/platform/limits.ts";
 import type { Worker } from "../../workload.ts";
 import { ActorLog } from "../features/actor-log.ts";
-import type { CreateFeatureWorkload, FeatureContext, FeatureWorkload } from "../features/feature.ts";
+import {
+  abortAfter,
+  type CreateFeatureWorkload,
+  type FeatureContext,
+  type FeatureWorkload,
+} from "../features/feature.ts";
 import { PageCalls } from "./calls.ts";
 import { PageKeys } from "./keys.ts";
 import { ROOMS } from "./login.ts";
@@ -26,6 +31,8 @@ const MAX_PAUSE_MS = 3_000;
 /** The probability that an operation prefers a connected page, and a room that the page may use. */
 const USABLE_CHANCE = 0.8;
 const MAX_CALLS = 6;
+const MAX_CALL_DISTANCE_MS = 80;
+const SHORT_STREAM = { count: 6, wanted: 7, delayMs: 100 };
 const MAX_LISTENERS = 4;
 const MAX_LISTEN_MS = 120_000;
 /** The longest duration of a fault. */
@@ -35,10 +42,14 @@ const MAX_STUCK_LOGIN_MS = 20_000;
 const BURST = { count: 6, bytes: 900_000 };
 /** A hidden tab needs two ticks to notice a dead connection, and one for each attempt to connect. */
 const MAX_RECOVERY_MS = 420_000;
-/** The share of runs that end with an outage of minutes, which takes many events. */
-const OUTAGE_CHANCE = 0.05;
+/** The share of runs that end with a long outage, which takes many events. */
+const OUTAGE_CHANCE = 0.15;
 /** Most hidden tabs are shown at the end, because the minutes that the others need take many events. */
 const SHOW_CHANCE = 0.7;
+const LAST_ROUNDS = 5;
+const LAST_FAULT_MS = 1_500;
+const SHORT_LIFE_MS = 500;
+const SHORT_OUTAGE_MS = 40_000;
 const OUTAGE_CHECK_MS = 5_000;
 const CHECK_INTERVAL_MS = 500;
 /** The stream lasts longer than an executor waits for a silent reader. */
@@ -85,7 +96,7 @@ class PageWorkload implements FeatureWorkload {
       [6, (worker, _, room) => this.#subscriptions.publish(worker, room)],
     ];
     const faults: [number, Operation][] = [
-      [4, (worker, tab, room) => void this.#breakDuringCalls(worker, tab, room)],
+      [4, (worker, tab, room) => void this.#breakDuringCalls(worker, tab, room, tab.prng.pick(MAX_FAULTS_MS))],
       [2, (_, tab) => void this.#changeToken(tab)],
       [1, (worker, tab, room) => this.#revoke(worker, tab, room)],
       [1, (_, tab) => this.#stopLogin(tab)],
@@ -123,10 +134,10 @@ class PageWorkload implements FeatureWorkload {
 
   async finish(worker: Worker): Promise<void> {
     this.#finishingSinceMs = this.#context.nowMs();
-    this.#calls.stopRefusing();
     // Replaces the servers that might know no address that is still in use.
     for (const server of this.#servers.running) if (server.client.leader === null) void this.#servers.stop(server);
     this.#startServer(worker, 1);
+    await this.#injectLastFaults(worker);
     await Promise.all(this.#tabs.map((tab) => this.#checkServed(worker, tab)));
     if (this.prefersSlowTiming && worker.prng.chance(OUTAGE_CHANCE)) await this.#checkOutage(worker);
     for (const room of ROOMS) await this.#subscriptions.publish(worker, room);
@@ -157,11 +168,12 @@ class PageWorkload implements FeatureWorkload {
     if (server !== undefined && prng.chance(0.5)) void this.#servers.stop(server);
   }
 
-  #openTab(): void {
+  #openTab(): Tab {
     const tab = new Tab(`page${++this.#openedTabs}`, this.#context, this.#servers, this.#context.prng.fork());
     tab.page.on("state", (state) => state === "connected" && this.#context.count("pageConnections"));
     this.#tabs.push(tab);
     for (const room of ROOMS) void this.#listen(tab, room);
+    return tab;
   }
 
   #closeTab(tab: Tab): void {
@@ -199,35 +211,35 @@ class PageWorkload implements FeatureWorkload {
    * Breaks the connection of a page while its calls are on their way. The old gateway often does not notice, and gets
    * or sends these calls only after the page has repeated them elsewhere.
    */
-  async #breakDuringCalls({ nodes }: Worker, tab: Tab, room: string): Promise<void> {
+  async #breakDuringCalls({ nodes }: Worker, tab: Tab, room: string, maxMs: number): Promise<void> {
     const { network, schedule } = this.#context;
     const { name, prng } = tab;
     const host = tab.server?.worker.process.name;
     if (host === undefined) return;
     const cut = (from: readonly string[], to: readonly string[]): void =>
-      schedule(prng.between(0, prng.pick(MAX_FAULTS_MS)), network.partition(from, to, "one-way"));
+      schedule(prng.between(maxMs / 2, maxMs), network.partition(from, to, "one-way"));
+    const cuts = [() => cut([name], [host]), () => cut([host], [name])];
     // A cut between nodes would be a fault of the cluster, which only the profile chooses.
-    const others = nodes.includes(host) ? [] : nodes;
-    const faults = [
-      () => cut([name], [host]),
-      () => cut([host], [name]),
-      () => cut([host], others),
-      () => cut(others, [host]),
-      () => {},
-    ];
-    prng.pick(faults)();
-    this.#callSeveral(tab, room);
-    await tab.sleep(prng.skewed(0, 1_000));
+    if (!nodes.includes(host)) cuts.push(() => (prng.chance(0.5) ? cut([host], nodes) : cut(nodes, [host])));
+    // A stream that has begun continues at the next gateway.
+    if (prng.chance(0.3)) void tab.attempt(room, () => this.#calls.stream(tab, room, {}, SHORT_STREAM));
+    await tab.sleep(prng.between(0, SHORT_STREAM.delayMs * 3));
     if (!tab.hasFaults) return;
+    if (prng.chance(0.9)) prng.pick(cuts)();
+    for (let count = 1 + prng.below(MAX_CALLS); count > 0; count--) {
+      void this.#calls.call(tab, room);
+      await tab.sleep(prng.between(0, MAX_CALL_DISTANCE_MS));
+    }
+    if (prng.chance(0.1)) void this.#changeToken(tab);
     const choice = prng.next();
-    if (choice < 0.8) network.reset(name, host, choice < 0.2);
-    else if (choice < 0.9) network.reset(host, name, false);
-    this.#callSeveral(tab, room);
+    if (choice < 0.9) network.reset(name, host, choice < 0.15);
+    else if (choice < 0.95) network.reset(host, name, false);
+    if (prng.chance(0.3)) this.#callSeveral(tab, room);
   }
 
   /** Changes the rights of a user. The page renews its token, because it reads a key that only the new tokens allow. */
-  async #changeToken({ login, page }: Tab): Promise<void> {
-    const session = login.change();
+  async #changeToken({ login, page }: Tab, lifeMs?: number): Promise<void> {
+    const session = login.change(lifeMs);
     await page.get(session.id).then(
       () => login.confirm(session),
       () => {},
@@ -236,16 +248,22 @@ class PageWorkload implements FeatureWorkload {
 
   /** Revokes the tokens of a page while its calls wait. Then sends the page what it must no longer get. */
   async #revoke(worker: Worker, tab: Tab, room: string): Promise<void> {
-    const session = tab.login.current;
+    const sessions = tab.login.findSince(this.#context.nowMs());
     this.#stopLogin(tab);
     tab.login.change();
     this.#callSeveral(tab, room);
-    await worker.client.cluster.revokeSecret(session.id);
-    session.revokedMs = this.#context.nowMs();
+    for (const session of sessions) {
+      await worker.client.cluster.revokeSecret(session.id);
+      session.revokedMs = this.#context.nowMs();
+    }
     this.#callSeveral(tab, room);
-    void this.#keys.read(tab, room);
+    if (tab.prng.chance(0.3)) void this.#keys.read(tab, room);
+    await this.#sendToAll(worker);
+  }
+
+  async #sendToAll(worker: Worker): Promise<void> {
     await Promise.all(
-      ROOMS.flatMap((one) => [this.#subscriptions.publish(worker, one), this.#keys.write(worker, one)]),
+      ROOMS.flatMap((room) => [this.#subscriptions.publish(worker, room), this.#keys.write(worker, room)]),
     );
   }
 
@@ -254,6 +272,55 @@ class PageWorkload implements FeatureWorkload {
     this.#context.schedule(prng.skewed(0, MAX_STUCK_LOGIN_MS), () => {
       login.isStuck = false;
     });
+  }
+
+  /**
+   * Injects the faults of pages once more, for a new page. While the cluster has faults too, few of them hit a page that
+   * is connected.
+   */
+  async #injectLastFaults(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    if (this.#servers.running.length < 2) this.#servers.start(worker, []);
+    const tab = this.#openTab();
+    const { login } = tab;
+    const [room = ROOMS[0] ?? ""] = login.current.rooms;
+    const waitUntilServed = (): Promise<void> => tab.attempt(room, () => this.#calls.getJournal(tab, room).read());
+    const { signal } = new AbortController();
+    void this.#subscriptions.subscribe(tab, room, false, signal);
+    void this.#keys.watch(tab, room, signal);
+    for (let round = 0; round < LAST_ROUNDS; round++) {
+      await waitUntilServed();
+      await this.#breakDuringCalls(worker, tab, room, LAST_FAULT_MS);
+      await Promise.all([
+        this.#subscriptions.publish(worker, room),
+        this.#keys.write(worker, room),
+        tab.sleep(LAST_FAULT_MS),
+      ]);
+    }
+    await waitUntilServed();
+    // These watches start while the changes of their shared watch are on their way.
+    for (let i = 0; i < LAST_ROUNDS; i++) {
+      void this.#keys.watch(tab, room, abortAfter(worker, LAST_FAULT_MS));
+      await Promise.all(Array.from({ length: MAX_CALLS }, () => this.#keys.write(worker, room)));
+    }
+    await this.#interruptGateway(worker, tab, room);
+    if (prng.chance(0.5)) return this.#revoke(worker, tab, room);
+    await this.#changeToken(tab, SHORT_LIFE_MS);
+    login.isStuck = true;
+    await worker.sleep(4 * SHORT_LIFE_MS);
+    await this.#sendToAll(worker);
+    await worker.sleep(CHECK_INTERVAL_MS);
+  }
+
+  /** Lets a gateway miss a message, while its page stays connected. */
+  async #interruptGateway(worker: Worker, { server }: Tab, room: string): Promise<void> {
+    const host = server?.worker.process.name;
+    if (host === undefined || [worker.name, ...worker.nodes].includes(host)) return;
+    for (const node of worker.nodes) this.#context.network.reset(host, node, true);
+    for (let i = 0; i < LAST_ROUNDS; i++) {
+      await this.#subscriptions.publish(worker, room);
+      await worker.sleep(CHECK_INTERVAL_MS);
+    }
   }
 
   /** Checks that a page comes back by itself, and that its large calls and long streams then succeed. */
@@ -285,7 +352,10 @@ class PageWorkload implements FeatureWorkload {
     }
   }
 
-  /** Keeps a page offline until the cluster has forgotten a call whose answer is lost. The call must not run again. */
+  /**
+   * Loses the answers of some calls, and keeps their page offline until the executor has forgotten these answers, or
+   * until the cluster has forgotten the calls too. No call may then take effect again, or after a later call.
+   */
   async #checkOutage(worker: Worker): Promise<void> {
     const { network } = this.#context;
     const tab = worker.prng.pick(this.#tabs);
@@ -294,15 +364,20 @@ class PageWorkload implements FeatureWorkload {
     if (room === undefined || host === undefined) return;
     const restore = network.cut(host, tab.name);
     tab.isOffline = true;
-    const calling = tab.attempt(room, () => this.#calls.add(tab, room, { timeoutMs: Number.POSITIVE_INFINITY }, false));
+    const calls: Promise<void>[] = [];
+    for (let i = 0; i < MAX_CALLS; i++) {
+      calls.push(tab.attempt(room, () => this.#calls.add(tab, room, { timeoutMs: Number.POSITIVE_INFINITY }, false)));
+      await tab.sleep(CHECK_INTERVAL_MS);
+    }
+    const endMs = this.#context.nowMs() + (worker.prng.chance(0.7) ? SHORT_OUTAGE_MS : MAX_RECOVERY_MS);
     const generations = new Set<number>();
-    for (let i = 0; generations.size < 3 && i < MAX_RECOVERY_MS / OUTAGE_CHECK_MS; i++) {
+    while (generations.size < 3 && this.#context.nowMs() < endMs) {
       await worker.sleep(OUTAGE_CHECK_MS);
       generations.add(await worker.client.machine(actors).generation());
     }
     restore();
     tab.isOffline = false;
-    await calling;
+    await Promise.all(calls);
   }
 
   async #waitFor(
