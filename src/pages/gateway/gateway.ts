@@ -225,6 +225,7 @@ export class PageGateway implements Shared {
 
   #setBuffered(page: Page, bytes: number): void {
     const counted = bytes > SMALL_BYTES ? bytes : 0;
+    if (counted === 0 && this.#buffers.size === 0) return;
     this.#bufferedBytes += counted - (this.#buffers.get(page) ?? 0);
     if (counted > 0) this.#buffers.set(page, counted);
     else this.#buffers.delete(page);

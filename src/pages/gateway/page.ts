@@ -18,12 +18,11 @@ import {
   Inbox,
   MAX_OPENING_BYTES,
   MAX_REQUEST_BYTES,
-  Outbox,
   PROTOCOL_VERSION,
   REQUEST_WINDOW,
-  TO_PAGE_CODEC,
   type ToPage,
 } from "../protocol.ts";
+import { PageOutput, SOCKET_BYTES_PER_MS } from "./page-output.ts";
 import {
   accessOf,
   encodeFailure,
@@ -38,18 +37,12 @@ import {
   startRequest,
 } from "./requests.ts";
 
-/** With this much unsent, a page starts no requests, and its subscriptions and watches get a gap. */
-const CONGESTED_BYTES = 4 * 1024 * 1024;
-/** The rest waits in the outbox, where pages share their values. */
-const MAX_SOCKET_BYTES = 16 * 1024;
-const MAX_CHUNKS_PER_TURN = 16;
 /** The page sends a message about once in each interval of heartbeats. */
 const MAX_SILENT_BEATS = 2;
 /** The memory of a waiting request, besides its strings and its value. */
 const WAITING_BYTES = 256;
-/** Estimates of the time for a connection, a request, a WebSocket message, each message in it, and a sent message. */
-const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002, sent: 0.005 };
-const SOCKET_BYTES_PER_MS = 256 * 1024;
+/** Estimates of the time for a connection, a request, a WebSocket message, and each message in it. */
+const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002 };
 /** A user loses a connection if the user keeps sending until the rate is exceeded for longer than this. */
 const FLOODING_MS = 1_000;
 /** A connection can send this many chunks and messages before its token is accepted, and after it was closed. */
@@ -88,21 +81,17 @@ export interface Shared extends Services {
 
 export class Page implements Requester {
   readonly shared: Shared;
+  readonly output: PageOutput;
   /** The time of the next heartbeat. */
   beatAtMs = 0;
   readonly #socket: AcceptedSocket;
   readonly #inbox = new Inbox(FROM_PAGE_CODEC, MAX_REQUEST_BYTES);
-  readonly #outbox = new Outbox(TO_PAGE_CODEC);
   /** Null until the gateway has accepted a token. */
   #user: User | null = null;
   /** The requests that have not started, in their order. */
   #waiting: Waiting[] = [];
   /** The memory of the waiting requests, and of the calls whose outcome the page has not confirmed. */
   #heldBytes = 0;
-  /** The part of the outbox that counts toward other pages, which share its values. */
-  #sharedBytes = 0;
-  /** The messages in the outbox that do not count toward `sending` yet. */
-  #addedCount = 0;
   /** The request for which the types of actors were read most recently. */
   #checked: Waiting | null = null;
   /** True while a token or a type of actors is checked. The later requests wait for that. */
@@ -118,6 +107,10 @@ export class Page implements Requester {
   constructor(shared: Shared, socket: AcceptedSocket) {
     this.shared = shared;
     this.#socket = socket;
+    this.output = new PageOutput(socket, {
+      add: (workMs) => shared.sending.add(this.subject ?? "", workMs),
+      isExceeded: () => shared.sending.ownWaitMs(this.subject ?? "") > 0,
+    });
     socket.handle({
       onMessage: (chunk) => this.#guard(() => this.#receiveChunk(chunk)),
       onText: () => this.close("BAD_MESSAGE", "This path is for the client of conclave/browser."),
@@ -130,24 +123,14 @@ export class Page implements Requester {
     return this.#user?.subject ?? null;
   }
 
-  get isCongested(): boolean {
-    return this.#outbox.bufferedBytes > CONGESTED_BYTES;
-  }
-
-  get canCatchUp(): boolean {
-    return this.#outbox.bufferedBytes <= CONGESTED_BYTES / 4;
-  }
-
   /** The estimated memory that this connection buffers outside of its socket. */
   get bufferedBytes(): number {
-    return this.#inbox.bufferedBytes + this.#heldBytes + this.#outbox.bufferedBytes - this.#sharedBytes;
+    return this.#inbox.bufferedBytes + this.#heldBytes + this.output.bufferedBytes;
   }
 
   send(message: ToPage, pageCount = 1): void {
     if (this.#isClosed) return;
-    this.#outbox.add(message);
-    this.#addedCount++;
-    if ("value" in message) this.#sharedBytes += Math.floor(message.value.length * (1 - 1 / pageCount));
+    this.output.add(message, pageCount);
     this.shared.wake(this);
   }
 
@@ -165,7 +148,7 @@ export class Page implements Requester {
   }
 
   use(resource: Resource, amount = 1): () => void {
-    const [limit, subject] = [this.shared.limits[resource], this.#user?.subject ?? null];
+    const [limit, subject] = [this.shared.limits[resource], this.subject];
     limit.add(subject, amount);
     return () => limit.add(subject, -amount);
   }
@@ -184,35 +167,14 @@ export class Page implements Requester {
       if (this.#isClosed || !this.#checkToken()) return;
       while (!this.#isChecking && this.#startNext());
       for (const request of this.#behind) {
-        if (!this.canCatchUp) break;
+        if (!this.output.canCatchUp) break;
         if (!request.isWatch || this.#canUse("reads")) request.catchUp();
       }
-      this.#flush();
+      if (this.output.flush() && !this.output.isEmpty) this.shared.wake(this);
     });
     if (this.#isClosed) return false;
     this.shared.updateBuffers(this);
-    return this.#outbox.byteLength + this.#behind.size > 0 || (this.#waiting.length > 0 && !this.#isChecking);
-  }
-
-  #flush(): void {
-    const { sending } = this.shared;
-    const subject = this.subject ?? "";
-    const { byteLength } = this.#outbox;
-    if (byteLength === 0 || sending.ownWaitMs(subject) > 0) return;
-    let count = 0;
-    while (
-      this.#outbox.byteLength > 0 &&
-      this.#socket.bufferedBytes < MAX_SOCKET_BYTES &&
-      count++ < MAX_CHUNKS_PER_TURN
-    ) {
-      const chunk = this.#outbox.takeChunk();
-      this.#sharedBytes = Math.max(0, this.#sharedBytes - chunk.length);
-      this.#socket.send(chunk);
-    }
-    const sentBytes = byteLength - this.#outbox.byteLength;
-    sending.add(subject, this.#addedCount * COST_MS.sent + sentBytes / SOCKET_BYTES_PER_MS);
-    this.#addedCount = 0;
-    if (count > 0 && this.#outbox.byteLength > 0) this.shared.wake(this);
+    return !this.output.isEmpty || this.#behind.size > 0 || (this.#waiting.length > 0 && !this.#isChecking);
   }
 
   /** Closes the connection, and returns false, if its token has expired or is revoked. */
@@ -330,7 +292,7 @@ export class Page implements Requester {
 
   /** A heartbeat is needless while other messages wait, because each message is a sign of life. */
   #sendHeartbeat(isReceiving: boolean): void {
-    if (this.#user === null || this.#outbox.byteLength > 0) return;
+    if (this.#user === null || !this.output.isEmpty) return;
     this.send({ type: "heartbeat", sinceMs: this.shared.cluster.sinceMs, isReceiving });
   }
 
@@ -361,15 +323,14 @@ export class Page implements Requester {
 
   #canStart(request: Waiting): boolean {
     if (request.type === "token") return this.#canUse(null) && this.shared.receiving.ownWaitMs(this.subject ?? "") <= 0;
-    // Without the second condition, a call could start before `accepted` is sent, which `CLOSE_CODES` rules out.
-    if (this.isCongested || this.shared.sending.ownWaitMs(this.subject ?? "") > 0) return false;
+    if (this.output.isCongested) return false;
     if (request.type !== "call") return this.#canUse(request.type === "subscribe" ? null : "reads");
     return this.#canUse("requests") && (request.value.length <= SMALL_BYTES || this.#canUse("requestBytes"));
   }
 
   #canUse(resource: Resource | null): boolean {
     const { limits, work } = this.shared;
-    const subject = this.#user?.subject ?? "";
+    const subject = this.subject ?? "";
     return work.waitMs(subject) <= 0 && (resource === null || limits[resource].hasRoom(subject));
   }
 
@@ -474,9 +435,9 @@ export class Page implements Requester {
     for (const request of [...this.#open.values()].reverse()) request.leave();
     this.#open.clear();
     this.#waiting = [];
-    this.#outbox.clear();
+    this.output.clear();
     this.#inbox.clear();
-    this.shared.limits.connections.add(this.#user?.subject ?? null, -1);
+    this.shared.limits.connections.add(this.subject, -1);
     this.shared.handleClosed(this);
   }
 }

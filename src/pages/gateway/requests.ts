@@ -14,6 +14,7 @@ import type { Action, User } from "../../platform/security/tokens.ts";
 import { type Failure, type FromPage, NO_VALUE, type ToPage } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import type { FeedKind, Feeds, FeedValue, Follower } from "./feeds.ts";
+import type { PageOutput } from "./page-output.ts";
 
 export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
 export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions";
@@ -28,10 +29,7 @@ export interface Services {
 /** The parts of a page that its requests need. */
 export interface Requester {
   readonly shared: Services;
-  /** True while so much waits to be sent that subscriptions and watches get no further values. */
-  readonly isCongested: boolean;
-  /** True when so little waits to be sent that they can open again. */
-  readonly canCatchUp: boolean;
+  readonly output: Pick<PageOutput, "isCongested" | "canCatchUp">;
   /** @param pageCount the number of pages that share the memory of the message's value */
   send(message: ToPage, pageCount?: number): void;
   /** Asks for a call of `catchUp` as soon as the page can catch up, and its limits allow it. */
@@ -172,11 +170,11 @@ export class Following implements OpenRequest, Follower {
 
   onValue(value: FeedValue): void {
     const page = this.#page;
-    if (!this.isWatch && this.#phase.type === "behind" && page.canCatchUp) this.catchUp();
+    if (!this.isWatch && this.#phase.type === "behind" && page.output.canCatchUp) this.catchUp();
     const phase = this.#phase;
     if (phase.type === "reading") phase.changes.push(value);
     if (phase.type !== "open" || (this.isWatch && value.revision <= phase.revision)) return;
-    if (page.isCongested) this.onActive();
+    if (page.output.isCongested) this.onActive();
     else page.send({ type: "item", id: this.#id, value: value.bytes }, value.followerCount);
   }
 
