@@ -12,6 +12,7 @@ import {
   createHash,
   createHmac,
   createPublicKey,
+  createSecretKey,
   hkdfSync,
   type KeyObject,
   randomBytes,
@@ -187,9 +188,20 @@ export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant
   throw invalidArgument(`${problem}. Allow a common prefix instead of many names.`);
 }
 
+/** The `parent` of each secret as a key. Node 24 takes several times as long for an HMAC whose key is an array. */
+const parentKeys = new WeakMap<Uint8Array, KeyObject>();
+
 /** Returns the bytes of the secret that is derived with these grants. */
-export const deriveBytes = (parent: Uint8Array, grants: readonly string[]): Buffer =>
-  grants.reduce((bytes, grant) => createHmac("sha256", bytes).update(grant).digest(), Buffer.from(parent));
+export function deriveBytes(parent: Uint8Array, grants: readonly string[]): Buffer {
+  const parentKey = parentKeys.get(parent) ?? createSecretKey(parent);
+  parentKeys.set(parent, parentKey);
+  let bytes: Buffer | null = null;
+  for (const grant of grants)
+    bytes = createHmac("sha256", bytes ?? parentKey)
+      .update(grant)
+      .digest();
+  return bytes ?? Buffer.from(parent);
+}
 
 function authorityOf(publicKey: KeyObject): Authority {
   const hash = createHash("sha256").update(publicKey.export({ format: "der", type: "spki" }));

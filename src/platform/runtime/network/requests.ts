@@ -21,8 +21,13 @@ const MAX_REQUEST_BYTES = MAX_BODY_BYTES + 16 * 1024;
 
 /** Returns a header by its name in lower case. Avoids `request.headers`, which inherits from `Object.prototype`. */
 export function headerOf({ rawHeaders }: IncomingMessage, name: string): string | null {
-  const values = rawHeaders.filter((_, i) => i % 2 === 1 && rawHeaders[i - 1]?.toLowerCase() === name);
-  return values.length === 0 ? null : values.join(", ");
+  let joined: string | null = null;
+  for (let i = 0; i < rawHeaders.length; i += 2) {
+    const [other = "", value = ""] = [rawHeaders[i], rawHeaders[i + 1]];
+    if (other.length === name.length && other.toLowerCase() === name)
+      joined = joined === null ? value : `${joined}, ${value}`;
+  }
+  return joined;
 }
 
 /** Returns the protocol to which a request asks to switch, in lower case (RFC 9110, section 7.8). */
