@@ -238,7 +238,11 @@ export class Connection {
       const [code] = Object.entries(CLOSE_CODES).find(([, known]) => known === closeCode) ?? [];
       if (code !== undefined) this.#fail(attempt, new ConclaveError(code as ErrorCode, reason), true);
       else if (attempt.phase === "accepted") fail("UNREACHABLE", "The connection to the server was lost.");
-      else fail("UNREACHABLE", `The server at ${url} can't be reached. ${DIAL_REMEDY}`);
+      else
+        fail(
+          "UNREACHABLE",
+          `The server at ${url} can't be reached. ${token.times ? "It might be down, or the device offline." : DIAL_REMEDY}`,
+        );
     };
     attempt.silentAtMs = this.#nowMs + DIAL_MS;
     this.#alarm.setFor(attempt.silentAtMs);
