@@ -3,6 +3,8 @@
  * file uses neither the tables of rights nor the code that checks tokens, so a new message counts as forbidden.
  */
 
+import { decodeText, encodeText } from "../../../../src/platform/codec/bytes.ts";
+import { decodeBase64, encodeBase64 } from "../../../../src/platform/runtime/network/http.ts";
 import { deriveBytes, parseSecret, type Secret } from "../../../../src/platform/security/secret.ts";
 import { SecretAuthenticator } from "../../../../src/platform/security/secret-authenticator.ts";
 import type { Security } from "../../../../src/platform/security/security.ts";
@@ -77,10 +79,10 @@ function forge(
   edit: (grants: readonly string[], bytes: Uint8Array) => readonly [readonly string[], Uint8Array],
 ): string {
   const token = createToken(TOKEN_GRANT);
-  const json = JSON.parse(Buffer.from(token.slice(TOKEN_PREFIX.length), "base64url").toString());
+  const json = JSON.parse(decodeText(decodeBase64(token.slice(TOKEN_PREFIX.length))));
   const [grants, bytes] = edit(json.grants, parseSecret(token).bytes);
-  const forged = { ...json, grants, bytes: Buffer.from(bytes).toString("base64url") };
-  return TOKEN_PREFIX + Buffer.from(JSON.stringify(forged)).toString("base64url");
+  const forged = { ...json, grants, bytes: encodeBase64(bytes) };
+  return TOKEN_PREFIX + encodeBase64(encodeText(JSON.stringify(forged)));
 }
 
 const append = (grant: object): string =>
