@@ -338,7 +338,7 @@ test(
   }),
 );
 
-test("the buffers of a page keep no more memory than they count", () => {
+test("the buffers of a page keep only the memory that they count", () => {
   const slab = new Uint8Array(16 * 1024);
   const outbox = new Outbox(TO_PAGE_CODEC);
   outbox.add({ type: "item", id: 1, value: slab.subarray(0, 100) });
@@ -375,7 +375,7 @@ test(
 );
 
 test.slow(
-  "the calls that an executor has no room for are repeated at the rate of their user",
+  "the calls that an executor has no capacity for are repeated at the rate of their user",
   withGateway(async ({ server, open }) => {
     const eve = await open(EVE);
     for (const i of numbers(500)) eve.start(callOf(`sink/${i}`, "hang", [new Uint8Array(16_000)], `${i}`));

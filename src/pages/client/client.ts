@@ -215,13 +215,13 @@ export class PageClient {
 /** @throws ConclaveError `INVALID_ARGUMENT` */
 export function checkArguments(
   title: string,
-  texts: readonly unknown[],
+  strings: readonly unknown[],
   options: object,
   known: readonly string[],
 ): void {
-  const wrong = texts.findIndex((text) => typeof text !== "string");
+  const wrong = strings.findIndex((one) => typeof one !== "string");
   if (wrong >= 0)
-    throw invalidArgument(`${title} needs a string, and has got a value of the type ${typeof texts[wrong]}.`);
+    throw invalidArgument(`${title} needs a string, and has got a value of the type ${typeof strings[wrong]}.`);
   if (typeof options !== "object" || options === null)
     throw invalidArgument(`The options of ${title} must be an object.`);
   const [name] = Object.entries(options).find(([one, value]) => value !== undefined && !known.includes(one)) ?? [];
