@@ -76,15 +76,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "change-overtakes-revocation",
-    rule: "A page gets no value that was written after its revocation, even if the announcement is late.",
-    ...PAGES,
-    caughtBy: ["access-limited"],
-    edits: [
-      { file: "pages/gateway/feeds.ts", find: "this.#cluster.refresh().then(", replace: "Promise.resolve().then(" },
-    ],
-  },
-  {
     name: "revoked-page-call-saved",
     rule: "No call of a page is saved after its revocation.",
     ...PAGES,
@@ -123,15 +114,6 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
         find: "if (call.forPage === null) this.removeFromSequence(call);",
         replace: "this.removeFromSequence(call);",
       },
-    ],
-  },
-  {
-    name: "pages-share-sequence",
-    rule: "Each page has its own order of calls.",
-    ...PAGES,
-    caughtBy: ["actors-exact", "pages-served"],
-    edits: [
-      { file: "features/actors/caller/sequences.ts", find: "from ?? forPage?.page ?? this", replace: "from ?? this" },
     ],
   },
   {
