@@ -134,6 +134,9 @@ const listUpgradePaths = (server: Server): unknown[] =>
 /** The requests for the WebSocket of a node. `@fastify/websocket` also passes them to the program's request hooks. */
 const upgrades = new WeakSet<IncomingMessage>();
 
+/** `close` follows each error. A closure in the listener would keep the request in memory for as long as its socket. */
+const ignore = (): void => {};
+
 /** Passes the requests for an upgrade at `path` to `accept`. Returns a function that removes the listener. */
 function listenForUpgrades(server: Server, path: string, accept: UpgradeListener, onTaken: () => void): () => void {
   const ownPath = withoutSlash(path);
@@ -141,7 +144,7 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
     const requested = pathOf(request);
     if (requested === ownPath) {
       upgrades.add(request);
-      stream.on("error", () => {}); // `close` follows.
+      stream.on("error", ignore);
       const { bytesWritten } = request.socket;
       // Wait for the program's listeners, so that a connection never gets two answers.
       runSoon(() => {
@@ -151,7 +154,7 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
       });
     } else if (stream.writable && listUpgradePaths(server).every((one) => one !== undefined && one !== requested)) {
       // The server has given the connection up, and no other listener would close it.
-      stream.on("error", () => {});
+      stream.on("error", ignore);
       rejectUpgrade(stream, 400, "this path accepts no upgrade");
       if (request.headers.upgrade === "h2c") warn("h2c-rejected", H2C_IS_REJECTED);
     }
