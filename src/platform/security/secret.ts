@@ -44,6 +44,8 @@ interface Authority {
   /** Identifies the secret of the cluster. It is not confidential. */
   readonly id: string;
   readonly publicKey: KeyObject;
+  /** The public key as text. It is kept, because exporting it would take half the time of creating a token. */
+  readonly encodedKey: string;
   readonly privateKey: KeyObject | null;
 }
 
@@ -178,7 +180,7 @@ export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant
   const text = JSON.stringify({ ...grant, id });
   parseGrants([...grants, text]);
   const json: v.InferInput<typeof accessSecretSchema> = {
-    authority: authority.publicKey.export({ format: "der", type: "spki" }).toString("base64url"),
+    authority: authority.encodedKey,
     grants: [...grants, text],
     bytes: deriveBytes(parent, [text]).toString("base64url"),
   };
@@ -204,8 +206,9 @@ export function deriveBytes(parent: Uint8Array, grants: readonly string[]): Buff
 }
 
 function authorityOf(publicKey: KeyObject): Authority {
-  const hash = createHash("sha256").update(publicKey.export({ format: "der", type: "spki" }));
-  return { id: hash.digest("base64url").slice(0, 12), publicKey, privateKey: null };
+  const der = publicKey.export({ format: "der", type: "spki" });
+  const id = createHash("sha256").update(der).digest("base64url").slice(0, 12);
+  return { id, publicKey, encodedKey: der.toString("base64url"), privateKey: null };
 }
 
 const derive = (bytes: Uint8Array, purpose: string, length = SECRET_BYTES): Buffer =>
