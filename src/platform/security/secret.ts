@@ -44,7 +44,7 @@ interface Authority {
   /** Identifies the secret of the cluster. It is not confidential. */
   readonly id: string;
   readonly publicKey: KeyObject;
-  /** The public key as text. It is kept, because exporting it would take half the time of creating a token. */
+  /** The public key as text. It is kept, because exporting it would take most of the time of creating a token. */
   readonly encodedKey: string;
   readonly privateKey: KeyObject | null;
 }
