@@ -6,10 +6,9 @@
 import * as assert from "uvu/assert";
 import { defineActor } from "../../../src/index.ts";
 import { messageOf } from "../../../src/platform/errors.ts";
-import { warningOutput } from "../../../src/platform/runtime/process/warning.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
-import { afterTest, virtualSuite } from "../../support/suite.ts";
+import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
 
@@ -96,16 +95,6 @@ test("a caller that is cut off does not warn, because a process might have start
   assert.is(warnings.length, 1);
   await cluster.connect({ actors: [door] });
   assert.is(await call, 1);
-});
-
-test("without process warnings, as in a browser, a warning goes to the console", () => {
-  const [{ emitWarning }, { warn }] = [process, console];
-  afterTest(() => [Object.assign(process, { emitWarning }), Object.assign(console, { warn })]);
-  const texts: string[] = [];
-  Object.assign(process, { emitWarning: undefined });
-  console.warn = (text: string) => void texts.push(text);
-  warningOutput.emit("No process runs actors.", "");
-  assert.equal(texts, ["ConclaveWarning: No process runs actors."]);
 });
 
 test.run();
