@@ -19,7 +19,7 @@ import { type AwakeActorStatus, isStatusAnswer, type Messenger, type StatusAnswe
 export interface ActorProcess {
   /** A random id, which is new after each start. */
   readonly id: string;
-  /** Its host name, process id and program, such as `web-1, pid 4711, server.js`; null in a browser. */
+  /** Its host name, process id and program, such as `web-1, pid 4711, server.js`; null if it states none. */
   readonly name: string | null;
   readonly zone: string | null;
   /** The names of the types that it can run. */
