@@ -11,8 +11,7 @@ import type { Bank, BankSettings } from "./programs/faulty-bank.ts";
 
 const test = suite("end-to-end: the code of users");
 
-const bank = { name: "bank", methods: { pay: null, draw: null, hang: null, read: null } } as unknown as Bank;
-const bankOf = (client: Client) => client.actor(bank, "main", { timeoutMs: MAX_START_MS });
+const bankOf = (client: Client) => client.actor<Bank>("bank", "main", { timeoutMs: MAX_START_MS });
 const codeOf = (call: Promise<unknown>): Promise<unknown> => call.catch(({ code }) => code);
 
 async function startAll(cluster: EmbeddedCluster, code: BankSettings["code"]): Promise<Program[]> {

@@ -315,9 +315,8 @@ const CHAT_CONSOLE = `(async () => {
   const { connect } = await import("/conclave.js");
   const { token } = await (await fetch("/token", { method: "POST" })).json();
   globalThis.client = await connect({ accessToken: token });
-  globalThis.room = (id) => client.actor({ name: "room", methods: { say: 0, history: 0, invite: 0 } }, id);
-  const methods = { read: 0, create: 0, accept: 0, addInvitation: 0 };
-  globalThis.user = (id) => client.actor({ name: "user", methods }, id);
+  globalThis.room = (id) => client.actor("room", id);
+  globalThis.user = (id) => client.actor("user", id);
 })()`;
 
 async function listRooms(port: number, secret: string): Promise<string[]> {
@@ -407,7 +406,7 @@ async function readEdits(
   const accessToken = await (await fetch(`http://127.0.0.1:${port}/token/test`)).text();
   const client = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
   try {
-    return (await client.actor(document, id).edit(0, nothing)).edits;
+    return (await client.actor<typeof document>("document", id).edit(0, nothing)).edits;
   } finally {
     await client.close();
   }

@@ -111,7 +111,7 @@ for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
         const token = leader.node.client.accessToken(GRANT);
         for (const [i, { url }] of servers.entries()) {
           const visitor = await openPage(url, token);
-          assert.is(await visitor.actor(counter, "ann").add(), i + 1);
+          assert.is(await visitor.actor<typeof counter>("counter", "ann").add(), i + 1);
           await visitor.close();
         }
         // On one host without CONCLAVE_SECRET, no program has the secret of the gateway.
@@ -124,7 +124,7 @@ for (const [where, createOptions] of Object.entries(DEPLOYMENTS)) {
         assert.is(await codeOf(page.get("private")), "FORBIDDEN");
         assert.is(await codeOf((await openPage(own.url, "forged")).get("private")), "WRONG_SECRET");
         await leader.node.close();
-        assert.is(await page.actor(counter, "ann").add(), 4);
+        assert.is(await page.actor<typeof counter>("counter", "ann").add(), 4);
         await own.node.client.cluster.revokeSecret("ann", { timeoutMs: 60_000 });
         assert.is(await codeOf((await openPage(own.url, token)).get("public")), "SECRET_EXPIRED");
         assert.equal([...new Set(dialed)], [own.url]);
@@ -144,7 +144,7 @@ test("on one host, tokens outlast all processes if CONCLAVE_SECRET is set, which
   await Promise.all([script.close(), worker.close()]);
   const { node, url } = await startServer(options);
   for (const [i, token] of tokens.entries())
-    assert.is(await (await openPage(url, token)).actor(counter, "ann").add(), i + 1);
+    assert.is(await (await openPage(url, token)).actor<typeof counter>("counter", "ann").add(), i + 1);
   await node.close();
 });
 
@@ -152,7 +152,7 @@ test("`authenticate` checks the tokens of pages at the chosen path", async () =>
   const authenticate = async (token: string) => (token === "session" ? { subject: "ann", allow: GRANT.allow } : null);
   const { node, url } = await startServer({ oneHost: true, dataDir: createFolder(), authenticate, path: "/app/live" });
   const own = url.replace("/conclave", "/app/live");
-  assert.is(await (await openPage(own, "session")).actor(counter, "ann").add(), 1);
+  assert.is(await (await openPage(own, "session")).actor<typeof counter>("counter", "ann").add(), 1);
   assert.is(await codeOf((await openPage(own, "forged")).get("a")), "WRONG_SECRET");
   await node.close();
 });
@@ -202,7 +202,10 @@ test("calls of join with the same server share a gateway, which ends with the la
   const { node, server, url } = await startServer(options);
   const [second, withoutServer] = [await join({ ...options, server }), await join(options)];
   await node.close();
-  assert.is(await (await openPage(url, second.client.accessToken(GRANT))).actor(counter, "ann").add(), 1);
+  assert.is(
+    await (await openPage(url, second.client.accessToken(GRANT))).actor<typeof counter>("counter", "ann").add(),
+    1,
+  );
   await second.close();
   assert.is(server.listenerCount("upgrade"), 0);
   await withoutServer.close();

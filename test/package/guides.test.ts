@@ -368,7 +368,7 @@ async function useGateway(name: string, [runtime, args]: Command): Promise<void>
     const page = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
     const text = "x".repeat(100_000); // Larger than the limit of the server for one message.
     const answer = await page
-      .actor(echo, "a")
+      .actor<typeof echo>("echo", "a")
       .say(text)
       .finally(() => page.close());
     assert.ok(answer === `ann: ${text}`, "the answer has the caller and the whole text");

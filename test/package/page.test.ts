@@ -62,7 +62,7 @@ import { connect, ConclaveError } from "./conclave.js";
 const show = (text) => document.body.append(Object.assign(document.createElement("p"), { textContent: text }));
 const code = (call) => call.then(() => "done", (error) => error instanceof ConclaveError ? error.code : String(error));
 const client = await connect({ accessToken: () => fetch("/token").then((response) => response.text()), timeoutMs: 60_000 });
-const counter = client.actor({ name: "counter", methods: { add: null, count: null } }, "a", { timeoutMs: 60_000 });
+const counter = client.actor("counter", "a", { timeoutMs: 60_000 });
 
 async function follow(changes) {
   for await (const { key, value } of changes) show(key + "=" + value);

@@ -147,12 +147,12 @@ test(
   withGateway(async ({ connectPage }) => {
     const [eve, ann] = [await connectPage(EVE), await connectPage(ANN)];
     const bytes = new Uint8Array(MiB / 2);
-    await ann.actor(sink, "1").take(bytes);
+    await ann.actor<typeof sink>("sink", "1").take(bytes);
     let sent = 0;
-    const take = () => eve.actor(sink, "1").take(bytes);
+    const take = () => eve.actor<typeof sink>("sink", "1").take(bytes);
     const flood = exhaust(() => outcomeOf(take().then(() => sent++)));
     await sleep(2_000);
-    await ann.actor(sink, "1", { timeoutMs: 50 }).take(bytes);
+    await ann.actor<typeof sink>("sink", "1", { timeoutMs: 50 }).take(bytes);
     assert.ok(sent > 20 && sent < 40, `${sent} calls`);
     await eve.close();
     await flood;
@@ -166,7 +166,7 @@ test.slow(
     const bytes = new Uint8Array(MiB / 2);
     await Promise.all(
       pages.map(async (page) => {
-        for (let i = 0; i < 3; i++) await page.actor(sink, "1").take(bytes);
+        for (let i = 0; i < 3; i++) await page.actor<typeof sink>("sink", "1").take(bytes);
       }),
     );
   }, WITH_SINK),

@@ -34,7 +34,7 @@ const till = defineActor({
 test("calls whose answers were lost get the same outcomes from another gateway, although their actor has restarted", async () => {
   await using site = await startSite([till]);
   const { tab, page } = await site.open();
-  const one = page.actor(till, "1");
+  const one = page.actor<typeof till>("till", "1");
   await one.read();
   tab.isDeaf = true;
   const taken = one.take().catch(({ code }) => code);
@@ -50,10 +50,10 @@ test("calls whose answers were lost get the same outcomes from another gateway, 
 test("a call that is repeated after the cluster has forgotten it fails, and does not run again", async () => {
   await using site = await startSite([till]);
   const { tab, page } = await site.open();
-  await page.actor(till, "1").read();
+  await page.actor<typeof till>("till", "1").read();
   tab.isDeaf = true;
   tab.server = null;
-  const added = codeOf(page.actor(till, "1", { timeoutMs: 600_000 }).add());
+  const added = codeOf(page.actor<typeof till>("till", "1", { timeoutMs: 600_000 }).add());
   await stateOf(page, "offline");
   for (let i = 0; i < 8; i++) await site.cluster.advanceTime(GENERATION_MS / 2);
   tab.server = 1;
@@ -64,29 +64,32 @@ test("a call that the page has given up can't take effect after its next call", 
   await using site = await startSite([till]);
   const { tab, page } = await site.open();
   const giveUp = new AbortController();
-  const waited = codeOf(page.actor(till, "1", { signal: giveUp.signal }).wait(5_000));
+  const waited = codeOf(page.actor<typeof till>("till", "1", { signal: giveUp.signal }).wait(5_000));
   await sleep(1_000);
   tab.server = 1;
   tab.drop();
   giveUp.abort();
-  assert.equal([await waited, await page.actor(till, "1").add()], ["UNKNOWN_OUTCOME", 1]);
+  assert.equal([await waited, await page.actor<typeof till>("till", "1").add()], ["UNKNOWN_OUTCOME", 1]);
 });
 
 test("a call is not repeated as another user", async () => {
   await using site = await startSite([till]);
   let subject = "ann";
   const { tab, page } = await site.open(() => site.tokenOf({ subject, expiresInMs: 5_000 }));
-  await page.actor(till, "1").read();
+  await page.actor<typeof till>("till", "1").read();
   tab.isDeaf = true;
   subject = "bob";
-  assert.equal([await codeOf(page.actor(till, "1").add()), await page.actor(till, "1").read()], ["UNKNOWN_OUTCOME", 1]);
+  assert.equal(
+    [await codeOf(page.actor<typeof till>("till", "1").add()), await page.actor<typeof till>("till", "1").read()],
+    ["UNKNOWN_OUTCOME", 1],
+  );
 });
 
 test("a stream continues through another gateway while the first one still holds it", async () => {
   await using site = await startSite([till]);
   const { tab, page } = await site.open();
   const items: number[] = [];
-  for await (const item of page.actor(till, "1").count(1_000)) {
+  for await (const item of page.actor<typeof till>("till", "1").count(1_000)) {
     items.push(item);
     if (item % 300 !== 100) continue;
     tab.server = 1 - (tab.server ?? 0);
@@ -96,26 +99,26 @@ test("a stream continues through another gateway while the first one still holds
     items,
     Array.from({ length: 1_000 }, (_, i) => i),
   );
-  assert.is(await page.actor(till, "1", { timeoutMs: 2_000 }).add(), 1);
+  assert.is(await page.actor<typeof till>("till", "1", { timeoutMs: 2_000 }).add(), 1);
 });
 
 test("a page does not wait for another page that never confirms its outcomes", async () => {
   await using site = await startSite([till]);
   const [stuck, other] = [await site.open(), await site.open()];
-  await stuck.page.actor(till, "1").read();
+  await stuck.page.actor<typeof till>("till", "1").read();
   stuck.tab.isDeaf = true;
   for (let i = 0; i < 300; i++)
     stuck.page
-      .actor(till, "1")
+      .actor<typeof till>("till", "1")
       .take()
       .catch(() => {});
   await sleep(500);
-  assert.is(await other.page.actor(till, "1", { timeoutMs: 500 }).add(), 1);
+  assert.is(await other.page.actor<typeof till>("till", "1", { timeoutMs: 500 }).add(), 1);
 });
 
 test("a burst of calls beyond the page's window runs in order", async () => {
   await using site = await startSite([till]);
-  const one = (await site.open()).page.actor(till, "1");
+  const one = (await site.open()).page.actor<typeof till>("till", "1");
   const numbers = Array.from({ length: 600 }, (_, i) => i + 1);
   assert.equal(await Promise.all(numbers.map(() => one.add())), numbers);
 });
@@ -123,7 +126,7 @@ test("a burst of calls beyond the page's window runs in order", async () => {
 test("the calls of a server that closes continue at another server", async () => {
   await using site = await startSite([till]);
   const { tab, page } = await site.open();
-  const waited = page.actor(till, "1").wait(2_000);
+  const waited = page.actor<typeof till>("till", "1").wait(2_000);
   await sleep(1_000);
   tab.server = 1;
   await site.clients[0]?.close();
@@ -133,7 +136,7 @@ test("the calls of a server that closes continue at another server", async () =>
 test("a page that leaves a stream while it waits at a new gateway can still call the actor", async () => {
   await using site = await startSite([till]);
   const { tab, page } = await site.open();
-  const one = page.actor(till, "1");
+  const one = page.actor<typeof till>("till", "1");
   const items = one.count(1_000)[Symbol.asyncIterator]();
   await items.next();
   for (let i = 0; i < 3; i++) site.gateways[1]?.work.add("ann", 250);

@@ -29,7 +29,7 @@ test("a hidden tab keeps its connection, renews its token, and reads a stream to
   tab.isHidden = true;
   await sleep(130_000);
   let count = 0;
-  for await (const _ of page.actor(room, "1").tick(15)) count++;
+  for await (const _ of page.actor<typeof room>("room", "1").tick(15)) count++;
   assert.equal([count, gaps, tab.dials], [15, 0, 1]);
 });
 
@@ -87,7 +87,7 @@ test("a page that waits for a response leaves a silent connection before its cal
   const { tab, page } = await site.open();
   await stateOf(page, "connected");
   tab.isDeaf = true;
-  assert.equal([await page.actor(room, "1").echo("hello"), tab.dials], ["hello", 2]);
+  assert.equal([await page.actor<typeof room>("room", "1").echo("hello"), tab.dials], ["hello", 2]);
 });
 
 test("a response that needs longer than the default timeout on a slow link arrives", async () => {
@@ -105,9 +105,12 @@ test("a request that the token does not allow gets one new token, and calls keep
   await stateOf(page, "connected");
   actors.push("room/2");
   const order: unknown[] = [];
-  await Promise.all([1, 2, 3].map(async (n) => order.push(await page.actor(room, "2").echo(n))));
+  await Promise.all([1, 2, 3].map(async (n) => order.push(await page.actor<typeof room>("room", "2").echo(n))));
   assert.equal([order, tab.tokenRequests], [[1, 2, 3], 2]);
-  assert.equal([await codeOf(page.actor(room, "3").echo(0)), tab.tokenRequests, tab.dials], ["FORBIDDEN", 3, 1]);
+  assert.equal(
+    [await codeOf(page.actor<typeof room>("room", "3").echo(0)), tab.tokenRequests, tab.dials],
+    ["FORBIDDEN", 3, 1],
+  );
 });
 
 test("a new token ends the subscriptions and watches that it does not allow", async () => {

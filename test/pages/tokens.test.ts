@@ -53,7 +53,10 @@ test(
     const tokens = [shop, other, SECRET].map((secret) => deriveSecret(parseSecret(secret), { allow: ALL }));
     const outcomes = await Promise.all(tokens.map((token) => new RawPage(gateway).greet(token)));
     assert.equal(outcomes, ["accepted", "WRONG_SECRET", "WRONG_SECRET"]);
-    assert.is(await outcomeOf((await connectPage(tokens[0] ?? "")).actor(room, "1").greet()), "FORBIDDEN");
+    assert.is(
+      await outcomeOf((await connectPage(tokens[0] ?? "")).actor<typeof room>("room", "1").greet()),
+      "FORBIDDEN",
+    );
   }),
 );
 
@@ -62,7 +65,9 @@ test(
   withGateway(
     async ({ connectPage }) => {
       const greetWith = async (secret: string, grant: Grant) =>
-        (await connectPage(deriveSecret(parseSecret(secret), { ...grant, allow: ALL }))).actor(room, "1").greet();
+        (await connectPage(deriveSecret(parseSecret(secret), { ...grant, allow: ALL })))
+          .actor<typeof room>("room", "1")
+          .greet();
       assert.is(await greetWith(SECRET, { id: "t", subject: "ann" }), "ann");
       assert.is(await greetWith(secretFor({ right: "write", subject: "bob" }), { id: "t" }), "bob");
       assert.is(await greetWith(secretFor({ right: "write" }), { id: "t" }), "t");
@@ -161,8 +166,8 @@ test(
     async ({ server, gateway, greet, connectPage }) => {
       const warnings = collectWarningsStartingWith("`authenticate` has failed");
       const ann = await connectPage("ann");
-      assert.is(await ann.actor(room, "4999").greet(), "ann");
-      assert.is(await outcomeOf(ann.actor(room, "5000").greet()), "FORBIDDEN");
+      assert.is(await ann.actor<typeof room>("room", "4999").greet(), "ann");
+      assert.is(await outcomeOf(ann.actor<typeof room>("room", "5000").greet()), "FORBIDDEN");
       assert.is(await greet("invented"), "WRONG_SECRET");
       await server.cluster.revokeSecret("revoked");
       for (const token of ["expired", "revoked"]) assert.is(await greet(token), "SECRET_EXPIRED");

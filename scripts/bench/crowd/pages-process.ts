@@ -5,6 +5,7 @@ import * as net from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { io } from "socket.io-client";
 import { connect } from "../../../src/browser.ts";
+import type { Actor } from "../../../src/index.ts";
 import { TIMEOUT_MS } from "../comparison.ts";
 import { SMALL_ROOM_SIZE, type System } from "./results.ts";
 import { serve } from "./serve.ts";
@@ -22,7 +23,14 @@ interface Page {
   close(): unknown;
 }
 
-const ROOM = { name: "room", state: () => ({}), methods: { hello() {}, say(_: unknown, _text: string) {} } };
+type Room = Actor<
+  object,
+  { hello(): void; say(context: unknown, text: string): void },
+  unknown,
+  unknown,
+  "room",
+  never
+>;
 const TEXT = "x".repeat(100);
 const LARGE_ROOM = "all";
 const ROUND_TRIP_MS = 400;
@@ -69,7 +77,7 @@ async function openConclavePage(port: number, user: number): Promise<Page> {
     return (await fetch(`http://127.0.0.1:${port}/login?user${user}`)).text();
   };
   const client = await connect({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken, timeoutMs: TIMEOUT_MS });
-  const actorOf = (room: string) => client.actor(ROOM, room);
+  const actorOf = (room: string) => client.actor<Room>("room", room);
   return {
     hello: () => actorOf(LARGE_ROOM).hello(),
     enter: (room) => actorOf(room).subscribe(countDelivery, { onGap: () => countReturn(user) }),

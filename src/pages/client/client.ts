@@ -5,7 +5,8 @@
 import { callListener } from "../../client/call-listener.ts";
 import type { CallOptions, ListOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
-import type { Actor, ActorClient } from "../../features/actors/definition.ts";
+import { createActorProxy } from "../../features/actors/by-name.ts";
+import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/answers.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
@@ -25,10 +26,38 @@ export interface PageSubscribeOptions extends SubscribeOptions {
   readonly onError?: (error: ConclaveError) => void;
 }
 
-/** The result of a page's `actor`: the methods of the actor, and `subscribe` for its broadcasts. */
-export type PageActor<M> = Omit<ActorClient<M>, "subscribe"> & {
-  subscribe<T = unknown>(onMessage: (message: T) => void, options?: PageSubscribeOptions): Promise<Subscription>;
+/** The result of a page's `actor`, as in `PageActor<typeof room>`: the public methods of the actor, and `subscribe`. */
+export type PageActor<A extends AnyActor = AnyActor> = PublicMethods<A> & {
+  /** Calls a function for each message that the actor broadcasts. With `load`, it first loads the current data. */
+  readonly subscribe: Subscribe<MessageOf<A>, PageSubscribeOptions & (LoadOptions<PublicMethods<A>> | NoLoad)>;
 };
+
+type PublicMethods<A extends AnyActor, Private = NonNullable<A["private"]>[number]> = CalledMethods<
+  A["methods"],
+  string extends Private ? never : Private
+>;
+
+/** The options with which a subscription loads data, for each method that can do that. */
+type LoadOptions<Methods> = {
+  [Name in keyof Methods]: Methods[Name] extends () => Promise<infer Data>
+    ? Load<Name, unknown extends Methods[Name] ? Methods[Name] : Data>
+    : never;
+}[keyof Methods];
+
+interface Load<Name, Data> {
+  /**
+   * The name of a method that returns the current data. It is called without arguments when the subscription is active,
+   * and again after each gap.
+   */
+  readonly load: Name;
+  /** Gets each result of `load`. `onMessage` then gets exactly the broadcasts that came after that result. */
+  readonly onLoad: (data: Data) => void;
+}
+
+interface NoLoad {
+  readonly load?: undefined;
+  readonly onLoad?: undefined;
+}
 
 const READ_TIMEOUT_MS = 10_000;
 const CALL_TIMEOUT_MS = 30_000;
@@ -131,26 +160,25 @@ export class PageClient {
    * Returns an object whose methods call the actor with this type and id. Each call takes effect once, and in the order
    * of this page's calls to the actor, also if the page connects to another server in between.
    *
-   * @param definition needs only the names, as in `{ name: "room", methods: { say: null } }`
+   * In TypeScript, write `client.actor<typeof room>("room", id)`, and import `room` with `import type`, so that the
+   * page does not load the server's code. Without the type argument, any method is allowed.
+   *
+   * @param type the `name` in the actor's definition
    * @param options apply to each call; the default timeout is 30 seconds
    * @throws ConclaveError `INVALID_ARGUMENT`. Calls also throw the `Rejection` of a method, `ACTOR_FAILED`, `FORBIDDEN`,
    * `TIMEOUT` and `UNKNOWN_OUTCOME`
    */
-  actor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): PageActor<M> {
-    const { name: type, methods, version = 1 }: Partial<Actor<State, M>> = definition ?? {};
-    if (typeof type !== "string" || typeof methods !== "object" || methods === null || Array.isArray(methods)) {
-      throw invalidArgument('A type of actors must have a name and methods: { name: "room", methods: { say: null } }.');
+  actor<A extends AnyActor = AnyActor>(type: A["name"], id: string, options: CallOptions = {}): PageActor<A> {
+    if (typeof type !== "string") {
+      throw invalidArgument('In a page, actor needs the name of the type, as in client.actor("room", id).');
     }
     checkArguments("actor", [id], options, CALL_OPTIONS);
     const name = `${type}/${id}`;
     const settings = this.#optionsOf(options, CALL_TIMEOUT_MS);
-    const actor: Record<string, unknown> = {
-      subscribe: (onMessage: (message: unknown) => void, given = {}) => this.#subscribe(name, true, onMessage, given),
-    };
-    for (const method of Object.keys(methods)) {
-      actor[method] = (...args: unknown[]) => this.#calls.call({ name, version, method }, args, settings);
-    }
-    return actor as PageActor<M>;
+    return createActorProxy(
+      (onMessage: (message: unknown) => void, given = {}) => this.#subscribe(name, true, onMessage, given),
+      (method, args) => this.#calls.call({ name, version: 1, method }, args, settings),
+    ) as PageActor<A>;
   }
 
   /** Closes the connection. Open requests fail with `CLOSED`, and calls that were sent with `UNKNOWN_OUTCOME`. */

@@ -94,7 +94,7 @@ export class Feeds {
     const subscribe = () =>
       kind === "topic"
         ? client.subscribe(name, onMessage, options)
-        : client.actor({ name: type, methods: {} } as never, id).subscribe(onMessage, options);
+        : client.actor(type, id).subscribe(onMessage, options);
     await retryUntilAvailable(environment, subscribe, options.signal);
     activate(feed);
   }

@@ -33,7 +33,11 @@ export const tokens: Feature = {
         assert.is(await codeOf(eve.get("news/1")), "SECRET_EXPIRED");
         await killLeader();
         assert.is((await ann.get("news/1"))?.value, "hello");
-        for (const call of [() => ann.get("secret"), () => ann.list(""), () => ann.actor(room, "lobby").say("hello")]) {
+        for (const call of [
+          () => ann.get("secret"),
+          () => ann.list(""),
+          () => ann.actor<typeof room>(room.name, "lobby").say("hello"),
+        ]) {
           assert.is(await codeOf(call()), "FORBIDDEN");
         }
       },

@@ -131,15 +131,15 @@ test("a user can cancel a method only until it calls another actor", () =>
     const { stuck, reasons } = createStuck({ maxRunMs: 1_000 });
     await start("n1", { actors: [stuck] });
     const eve = await connectPage(tokenFor("eve", { actors: ["stuck/"] }));
-    await eve.actor(stuck, "1").add();
+    await eve.actor<typeof stuck>("stuck", "1").add();
     for (const method of ["hang", "payAndHang"] as const) {
       const controller = new AbortController();
       void sleep(100).then(() => controller.abort());
-      await outcomeOf(eve.actor(stuck, "1", { signal: controller.signal, timeoutMs: 200 })[method]());
+      await outcomeOf(eve.actor<typeof stuck>("stuck", "1", { signal: controller.signal, timeoutMs: 200 })[method]());
     }
     await sleep(500);
     assert.equal(reasons(), ["ABORTED", undefined]);
-    await eve.actor(stuck, "1").add();
+    await eve.actor<typeof stuck>("stuck", "1").add();
     assert.equal(reasons(), ["ABORTED", "TIMEOUT"]);
   }));
 

@@ -635,21 +635,6 @@ test("an error without a text, and one that can't be sent, fail their calls and 
   });
 });
 
-test("a client needs the name and the methods of a type of actors, and says so", () =>
-  withNode({ actors: [room] }, async (client) => {
-    for (const definition of [
-      undefined,
-      "room",
-      { name: "room" },
-      { name: "room", methods: ["read"] },
-      { methods: {} },
-    ]) {
-      assert.throws(() => client.actor(definition as never, "lobby"), /must have a name and methods/);
-    }
-    const names = { name: "room", methods: { read: null } } as unknown as typeof room;
-    assert.equal(await client.actor(names, "lobby").read(), []);
-  }));
-
 test("messages of strangers on the topics of actors are ignored", () =>
   withNode({ actors: [room] }, async (client, cluster) => {
     const heard: unknown[] = [];

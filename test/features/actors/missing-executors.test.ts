@@ -61,7 +61,12 @@ test("a user with a token gets the warning, also for a stream", () =>
     const [agent, warnings] = [define("agent"), collect()];
     await cluster.start("n1");
     const user = await cluster.connectPage(tokenFor("ann", { actors: ["agent/ann"] }));
-    const first = user.actor(agent, "ann").list()[Symbol.asyncIterator]().next().then(String, messageOf);
+    const first = user
+      .actor<typeof agent>(agent.name, "ann")
+      .list()
+      [Symbol.asyncIterator]()
+      .next()
+      .then(String, messageOf);
     await sleep(5_000);
     assert.is(warnings.length, 1);
     assert.match(await first, /No process runs actors of the type "agent"/);

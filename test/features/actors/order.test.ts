@@ -99,8 +99,7 @@ test("the calls of a user keep their order beyond its share, and none waits for 
   withSecureCluster(1, async ({ start, connectPage }) => {
     await start("n1", { actors: [list] });
     const ann = await connectPage(tokenFor("ann", { actors: ["list/"] }));
-    const names = { name: "list", methods: { push: null, read: null, wait: null } } as unknown as typeof list;
-    const all = ["1", "2"].map((id) => ann.actor(names, id));
+    const all = ["1", "2"].map((id) => ann.actor<typeof list>("list", id));
     let hasWaited = false;
     const waiting = all[0]?.wait().then(() => {
       hasWaited = true;

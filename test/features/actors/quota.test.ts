@@ -56,7 +56,7 @@ test("calls that a token causes leave the last room of a type to the program", (
     for (const bytes of [200_000, 10_000])
       while ((await outcomeOf(client.actor(note, `${id++}`).pad(bytes))) === "done");
     const user = await connectPage(client.accessToken({ allow: { actors: ["note/a"] }, expiresInMs: 60_000 }));
-    assert.is(await outcomeOf(user.actor(note, "a").count()), "QUOTA_EXCEEDED");
+    assert.is(await outcomeOf(user.actor<typeof note>("note", "a").count()), "QUOTA_EXCEEDED");
     assert.is(await outcomeOf(client.actor(note, "a").count()), "done");
   }));
 

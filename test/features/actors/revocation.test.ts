@@ -83,9 +83,9 @@ const withExecutor = (nodes: number, secret: string, body: (scene: Scene) => Pro
 for (const [kind, secret] of Object.entries(SECRETS)) {
   test(`the waiting calls of ${kind} do not start after its revocation, and those of other secrets do`, () =>
     withExecutor(1, secret, async ({ admin, eve, other }) => {
-      for (let i = 0; i < 20; i++) void outcomeOf(eve.actor(room, "1").mail());
+      for (let i = 0; i < 20; i++) void outcomeOf(eve.actor<typeof room>("room", "1").mail());
       await eventually("the first calls", () => steps >= 2);
-      const behind = other.actor(room, "1").add();
+      const behind = other.actor<typeof room>("room", "1").add();
       await admin.cluster.revokeSecret("eve");
       const before = steps;
       assert.equal([await behind, steps], [1, before]);
@@ -94,10 +94,10 @@ for (const [kind, secret] of Object.entries(SECRETS)) {
 
 test("a method that runs when a new leader revokes its secret saves nothing, but calls that were scheduled before run", () =>
   withExecutor(3, SECRETS["a token"], async ({ admin, eve, other }) => {
-    await eve.actor(room, "1").addInThreeWays(0);
-    for (let i = 0; i < 5; i++) void outcomeOf(eve.actor(room, "1").addInThreeWays(400));
+    await eve.actor<typeof room>("room", "1").addInThreeWays(0);
+    for (let i = 0; i < 5; i++) void outcomeOf(eve.actor<typeof room>("room", "1").addInThreeWays(400));
     await eventually("the next call", () => steps === 2);
-    const behind = other.actor(room, "1").add();
+    const behind = other.actor<typeof room>("room", "1").add();
     await admin.get("leader");
     await admin.cluster.transferLeadership(admin.leader?.id === "n1" ? "n2" : "n1");
     await admin.cluster.revokeSecret("eve");
@@ -109,7 +109,7 @@ test("a method that runs when a new leader revokes its secret saves nothing, but
 test("the streams of a revoked token end before their next item", () =>
   withExecutor(1, SECRETS["a token"], async ({ admin, eve }) => {
     for (const method of ["follow", "occupy"] as const)
-      await eve.actor(room, "1")[method]()[Symbol.asyncIterator]().next();
+      await eve.actor<typeof room>("room", "1")[method]()[Symbol.asyncIterator]().next();
     await sleep(25);
     await admin.cluster.revokeSecret("eve");
     const before = steps;
@@ -121,17 +121,17 @@ test("an executor learns a revocation after earlier ones were removed, and runs 
   withExecutor(1, SECRETS["a token"], async ({ admin, eve, other, connectPage }) => {
     const ids = Array.from({ length: 1_100 }, (_, i) => `session/${i}`);
     await Promise.all(ids.map((id) => admin.cluster.revokeSecret(id, { expiresInMs: 1_000 })));
-    await eve.actor(room, "1").add();
+    await eve.actor<typeof room>("room", "1").add();
     await sleep(62_000);
-    for (let i = 0; i < 20; i++) void outcomeOf(eve.actor(room, "1").mail());
+    for (let i = 0; i < 20; i++) void outcomeOf(eve.actor<typeof room>("room", "1").mail());
     await eventually("the first calls", () => steps >= 2);
-    const behind = other.actor(room, "1").add();
+    const behind = other.actor<typeof room>("room", "1").add();
     await admin.cluster.revokeSecret("eve", { expiresInMs: 5_000 });
     const before = steps;
     assert.equal([await behind, steps], [2, before]);
     await sleep(5_000);
     const later = await connectPage(SECRETS["a token"]);
-    assert.is(await later.actor(room, "1").add(), 3);
+    assert.is(await later.actor<typeof room>("room", "1").add(), 3);
   }));
 
 test.run();

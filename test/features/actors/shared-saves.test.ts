@@ -28,7 +28,7 @@ const room = defineActor({
 test("the calls of different users and of the program that end during a save share the next save", () =>
   withObservedExecutor(room, async (executor) => {
     const users = await Promise.all(["ann", "bob", "cat", "dan"].map(executor.connectUser));
-    const rooms = [...users, executor.program].map((client) => client.actor(room, "1"));
+    const rooms = [...users, executor.program].map((client) => client.actor<typeof room>("room", "1"));
     for (const one of rooms) await one.read();
     executor.beforeSave = () => sleep(SAVE_MS);
     assert.equal((await Promise.all(rooms.map((one) => one.add()))).sort(), [1, 2, 3, 4, 5]);
@@ -40,7 +40,7 @@ test("the calls of different users and of the program that end during a save sha
 
 test("if a user is revoked during a shared save, each call of the others takes effect once, and in order", () =>
   withObservedExecutor(room, async (executor) => {
-    const roomOf = async (subject: string) => (await executor.connectUser(subject)).actor(room, "1");
+    const roomOf = async (subject: string) => (await executor.connectUser(subject)).actor<typeof room>("room", "1");
     const own = executor.program.actor(room, "1");
     const [eve, others] = [await roomOf("eve"), { ann: await roomOf("ann"), bob: await roomOf("bob"), null: own }];
     for (const one of [eve, ...Object.values(others)]) await one.read();
@@ -71,7 +71,7 @@ test("if a user is revoked during a shared save, each call of the others takes e
 
 test("a user who forges calls whose saves are rejected is slowed down, so that few methods of others run again", () =>
   withObservedExecutor(room, async (executor) => {
-    const ann = (await executor.connectUser("ann")).actor(room, "1");
+    const ann = (await executor.connectUser("ann")).actor<typeof room>("room", "1");
     executor.beforeSave = () => sleep(20);
     runs = 0;
     let isAttacking = true;

@@ -179,8 +179,7 @@ test("a user reads streams, but gets no internal errors, and only a share", () =
   withSecureCluster(1, async ({ start, connectPage }) => {
     const { agent } = createAgent();
     const { client } = await start("n1", { actors: [agent] });
-    const names = { name: "agent", methods: { watch: null, fail: null, buy: null } } as unknown as typeof agent;
-    const one = (await connectPage(tokenFor("ann", { actors: ["agent/"] }))).actor(names, "1");
+    const one = (await connectPage(tokenFor("ann", { actors: ["agent/"] }))).actor<typeof agent>("agent", "1");
     assert.equal(await collect(one.watch(3, 0)), range(3));
     const failing = one.fail(false)[Symbol.asyncIterator]();
     await failing.next();

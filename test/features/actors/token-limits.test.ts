@@ -92,7 +92,7 @@ for (const scope of ["subject", "all"] as const) {
     withObservedExecutor(room, async ({ program, call, connectUser, warnings }) => {
       const subjects = subjectsFor(TOKEN_LIMITS.resultBytes(QUOTA_BYTES), RESULT_BYTES);
       for (const subject of subjects) assert.is(describe(await call(subject, "addWithLargeResult")), "done");
-      const waiting = (await connectUser("0")).actor(room, "1", { timeoutMs: 90_000 }).add();
+      const waiting = (await connectUser("0")).actor<typeof room>("room", "1", { timeoutMs: 90_000 }).add();
       await sleep(1_000);
       assert.is(describe(await call("ann", "wait")), isAll ? "moved" : "done");
       assert.equal([...warnings], ["token-limits"]);
@@ -149,7 +149,7 @@ test.virtual.slow(
       const eve = await connectUser("eve");
       for (let i = 0; i < 60; i++)
         await eve
-          .actor(room, "1")
+          .actor<typeof room>("room", "1")
           .download(5_000 + 200 * i)
           [Symbol.asyncIterator]()
           .next();

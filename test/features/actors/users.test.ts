@@ -105,11 +105,11 @@ test("a token for one room can call it and hear it, and no room whose name begin
   withRooms(async ({ user }) => {
     const ann = await user("ann", "room/1");
     const heard: unknown[] = [];
-    await ann.actor(room, "1").subscribe((line) => heard.push(line));
-    assert.is(await ann.actor(room, "1").say("hello"), 1);
+    await ann.actor<typeof room>("room", "1").subscribe((line) => heard.push(line));
+    assert.is(await ann.actor<typeof room>("room", "1").say("hello"), 1);
     assert.equal(heard, ["hello"]);
-    assert.is(await outcomeOf(ann.actor(room, "10").say("hello")), "FORBIDDEN");
-    assert.is(await outcomeOf(ann.actor(room, "10").subscribe(() => {})), "FORBIDDEN");
+    assert.is(await outcomeOf(ann.actor<typeof room>("room", "10").say("hello")), "FORBIDDEN");
+    assert.is(await outcomeOf(ann.actor<typeof room>("room", "10").subscribe(() => {})), "FORBIDDEN");
   }));
 
 test("a method gets the actor and the caller that the leader has verified, whatever the message states", () =>
@@ -118,7 +118,7 @@ test("a method gets the actor and the caller that the leader has verified, whate
     const shop = await cluster.connect({ secret: secretFor({ right: "write", subject: "shop" }) });
     const forger = await createForger(shop, (call) => ({ ...call, ...stated }));
     await forger.get(room, "1", {}).say("hello");
-    await (await user("ann", "room/1")).actor(room, "1").say("hi");
+    await (await user("ann", "room/1")).actor<typeof room>("room", "1").say("hi");
     await server.actor(room, "1").say("welcome");
     assert.equal((await server.actor(room, "1").read()).lines, ["shop: hello", "ann: hi", "null: welcome"]);
     assert.equal((await server.actor(room, "other").read()).lines, []);
@@ -143,7 +143,7 @@ test("a gateway whose secret has a subject calls no actor for another user that 
     const authenticate = async (subject: string) => ({ subject, allow: { actors: ["room/"] } });
     const gateway = new PageGateway(client, { authenticate });
     await using ann = await connectTo(gateway, { accessToken: "ann" });
-    assert.is(await outcomeOf(ann.actor(room, "1").say("hello")), "FORBIDDEN");
+    assert.is(await outcomeOf(ann.actor<typeof room>("room", "1").say("hello")), "FORBIDDEN");
     assert.equal((await server.actor(room, "1").read()).lines, []);
   }));
 
@@ -158,12 +158,12 @@ test("a user gets neither the calls nor the answers of another one, and no topic
     eve.send({ type: "subscribe", id: 100, name: "room/2", isActor: false });
     const ann = await user("ann", "room/");
     const heard: unknown[] = [];
-    await ann.actor(room, "1").subscribe((line) => heard.push(line));
+    await ann.actor<typeof room>("room", "1").subscribe((line) => heard.push(line));
     await sleep(100);
     await server.publish("room/1", Uint8Array.of(0));
     await server.cluster.revokeSecret("bob");
-    await ann.actor(room, "2").say("unheard");
-    await ann.actor(room, "1").say("hello");
+    await ann.actor<typeof room>("room", "2").say("unheard");
+    await ann.actor<typeof room>("room", "1").say("hello");
     assert.equal(heard, ["hello"]);
     assert.equal(eve.received.map(({ type }) => type).sort(), [
       "accepted",
@@ -200,7 +200,7 @@ const RENEWALS = [
 for (const [title, getUser, expectedCodes] of RENEWALS) {
   test(`a call that is open while its page gets a new token with ${title} takes effect once`, () =>
     withRooms(async (scene) => {
-      const page = (await connectPage(scene, getUser)).actor(room, "1");
+      const page = (await connectPage(scene, getUser)).actor<typeof room>("room", "1");
       const lines = Array.from({ length: 20 }, (_, i) => String(i));
       const codes: string[] = [];
       for (const line of lines) await page.saySlowly(line).catch(({ code }) => codes.push(code));
@@ -212,13 +212,13 @@ test("the first read of a page that fetches its tokens needs no write", ({ disk 
   withRooms(async (scene) => {
     const page = await connectPage(scene, () => ({ subject: "ann" }));
     const flush = disk.hold("sync");
-    await page.actor(room, "first", { timeoutMs: 500 }).read().finally(flush.release);
+    await page.actor<typeof room>("room", "first", { timeoutMs: 500 }).read().finally(flush.release);
   }));
 
 test("the calls that a page makes after it has become another user succeed, in their order", () =>
   withRooms(async (scene) => {
     let subject = "visitor";
-    const page = (await connectPage(scene, () => ({ subject }))).actor(room, "1");
+    const page = (await connectPage(scene, () => ({ subject }))).actor<typeof room>("room", "1");
     await Promise.all([page.say("1"), page.say("2")]);
     subject = "ann";
     await sleep(50_000);
@@ -232,7 +232,7 @@ test("a user who repeats a call, or does not wait for it, can't make its method 
     const counts = async (): Promise<number[]> => [await countIn("paid"), await countIn("delivered")];
     for (const item of ["sword", "sword", "shield"]) await forge("eve", { name: "room/shop", method: "buy" }, item);
     assert.equal(await counts(), [1, 1]);
-    await outcomeOf((await user("eve", "room/")).actor(room, "shop", { timeoutMs: 50 }).buy("sword"));
+    await outcomeOf((await user("eve", "room/")).actor<typeof room>("room", "shop", { timeoutMs: 50 }).buy("sword"));
     await sleep(1_000);
     assert.equal(await counts(), [2, 2]);
     for (const item of ["sword", "shield"])
@@ -243,11 +243,11 @@ test("a user who repeats a call, or does not wait for it, can't make its method 
 test("only `schedule` and other actors can call a private method", () =>
   withRooms(async ({ server, user }) => {
     const ann = await user("ann", "room/");
-    for (const one of [ann.actor(room, "1"), server.actor(room, "1")]) {
-      assert.is(await outcomeOf(one.close()), "FORBIDDEN");
+    for (const one of [ann.actor("room", "1"), server.actor("room", "1")]) {
+      assert.is(await outcomeOf(one["close"]()), "FORBIDDEN");
     }
-    await ann.actor(room, "1").closeOther("2");
-    await ann.actor(room, "3").closeLater();
+    await ann.actor<typeof room>("room", "1").closeOther("2");
+    await ann.actor<typeof room>("room", "3").closeLater();
     await eventually("the scheduled call", async () => (await server.actor(room, "3").read()).closedBy === "null");
     assert.equal(
       [(await server.actor(room, "1").read()).closedBy, (await server.actor(room, "2").read()).closedBy],
@@ -257,7 +257,7 @@ test("only `schedule` and other actors can call a private method", () =>
 
 test("a method gets the output of its schema, and does not run if the arguments do not match", () =>
   withRooms(async ({ user }) => {
-    const lobby = (await user("ann", "room/")).actor(room, "lobby");
+    const lobby = (await user("ann", "room/")).actor<typeof room>("room", "lobby");
     assert.is(await outcomeOf(lobby.say(7 as never)), "INVALID_ARGUMENT");
     await lobby.say("  hello ");
     assert.equal((await lobby.read()).lines, ["ann: hello"]);
@@ -281,7 +281,7 @@ test("no method or stream starts with a user's arguments that could change a pro
     const program = await connect({ secret: secretFor({ right: "write", subject: "shop" }) });
     const send = async (client: Client | PageClient, value: unknown): Promise<unknown[]> => {
       runs = 0;
-      const one = client.actor(form, "1");
+      const one = client.actor<typeof form>("form", "1");
       const read = async (): Promise<void> => {
         for await (const _ of one.follow(value));
       };
@@ -297,7 +297,7 @@ test("no method or stream starts with a user's arguments that could change a pro
 test("a user gets the text of a rejection, and of no other error", () =>
   withRooms(async ({ server, user }) => {
     const textOf = (call: Promise<unknown>) => call.catch((error) => `${error.code} ${error.message}`);
-    const own = (await user("ann", "room/")).actor(room, "1");
+    const own = (await user("ann", "room/")).actor<typeof room>("room", "1");
     assert.is(await textOf(own.reject()), "FULL The room is full.");
     for (const call of [(one: typeof own) => one.fail(), (one: typeof own) => one.failInOther("2")]) {
       assert.match(String(await textOf(call(server.actor(room, "1")))), /^ACTOR_FAILED .*password/);
@@ -308,7 +308,7 @@ test("a user gets the text of a rejection, and of no other error", () =>
 test("the executor warns of a method's wrong argument, whose reason a user does not get", () =>
   withRooms(async ({ user }) => {
     const warnings = collectWarningsStartingWith("room/1.closeWrongly");
-    const own = (await user("ann", "room/")).actor(room, "1");
+    const own = (await user("ann", "room/")).actor<typeof room>("room", "1");
     assert.not.match(await own.closeWrongly().then(String, String), "delayMs");
     assert.match(warnings.join(), "delayMs");
   }));
@@ -367,7 +367,7 @@ test("a derived secret runs actors, whose calls of other actors have its subject
 test("a user's calls can't fill the queue of a room that others call", () =>
   withRooms(async ({ server, user }) => {
     const eve = await user("eve", "room/");
-    for (let i = 0; i < 1_000; i++) void outcomeOf(eve.actor(room, "1").wait());
+    for (let i = 0; i < 1_000; i++) void outcomeOf(eve.actor<typeof room>("room", "1").wait());
     await sleep(900);
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 255);
   }));
@@ -379,12 +379,12 @@ test.virtual.slow("a user's small calls with large answers get only a part of th
     let answers = 0;
     const reads = Array.from({ length: 40 }, () =>
       eve
-        .actor(room, "1")
+        .actor<typeof room>("room", "1")
         .read()
         .then(() => answers++),
     );
     await sleep(500);
-    await ann.actor(room, "1", { timeoutMs: 100 }).read();
+    await ann.actor<typeof room>("room", "1", { timeoutMs: 100 }).read();
     assert.ok(answers > 5 && answers < 20, `${answers} answers`);
     await Promise.all(reads);
   }),

@@ -96,7 +96,10 @@ for (const method of ["add", "read"]) {
 test(
   "no Map or Set gets many keys of rows from a user",
   withUsers(async ({ connectPage }) => {
-    assert.is(await (await connectPage(tokenFor("eve", ALL))).actor(room, "eve").store(NAMES), NAMES.length);
+    assert.is(
+      await (await connectPage(tokenFor("eve", ALL))).actor<typeof room>("room", "eve").store(NAMES),
+      NAMES.length,
+    );
   }),
 );
 

@@ -132,7 +132,7 @@ test("with a secret, a user has the rights and the subject of its access token, 
     expiresInMs: 600_000,
   });
   const ann = await cluster.connectPage({ accessToken: async () => accessToken });
-  assert.is(await ann.actor(room, "7").getCaller(), "ann");
+  assert.is(await ann.actor<typeof room>("room", "7").getCaller(), "ann");
   await cluster.restart((await cluster.leader()).id);
   assert.is(await codeOf(ann.get("a")), "FORBIDDEN");
   await (await cluster.connect()).put("a", "1");

@@ -61,6 +61,8 @@ interface Method extends Pick<ActorCall, "kind" | "name" | "version" | "method">
   readonly from: MethodRun | null;
   /** Whether the call has to take effect after the earlier calls of its caller. */
   readonly isOrdered: boolean;
+  /** Whether the method streams, or the caller does not know that. */
+  readonly canStream?: boolean;
 }
 
 /**
@@ -119,11 +121,12 @@ export class ActorCalls implements CallOwner {
 
   /** Calls a method of an actor, in whichever process the actor runs. */
   call(called: Method, args: readonly unknown[], options: CallOptions): Promise<unknown> {
-    const { name, method, from } = called;
+    const { name, method, from, canStream } = called;
     const trace: TraceContexts["conclave.actor"] = { phase: "call", name, method, traceparent: null };
     const result = tracing.actor.trace(trace, () => this.#call({ ...called, ...trace }, args, options));
-    // A method might not await its call, and an unhandled rejection would crash the process.
-    return asIterable(from === null ? nameCaller(result) : nameCallerIfAwaited(result));
+    // An unhandled rejection would crash the process. A method might not await its call, and the `for await` that gets
+    // the error of a stream might start later.
+    return asIterable(from === null && canStream !== true ? nameCaller(result) : nameCallerIfAwaited(result));
   }
 
   async #call(

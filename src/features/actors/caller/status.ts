@@ -10,7 +10,7 @@ import { checkOptions } from "../../../platform/options.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { ANSWERS } from "../../../transport/protocol/topics.ts";
-import type { Actor } from "../definition.ts";
+import type { AnyActor } from "../definition.ts";
 import type { actors, ExecutorRequest } from "../machine/machine.ts";
 import { SLOTS } from "../machine/state.ts";
 import { type AwakeActorStatus, isStatusAnswer, type Messenger, type StatusAnswer } from "../messages.ts";
@@ -53,7 +53,7 @@ export interface SetAsideCall {
 /** The existing actors and their present work, as returned by `client.actors`. */
 export interface ActorsStatus {
   /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
-  list<State, M>(definition: Actor<State, M>, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
+  list(definition: AnyActor, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
   /** Returns the processes that run actors, with the actors that are awake. */
   status(options?: ReadOptions): Promise<readonly ActorProcess[]>;
   /** Yields the calls that are set aside, oldest first. */
@@ -69,7 +69,7 @@ export interface ActorsStatus {
    * Aborts the methods that an actor runs now, and returns their number. Their calls fail, and a scheduled call is
    * repeated later.
    */
-  abort<State, M>(definition: Actor<State, M>, id: string, options?: CallOptions): Promise<number>;
+  abort(definition: AnyActor, id: string, options?: CallOptions): Promise<number>;
 }
 
 export interface ActorsStatusOptions {

@@ -9,7 +9,7 @@ import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../../platform/errors.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
-import type { Actor, ActorClient } from "../definition.ts";
+import type { ActorClient, AnyActor } from "../definition.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "../machine/state.ts";
 import {
   type ActorAnswer,
@@ -40,7 +40,7 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
   readonly turns: Turns;
   readonly revocations: Revocations;
   /** Returns the client through which a method of this actor calls another actor. */
-  getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions, from: MethodRun): ActorClient<M>;
+  getActor<A extends AnyActor>(definition: A, id: string, options: CallOptions, from: MethodRun): ActorClient<A>;
   /** Called when the actor has stopped, because it was idle, has moved, or this process has lost it. */
   onStopped(): void;
 }

@@ -13,12 +13,12 @@ import type { Clock } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { requireDelay, WHEN, type When } from "../../../platform/when.ts";
 import {
-  type Actor,
   type ActorClient,
   type ActorContext,
   type AnyActor,
   nameOfActor,
   type OneWayClient,
+  typeOf,
 } from "../definition.ts";
 import { MAX_TIMERS, SENT_CALL } from "../machine/arguments.ts";
 import { type ActorTimer, type SentCall, splitName } from "../machine/state.ts";
@@ -42,7 +42,7 @@ export interface CallContextOptions {
   readonly methods: Readonly<Record<string, unknown>>;
   readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
   createId(): string;
-  getActor<State, M>(definition: Actor<State, M>, id: string, options: CallOptions): ActorClient<M>;
+  getActor<A extends AnyActor>(definition: A, id: string, options: CallOptions): ActorClient<A>;
 }
 
 export interface CallEffects {
@@ -109,6 +109,10 @@ export class CallContext implements ActorContext<object> {
 
   get signal(): AbortSignal {
     return this.#options.run.signal;
+  }
+
+  get users(): string[] {
+    return [];
   }
 
   get rows(): Rows {
@@ -198,18 +202,18 @@ export class CallContext implements ActorContext<object> {
     this.#destroyedState = this.#encodeState();
   };
 
-  readonly actor = <State, M>(definition: Actor<State, M>, id: string, options: CallOptions = {}): ActorClient<M> => {
+  readonly actor = <A extends AnyActor>(definition: A, id: string, options: CallOptions = {}): ActorClient<A> => {
     checkOptions("actor", options, CALL_OPTIONS);
     return this.#options.getActor(definition, id, options);
   };
 
-  readonly send = <State, M>(definition: Actor<State, M>, id: string): OneWayClient<M> => {
-    const name = nameOfActor(definition, id);
+  readonly send = <A extends AnyActor>(definition: A, id: string): OneWayClient<A["methods"]> => {
+    const name = nameOfActor(typeOf(definition), id);
     const client: Record<string, unknown> = {};
-    for (const method of Object.keys(definition.methods as object)) {
-      client[method] = (...args: readonly unknown[]) => this.#send(definition as Receiver, name, method, args);
+    for (const method of Object.keys(definition.methods)) {
+      client[method] = (...args: readonly unknown[]) => this.#send(definition, name, method, args);
     }
-    return client as OneWayClient<M>;
+    return client as OneWayClient<A["methods"]>;
   };
 
   #send(receiver: Receiver, name: string, method: string, args: readonly unknown[]): void {

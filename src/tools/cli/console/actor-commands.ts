@@ -5,7 +5,7 @@
 
 import { inspect } from "node:util";
 import type { ActorProcess, SetAsideCall } from "../../../features/actors/caller/status.ts";
-import type { Actor } from "../../../features/actors/definition.ts";
+import type { AnyActor } from "../../../features/actors/definition.ts";
 import { actors, type ExecutorRequest } from "../../../features/actors/machine/machine.ts";
 import { MAX_LOADED_BYTES, unpackRows } from "../../../features/actors/machine/pages.ts";
 import { type SavedActor, SLOTS, splitName } from "../../../features/actors/machine/state.ts";
@@ -282,7 +282,7 @@ const abort: ConsoleCommand = {
   run: async ({ words: [actor = ""] }, { client, signal, print }) => {
     if (!actor.includes("/")) throw invalidArgument(`Usage: ${abort.usage}`);
     const [name, id] = splitName(actor);
-    const aborted = await client.actors.abort({ name } as Actor<unknown, unknown>, id, { signal });
+    const aborted = await client.actors.abort({ name } as AnyActor, id, { signal });
     print(onOneLine(`aborted ${aborted} ${aborted === 1 ? "method" : "methods"} of ${actor}`));
     return { actor, aborted };
   },

@@ -54,7 +54,10 @@ export const OPERATIONS: readonly ((victim: Victim) => Promise<unknown>)[] = [
   async (victim) => {
     const { client, name, user, waitMs } = victim;
     for (const actor of [PUBLIC.calledActor, `${name}/${SECRET}`, name]) {
-      expectSecret(victim, "actor")(await client.actor(user, idOf(actor), { timeoutMs: waitMs }).say(secretOf(victim)));
+      expectSecret(
+        victim,
+        "actor",
+      )(await client.actor<typeof user>(user.name, idOf(actor), { timeoutMs: waitMs }).say(secretOf(victim)));
     }
   },
 ];
@@ -65,7 +68,7 @@ export async function listen(victim: Victim): Promise<void> {
   const options = { timeoutMs: Number.POSITIVE_INFINITY };
   await Promise.all([
     client.subscribe(name, expectSecret(victim, "topic"), options),
-    client.actor(user, idOf(name)).subscribe(expectSecret(victim, "actor"), options),
+    client.actor<typeof user>(user.name, idOf(name)).subscribe(expectSecret(victim, "actor"), options),
     worker.client.presence(ADVERSARY, { ...options, value: SECRET }),
   ]);
 }

@@ -154,7 +154,7 @@ export class Hazards {
     const getToken = (): string => createToken({ id: "visitors", allow: { actors: [`${TYPE}/${USER_ID}`] } });
     const page = new PageClient({ environment: { ...environment, network: { connect } }, urls: [url], getToken });
     const visit = ++this.#lastVisit;
-    const visiting = page.actor(this.define(worker), USER_ID, { timeoutMs: TIMEOUT_MS }).visit(visit);
+    const visiting = page.actor<ReturnType<Hazards["define"]>>(TYPE, USER_ID, { timeoutMs: TIMEOUT_MS }).visit(visit);
     const recorded = await visiting.then(() => [...sent]).finally(() => page.close());
     this.#savedVisits.set(visit, await visiting);
     const onOpen = (): void => {

@@ -18,7 +18,7 @@ export interface StreamPlan {
 /** Checks that a stream has each item once and in order, and that each item is saved before it arrives. */
 export async function readStream(
   log: ActorLog,
-  journal: ActorClient<Journal["methods"]>,
+  journal: ActorClient<Journal>,
   first: string,
   { count, wanted, delayMs }: StreamPlan,
 ): Promise<void> {

@@ -78,7 +78,7 @@ const HAZARDS_SHARE = 0.25;
 const ALL_NAMES = [...NAMES, ...WALLET_NAMES, ...HAZARD_NAMES];
 const SUBJECTS = ["ann", "bob"];
 
-type JournalClient = ActorClient<Journal["methods"]>;
+type JournalClient = ActorClient<Journal>;
 
 /**
  * A page, or an `Actors` instance of a client. That instance is separate from the one in `Client`, so that an executor
@@ -387,7 +387,7 @@ class ActorWorkload implements FeatureWorkload {
       for (let i = 0; i < count; i++) if (!(await this.#call(worker, member, actorId))) return;
     };
     const callAndRevoke = async (): Promise<void> => {
-      const actor = user.actor(member.journal, actorId, { timeoutMs: Math.max(...TIMEOUTS_MS) });
+      const actor = user.actor<Journal>(member.journal.name, actorId, { timeoutMs: Math.max(...TIMEOUTS_MS) });
       const calls = Array.from({ length: count }, () => `${++this.#created}`);
       await Promise.race(calls.map((call) => actor.add(call, prng.pick(ITEM_DELAYS_MS)).catch(() => {})));
       await client.cluster.revokeSecret(id);
@@ -481,7 +481,10 @@ function openPage(worker: Worker): Member["actors"] {
     subject: worker.prng.pick(SUBJECTS),
     allow: { actors: ALL_NAMES },
   });
-  return { get: (definition, id, options) => page.actor(definition, id, options) as never, close: () => page.close() };
+  return {
+    get: (type, id, options) => page.actor(typeof type === "string" ? type : type.name, id, options) as never,
+    close: () => page.close(),
+  };
 }
 
 async function leave(member: Member): Promise<void> {

@@ -58,7 +58,7 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
     const add = async (): Promise<void> => {
       const call = ++created;
       try {
-        positions.set(call, await user.actor(room, SHARED, OPTIONS).add(call));
+        positions.set(call, await user.actor<typeof room>("room", SHARED, OPTIONS).add(call));
       } catch (error) {
         if (!hasCode(error, "UNKNOWN_OUTCOME")) positions.set(call, -1);
         if (!isRevoked || !hasCode(error, "SECRET_EXPIRED")) handleError(error);

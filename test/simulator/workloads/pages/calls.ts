@@ -63,7 +63,7 @@ export class PageCalls {
   }
 
   getJournal(tab: Tab, room: string, options: CallOptions = {}) {
-    return tab.page.actor(this.define(tab), room, options);
+    return tab.page.actor<Journal>(this.define(tab).name, room, options);
   }
 
   /** Makes a random call. */
