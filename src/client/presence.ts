@@ -217,7 +217,13 @@ export class MemberLists {
         if (!list.participants.has(participant)) this.#requests.tell("leave", topic, own.id);
       }
     });
-    await Promise.all([...joins, ask({ type: "watch-members", topic })]);
+    const watch = async (): Promise<void> => {
+      await ask({ type: "watch-members", topic });
+      let next = 0;
+      do next = await ask({ type: "list-members", topic, id: `${next}` });
+      while (next > 0);
+    };
+    await Promise.all([...joins, watch()]);
     // Waits for the end of the tick. The members arrive before the answer, but are handled only then.
     await new Promise<void>((resolve) => this.#environment.clock.defer(resolve));
   }

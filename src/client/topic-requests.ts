@@ -99,7 +99,8 @@ export class TopicRequests {
     if (request === undefined) return;
     try {
       const count = await this.#actorAt(url).ask(request.message, options);
-      if (request.kind === SUBSCRIBE) this.#clients = Math.max(this.#clients, count);
+      const isSubscription = request.kind === SUBSCRIBE && request.message.type !== "list-members";
+      if (isSubscription) this.#clients = Math.max(this.#clients, count);
       request.resolve(count);
     } catch (error) {
       // A limit on subscriptions or members fails only this request. Throwing would make the whole queue back off.

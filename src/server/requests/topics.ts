@@ -47,6 +47,8 @@ const MAX_ENTRIES = 100_000;
  * members.
  */
 const MAX_MEMBERS = 1_000;
+/** A page of members ends after this size, so that a long list does not fill the buffer of a client's link. */
+const MEMBER_PAGE_BYTES = 256 * 1024;
 const MAX_ID_LENGTH = 64;
 /** Matches `TYPE/ID`, the name of a virtual actor. */
 const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
@@ -92,6 +94,8 @@ interface Member {
   readonly id: string;
   readonly topic: Topic;
   readonly owner: Subscriber;
+  /** Larger than the serial number of each member that has joined before. */
+  readonly serial: number;
   /** The encoded notification that this member has joined, for clients that start to watch later. */
   readonly joined: Uint8Array;
 }
@@ -127,6 +131,7 @@ export class Topics {
   #subscribers = new Map<Peer, Subscriber>();
   #byAddress = new Map<string, Subscriber>();
   #lastAddress = 0;
+  #lastSerial = 0;
   /** The topics with subscribers or members, by `idOf`. */
   #topics = new SeededMap<Topic>();
   /** The number of subscriptions and members of all clients. */
@@ -250,12 +255,10 @@ export class Topics {
       case "unsubscribe":
         this.#unsubscribe(id, name, peer);
         return 0;
-      case "watch-members": {
-        const count = this.#subscribe("members", name, peer);
-        const subscriber = this.#subscriberOf(peer);
-        for (const { joined } of this.#getTopic("members", name).members.values()) this.#send(subscriber, joined);
-        return count;
-      }
+      case "watch-members":
+        return this.#subscribe("members", name, peer);
+      case "list-members":
+        return this.#listMembers(name, Number(id), peer);
       case "unwatch-members":
         this.#unsubscribe("members", name, peer);
         return 0;
@@ -327,6 +330,19 @@ export class Topics {
     this.#removeIfEmpty(topic);
   }
 
+  /** Sends a page of the members after a serial number. Returns the number at which the next page continues, or 0. */
+  #listMembers(name: string, afterSerial: number, peer: Peer): number {
+    const subscriber = this.#subscriberOf(peer);
+    let bytes = 0;
+    for (const { serial, joined } of this.#topics.get(idOf("members", name))?.members.values() ?? []) {
+      if (serial <= afterSerial) continue;
+      this.#send(subscriber, joined);
+      bytes += joined.length;
+      if (bytes >= MEMBER_PAGE_BYTES) return serial;
+    }
+    return 0;
+  }
+
   *#join(name: string, id: string, value: Uint8Array, peer: Peer): Work {
     if (id === "" || id.length > MAX_ID_LENGTH) {
       throw invalidArgument(`The id of a member has 1 to ${MAX_ID_LENGTH} characters.`);
@@ -345,7 +361,7 @@ export class Topics {
     }
     this.#checkRoom(owner);
     const topic = this.#getTopic("members", name);
-    const member: Member = { id, topic, owner, joined: encode("joined", name, id, value) };
+    const member: Member = { id, topic, owner, serial: ++this.#lastSerial, joined: encode("joined", name, id, value) };
     topic.members.set(id, member);
     owner.members.add(member);
     this.#entries++;

@@ -40,8 +40,13 @@ export const TOPIC_RIGHTS = {
   subscribe: "read",
   /** Ends a subscription of the kind that `id` names, see `SUBSCRIPTIONS`. */
   unsubscribe: "read",
-  /** Requests the members of a topic, and all further changes. */
+  /** Requests all further changes of a topic's members. */
   "watch-members": "read",
+  /**
+   * Requests a page of a topic's members, which arrive as `joined`. The `id` is the answer to the previous page, or "0"
+   * for the first page. The answer to the last page is 0.
+   */
+  "list-members": "read",
   "unwatch-members": "read",
   /** Adds a member, or replaces the one with that id, until the link is lost. */
   join: "write",
@@ -142,7 +147,7 @@ function codecOf<Type extends string>(types: readonly Type[]): Codec<TopicMessag
 
 /**
  * The answer to a request. For a message, it is the number of clients to which the message was sent. For a
- * subscription, it is the number of clients that have subscriptions. Otherwise it is 0.
+ * subscription, it is the number of clients that have subscriptions. Otherwise it is 0, except for `list-members`.
  */
 const answer: Codec<number> = {
   write: (writer, count) => void writer.count(count),

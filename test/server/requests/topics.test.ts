@@ -160,8 +160,19 @@ test("a topic has at most 1,000 members, with small values", async () => {
   assert.is(await a.ask("join", "rooms/7", { id: "7" }), 0, "it has joined already");
   assert.is(await b.ask("join", "rooms/8", { id: "x".repeat(65) }), "INVALID_ARGUMENT");
   assert.is(await b.ask("join", "rooms/8", { id: "b", value: new Uint8Array(1_025) }), "TOO_LARGE");
-  await b.ask("watch-members", "rooms/7");
+  assert.is(await b.ask("list-members", "rooms/7", { id: "0" }), 0);
   assert.is(b.received.length, 1_000);
+});
+
+test("a long list of members comes in pages, which skip no member when others leave", async () => {
+  const { connect } = createHub();
+  const [a, b] = [connect("a"), connect("b")];
+  for (let i = 0; i < 400; i++) await a.ask("join", "rooms/7", { id: `${i}`, value: new Uint8Array(1_024) });
+  const next = await b.ask("list-members", "rooms/7", { id: "0" });
+  assert.ok(b.received.length < 300);
+  await a.ask("leave", "rooms/7", { id: "0" });
+  assert.is(await b.ask("list-members", "rooms/7", { id: `${next}` }), 0);
+  assert.equal([b.received.length, new Set(b.received).size], [400, 400]);
 });
 
 test("a broadcast to many clients takes several turns, so that heartbeats are not delayed", async () => {

@@ -59,7 +59,7 @@ const WRITING: readonly NodeMessage["type"][] = [
 ];
 const LISTENING: readonly TopicRequest["type"][] = [
   ...(["subscribe", "subscribe-answers", "subscribe-broadcasts", "unsubscribe"] as const),
-  ...(["watch-members", "unwatch-members", "ask-executor"] as const),
+  ...(["watch-members", "list-members", "unwatch-members", "ask-executor"] as const),
 ];
 
 const securityOf = (secret: Secret): Security => ({
