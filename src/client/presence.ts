@@ -60,10 +60,15 @@ export interface Presence {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** A member that this client has added. */
+interface OwnMember {
+  readonly topic: string;
+  readonly id: string;
+  readonly value: Uint8Array;
+}
+
 /** A call of `presence`. */
 interface Participant {
-  /** The member that this call has added. Null if the call only watches. */
-  readonly own: { readonly id: string; readonly value: Uint8Array } | null;
   readonly onChange: (change: PresenceChange) => void;
   /** True once `presence` has resolved. `onChange` is not called before that. */
   isActive: boolean;
@@ -87,11 +92,13 @@ interface MemberList {
 const REJOIN_MS = 5_000;
 
 type Requests = Pick<TopicRequests, "ask" | "restore" | "tell" | "connectingMs">;
+type Ask = (request: RequestFields) => Promise<number>;
 
 export class MemberLists {
   readonly #environment: ClientEnvironment;
   readonly #requests: Requests;
   readonly #lists = new Map<string, MemberList>();
+  readonly #own = new Set<OwnMember>();
   #leadersLost = 0;
 
   constructor(environment: ClientEnvironment, requests: Requests) {
@@ -100,23 +107,24 @@ export class MemberLists {
   }
 
   get size(): number {
-    return this.#lists.size;
+    return this.#lists.size + this.#own.size;
   }
 
   /** @param value null if the client only wants to see the members */
   async open(topic: string, value: Uint8Array | null, options: PresenceOptions): Promise<Presence> {
     const { onChange = () => {}, signal } = options;
-    const own = value === null ? null : { id: this.#environment.random.id(), value };
-    const participant: Participant = { own, onChange: bindContext(onChange), isActive: false };
+    const own = value === null ? null : this.#add(topic, value);
+    const participant: Participant = { onChange: bindContext(onChange), isActive: false };
     const list = this.#lists.get(topic) ?? this.#createList(topic);
     list.participants.add(participant);
     let removeListener: (() => void) | undefined;
     const close = async (): Promise<void> => {
       removeListener?.();
+      if (own !== null) this.#leave(own);
       this.#remove(list, participant);
     };
     try {
-      await this.#enter(list, participant, options);
+      await this.#askOneLeader(options, (ask) => Promise.all([own && this.#join(own, ask), this.#load(topic, ask)]));
       if (signal?.aborted === true) throw abortedError(signal);
     } catch (error) {
       await close();
@@ -134,6 +142,18 @@ export class MemberLists {
     };
   }
 
+  /** Adds a member without watching the other members. Returns a function that removes the member. */
+  async announce(topic: string, value: Uint8Array, options: CallOptions): Promise<() => void> {
+    const own = this.#add(topic, value);
+    try {
+      await this.#askOneLeader(options, (ask) => this.#join(own, ask));
+    } catch (error) {
+      this.#leave(own);
+      throw error;
+    }
+    return () => this.#leave(own);
+  }
+
   /** Called when the leader is lost or has begun a new term. A list that is being loaded might then be incomplete. */
   leaderLost(): void {
     this.#leadersLost++;
@@ -141,6 +161,10 @@ export class MemberLists {
 
   /** Joins all topics again at a new leader, to which the other members connect at the same time. */
   restore(signal: AbortSignal): void {
+    for (const own of this.#own) {
+      // The client was closed, or the leader has changed again.
+      this.#join(own, (request) => this.#requests.restore(request, signal)).catch(() => {});
+    }
     for (const list of this.#lists.values()) {
       list.rejoinUntilMs = Number.POSITIVE_INFINITY;
       this.#reload(list, signal, () => {
@@ -164,6 +188,7 @@ export class MemberLists {
   close(): void {
     for (const { alarm } of this.#lists.values()) alarm.cancel();
     this.#lists.clear();
+    this.#own.clear();
   }
 
   #createList(topic: string): MemberList {
@@ -182,48 +207,50 @@ export class MemberLists {
     return list;
   }
 
-  /** Joins a topic and loads its list. Starts over if the leader changes in between. All attempts share one timeout. */
-  async #enter(list: MemberList, participant: Participant, options: CallOptions): Promise<void> {
+  /** Sends requests, and starts over if the leader changes in between. All attempts share one timeout. */
+  async #askOneLeader(options: CallOptions, send: (ask: Ask) => Promise<unknown>): Promise<void> {
     let deadlineMs: number | null = null;
     const onOpen = (call: Request): void => {
       deadlineMs ??= call.deadlineMs;
     };
+    const ask: Ask = (request) => {
+      const timeoutMs =
+        deadlineMs === null ? options.timeoutMs : Math.max(0, deadlineMs - this.#environment.clock.nowMs());
+      return this.#requests.ask(request, { ...options, timeoutMs, onOpen });
+    };
     let lostBefore: number;
     do {
       lostBefore = this.#leadersLost;
-      const timeoutMs =
-        deadlineMs === null ? options.timeoutMs : Math.max(0, deadlineMs - this.#environment.clock.nowMs());
-      await this.#load(list, [participant], (request) =>
-        this.#requests.ask(request, { ...options, timeoutMs, onOpen }),
-      );
+      await send(ask);
     } while (lostBefore !== this.#leadersLost);
   }
 
-  /** Resolves when the participants have joined, and all members are known. */
-  async #load(
-    list: MemberList,
-    participants: Iterable<Participant>,
-    ask: (request: RequestFields) => Promise<unknown>,
-  ): Promise<void> {
-    const { topic } = list;
-    const joins = [...participants].map(async (participant) => {
-      const { own } = participant;
-      if (own === null) return;
-      try {
-        await ask({ type: "join", topic, ...own });
-      } finally {
-        // If the participant has left in the meantime, its "leave" might have overtaken this "join". Leaves again, even
-        // after an abort, because the request might have been sent.
-        if (!list.participants.has(participant)) this.#requests.tell("leave", topic, own.id);
-      }
-    });
-    const watch = async (): Promise<void> => {
-      await ask({ type: "watch-members", topic });
-      let next = 0;
-      do next = await ask({ type: "list-members", topic, id: `${next}` });
-      while (next > 0);
-    };
-    await Promise.all([...joins, watch()]);
+  #add(topic: string, value: Uint8Array): OwnMember {
+    const own = { topic, id: this.#environment.random.id(), value };
+    this.#own.add(own);
+    return own;
+  }
+
+  async #join(own: OwnMember, ask: Ask): Promise<void> {
+    try {
+      await ask({ type: "join", ...own });
+    } finally {
+      // If the member has left in the meantime, its "leave" might have overtaken this "join". Leaves again, even after an
+      // abort, because the request might have been sent.
+      if (!this.#own.has(own)) this.#requests.tell("leave", own.topic, own.id);
+    }
+  }
+
+  #leave(own: OwnMember): void {
+    if (this.#own.delete(own)) this.#requests.tell("leave", own.topic, own.id);
+  }
+
+  /** Watches the members of a topic, and resolves when all of them are known. */
+  async #load(topic: string, ask: Ask): Promise<void> {
+    await ask({ type: "watch-members", topic });
+    let next = 0;
+    do next = await ask({ type: "list-members", topic, id: `${next}` });
+    while (next > 0);
     // Waits for the end of the tick. The members arrive before the answer, but are handled only then.
     await new Promise<void>((resolve) => this.#environment.clock.defer(resolve));
   }
@@ -231,7 +258,7 @@ export class MemberLists {
   #reload(list: MemberList, signal: AbortSignal, onLoaded = (): void => {}): void {
     list.alarm.cancel();
     list.unconfirmed = new Set(list.members.keys());
-    this.#load(list, list.participants, (request) => this.#requests.restore(request, signal)).then(
+    this.#load(list.topic, (request) => this.#requests.restore(request, signal)).then(
       () => {
         onLoaded();
         if (this.#lists.get(list.topic) === list) list.alarm.setFor(list.rejoinUntilMs);
@@ -243,7 +270,6 @@ export class MemberLists {
   #remove(list: MemberList, participant: Participant): void {
     const { topic, participants, alarm } = list;
     if (!participants.delete(participant)) return;
-    if (participant.own !== null) this.#requests.tell("leave", topic, participant.own.id);
     if (participants.size > 0 || this.#lists.get(topic) !== list) return;
     alarm.cancel();
     this.#lists.delete(topic);

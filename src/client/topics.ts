@@ -14,6 +14,7 @@ import type { Timer } from "../platform/runtime/environment.ts";
 import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
 import {
   MAX_MEMBER_BYTES,
+  MAX_REPORT_BYTES,
   type MessageKind,
   SUBSCRIPTIONS,
   subscriberProtocol,
@@ -158,6 +159,11 @@ export class Topics {
     checkTopic(topic);
     const { value } = options;
     return this.#memberLists.open(topic, value === undefined ? null : encodeMessage(value, MAX_MEMBER_BYTES), options);
+  }
+
+  /** Adds a member to a topic, without watching the other members. Returns a function that removes the member. */
+  async announce(topic: string, value: unknown, options: CallOptions): Promise<() => void> {
+    return this.#memberLists.announce(topic, encodeMessage(value, MAX_REPORT_BYTES), options);
   }
 
   /** Called when a leader is connected. It can be the same node as before, in a new term or over a new connection. */

@@ -106,7 +106,8 @@ test("`presence` asks again within its timeout if the leader is lost before its 
   const value = encodeValue("ann");
   const lists: MemberLists = new MemberLists(realEnvironment, {
     connectingMs: 0,
-    ask: async ({ topic }, { timeoutMs = 0, onOpen }) => {
+    ask: async ({ type, topic }, { timeoutMs = 0, onOpen }) => {
+      if (type === "list-members") return 0;
       onOpen?.({ deadlineMs: realEnvironment.clock.nowMs() + timeoutMs } as Request);
       await sleep(400);
       if (timeouts.push(Math.round(timeoutMs / 100) * 100) === 1) lists.leaderLost();

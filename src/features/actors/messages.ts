@@ -5,6 +5,7 @@
 
 import * as v from "valibot";
 import type { CallOptions } from "../../client/options.ts";
+import type { Presence, PresenceOptions } from "../../client/presence.ts";
 import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { describeInvalidValue } from "../../platform/codec/program-values.ts";
@@ -24,7 +25,12 @@ export interface Messenger {
   send(route: Route, message: unknown, options?: CallOptions & { onOpen?(sending: Sending): void }): Promise<number>;
   /** See `Topics.listen`. */
   listen(channel: Channel, onMessage: (message: never) => void, options?: SubscribeOptions): Promise<Subscription>;
+  /** See `Topics.presence`. */
+  presence(topic: string, options: PresenceOptions): Promise<Presence>;
 }
+
+/** A batch of the users whose pages one gateway serves: the id of an actor, and a user who is subscribed to it. */
+export type UserReport = readonly (readonly [id: string, user: string])[];
 
 /** A message that is on its way. */
 export interface Sending {
@@ -44,6 +50,8 @@ export interface ActorCall extends CallMessage, Pick<Forwarded, "caller" | "secr
   readonly usage: CallUsage | null;
   /** True if a later call from the same caller has already taken effect. This call must then only read the state. */
   readonly isOvertaken?: boolean;
+  /** Set if `method` names a hook, which runs for this user. */
+  readonly hookUser?: string;
 }
 
 /** The fields of a call that no other process has sent. */

@@ -20,6 +20,7 @@ import { ClusterView } from "./cluster-view.ts";
 import { Feeds } from "./feeds.ts";
 import { Page, type Shared } from "./page.ts";
 import { SMALL_BYTES } from "./requests.ts";
+import { UserReports } from "./user-reports.ts";
 
 export interface PageGatewayOptions {
   readonly authenticate?: Authenticate | undefined;
@@ -51,11 +52,13 @@ export class PageGateway implements Shared {
   readonly context: GatewayContext;
   readonly cluster: ClusterView;
   readonly feeds: Feeds;
+  readonly users: UserReports;
   readonly verifier: TokenVerifier;
   readonly limits: Shared["limits"];
   readonly work: TokenRate;
   readonly receiving: TokenRate;
   readonly sending: TokenRate;
+  readonly joining: TokenRate;
   readonly actorTypes = new Set<string>();
   readonly #onEvent: PageGatewayOptions["onEvent"];
   readonly #closing = new AbortController();
@@ -88,10 +91,12 @@ export class PageGateway implements Shared {
       requestBytes: new TokenLimit(TOKEN_LIMITS.requestBytes),
       reads: new TokenLimit(TOKEN_LIMITS.reads),
       subscriptions: new TokenLimit(TOKEN_LIMITS.subscriptions),
+      reportBytes: new TokenLimit(TOKEN_LIMITS.reportBytes),
     };
     this.work = new TokenRate(clock);
     this.receiving = new TokenRate(clock);
     this.sending = new TokenRate(clock);
+    this.joining = new TokenRate(clock);
     this.#onEvent = onEvent;
     this.#beatAlarm = new Alarm(clock, () => this.#beat());
     this.#pollAlarm = new Alarm(clock, () => this.#wakeAll(this.#blocked));
@@ -105,6 +110,7 @@ export class PageGateway implements Shared {
     };
     this.cluster = new ClusterView(this.context, listener, signal);
     this.feeds = new Feeds(this.context, this.cluster);
+    this.users = new UserReports(this.context);
     signal.addEventListener("abort", () => {
       for (const page of this.#pages) page.close("UNREACHABLE", CLOSING);
     });

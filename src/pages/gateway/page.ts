@@ -26,7 +26,7 @@ import { PageOutput, SOCKET_BYTES_PER_MS } from "./page-output.ts";
 import {
   accessOf,
   encodeFailure,
-  type Following,
+  Following,
   type OpenRequest,
   PageCall,
   type PageRequest,
@@ -43,6 +43,8 @@ const MAX_SILENT_BEATS = 2;
 const WAITING_BYTES = 256;
 /** Estimates of the time for a connection, a request, a WebSocket message, and each message in it. */
 const COST_MS = { connection: 5, request: 0.05, chunk: 0.02, message: 0.002 };
+/** A subscription can wake an actor. This cost lets a user subscribe to about `TOKEN_LIMITS.actors` in a minute. */
+const JOINING_MS = 1;
 /** A user loses a connection if the user keeps sending until the rate is exceeded for longer than this. */
 const FLOODING_MS = 1_000;
 /** A connection can send this many chunks and messages before its token is accepted, and after it was closed. */
@@ -65,6 +67,8 @@ export interface Shared extends Services {
   readonly receiving: TokenRate;
   /** The rate of output, which one request can multiply through subscriptions. Above it, the outbox fills. */
   readonly sending: TokenRate;
+  /** The rate of subscriptions to actors. Only a user's own rate counts, because all pages return at once after a restart. */
+  readonly joining: TokenRate;
   /** The types of actors that processes have run, as far as `readActorTypes` has seen. */
   readonly actorTypes: ReadonlySet<string>;
   /** Never rejects. */
@@ -98,6 +102,7 @@ export class Page implements Requester {
   #isChecking = false;
   readonly #open = new Map<number, OpenRequest>();
   readonly #behind = new Set<Following>();
+  readonly #joining = new Set<OpenRequest>();
   /** The input for which no user is charged. */
   readonly #uncounted = { bytes: 0, chunks: 0, messages: 0 };
   #hasHello = false;
@@ -138,6 +143,11 @@ export class Page implements Requester {
     if (isBehind) this.#behind.add(request);
     else this.#behind.delete(request);
     if (isBehind) this.shared.wake(this);
+  }
+
+  setJoining(request: OpenRequest, isJoining: boolean): void {
+    if (isJoining) this.#joining.add(request);
+    else if (this.#joining.delete(request) && this.#waiting.length > 0) this.shared.wake(this);
   }
 
   hold(bytes: number): () => void {
@@ -324,7 +334,10 @@ export class Page implements Requester {
   #canStart(request: Waiting): boolean {
     if (request.type === "token") return this.#canUse(null) && this.shared.receiving.ownWaitMs(this.subject ?? "") <= 0;
     if (this.output.isCongested) return false;
-    if (request.type !== "call") return this.#canUse(request.type === "subscribe" ? null : "reads");
+    if (request.type === "subscribe")
+      return this.#canUse(null) && this.shared.joining.ownWaitMs(this.subject ?? "") <= 0;
+    if (request.type !== "call") return this.#canUse("reads");
+    for (const { access } of this.#joining) if (access[1] === request.name) return false;
     return this.#canUse("requests") && (request.value.length <= SMALL_BYTES || this.#canUse("requestBytes"));
   }
 
@@ -354,12 +367,14 @@ export class Page implements Requester {
       this.send({ type: "forbidden", id, reason });
       return;
     }
+    const { limits, joining } = this.shared;
     const isFollowing = request.type === "subscribe" || request.type === "watch";
+    if (request.type === "subscribe" && request.isActor) joining.add(user.subject, JOINING_MS);
     try {
       if (actorType !== null && !this.shared.actorTypes.has(actorType)) {
         throw invalidArgument(`The server runs no actors of the type ${JSON.stringify(shorten(actorType, 64))}.`);
       }
-      if (isFollowing && !this.shared.limits.subscriptions.hasRoom(user.subject)) {
+      if (isFollowing && !(limits.subscriptions.hasRoom(user.subject) && limits.reportBytes.hasRoom(user.subject))) {
         throw new ConclaveError("BUSY", "This user, or all users together, have too many subscriptions and watches.");
       }
       this.#open.set(id, startRequest(this, user, request));
@@ -420,6 +435,7 @@ export class Page implements Requester {
         request.leave();
         this.#open.delete(id);
       } else if (reason !== null) request.deny(encodeFailure(new ConclaveError("FORBIDDEN", reason), true));
+      else if (request instanceof Following && before?.subject !== user.subject) request.changeUser();
     }
   }
 

@@ -15,25 +15,31 @@ import { type Failure, type FromPage, NO_VALUE, type ToPage } from "../protocol.
 import type { ClusterView } from "./cluster-view.ts";
 import type { FeedKind, Feeds, FeedValue, Follower } from "./feeds.ts";
 import type { PageOutput } from "./page-output.ts";
+import { reportBytesOf, type UserReports } from "./user-reports.ts";
 
 export type PageRequest = Extract<FromPage, { type: "get" | "list" | "watch" | "subscribe" | "call" }>;
-export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions";
+export type Resource = "requests" | "requestBytes" | "reads" | "subscriptions" | "reportBytes";
 
 /** The ways from a gateway to the cluster. */
 export interface Services {
   readonly context: GatewayContext;
   readonly cluster: ClusterView;
   readonly feeds: Feeds;
+  readonly users: UserReports;
 }
 
 /** The parts of a page that its requests need. */
 export interface Requester {
   readonly shared: Services;
+  /** Null until the gateway has accepted a token. */
+  readonly subject: string | null;
   readonly output: Pick<PageOutput, "isCongested" | "canCatchUp">;
   /** @param pageCount the number of pages that share the memory of the message's value */
   send(message: ToPage, pageCount?: number): void;
   /** Asks for a call of `catchUp` as soon as the page can catch up, and its limits allow it. */
   setBehind(request: Following, isBehind: boolean): void;
+  /** While a subscription is joining, the page's calls to its actor wait. */
+  setJoining(request: OpenRequest, isJoining: boolean): void;
   /** Counts memory toward the buffers of the page, until the result is called. */
   hold(bytes: number): () => void;
   /** Counts a resource toward the user's limits, until the result is called. */
@@ -145,7 +151,10 @@ export class Following implements OpenRequest, Follower {
   readonly prefix: string;
   readonly #page: Requester;
   readonly #id: number;
-  readonly #stop: (() => void)[];
+  readonly #stop: (() => void)[] = [];
+  readonly #isActor: boolean;
+  /** Removes the page's user from the actor's users. Null until the feed of an actor is active. */
+  #withdraw: (() => void) | null = null;
   /** `open` has the revision of a watch's entries. `reading` collects the changes that arrive before its entries. */
   #phase:
     | { readonly type: "starting" | "behind" | "ended" }
@@ -159,10 +168,32 @@ export class Following implements OpenRequest, Follower {
     this.prefix = this.isWatch ? access[1] : "";
     this.#page = page;
     this.#id = id;
-    this.#stop = [page.shared.feeds.follow(kind, access[1], this), page.use("subscriptions")];
+    this.#isActor = kind === "actor";
+    this.#stop.push(page.shared.feeds.follow(kind, access[1], this), page.use("subscriptions"));
+    if (!this.#isActor) return;
+    this.#stop.push(page.use("reportBytes", reportBytesOf(access[1], page.subject ?? "")));
+    page.setJoining(this, true);
+  }
+
+  /** Called when a new token has given the page another user. */
+  changeUser(): void {
+    if (this.#withdraw !== null) this.#report();
+  }
+
+  /** The page's calls wait for the report, so that the actor's `onJoin` runs before them. */
+  #report(): void {
+    const page = this.#page;
+    this.#withdraw?.();
+    page.setJoining(this, true);
+    const withdraw = page.shared.users.add(this.access[1], page.subject ?? "", () => {
+      if (this.#withdraw === withdraw) page.setJoining(this, false);
+    });
+    this.#withdraw = withdraw;
   }
 
   onActive(): void {
+    // The report waits for the feed, so that the page gets the broadcasts of its user's own `onJoin`.
+    if (this.#isActor && this.#withdraw === null) this.#report();
     if (this.#phase.type === "reading") this.#phase.stop();
     this.#phase = { type: "behind" };
     this.#page.setBehind(this, true);
@@ -219,6 +250,8 @@ export class Following implements OpenRequest, Follower {
     if (this.#phase.type === "reading") this.#phase.stop();
     this.#phase = { type: "ended" };
     this.#page.setBehind(this, false);
+    this.#page.setJoining(this, false);
+    this.#withdraw?.();
     for (const stop of this.#stop.splice(0)) stop();
   }
 

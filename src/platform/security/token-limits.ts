@@ -35,6 +35,8 @@ export const TOKEN_LIMITS = {
   reads: { subject: 4, all: 512 },
   /** The subscriptions and watches of the pages of one gateway. */
   subscriptions: { subject: 1_000, all: 200_000 },
+  /** For the subscriptions to actors: the names of the actors and users, which each process that runs the type keeps. */
+  reportBytes: { subject: MiB / 4, all: 8 * MiB },
   /** The calls that run or wait in one process that runs actors. */
   calls: { subject: 256, all: 4_000 },
   callBytes: { subject: 8 * MiB, all: 64 * MiB },

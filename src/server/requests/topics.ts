@@ -28,6 +28,7 @@ import {
   type Forwarded,
   isSending,
   MAX_MEMBER_BYTES,
+  MAX_REPORT_BYTES,
   MAX_SIGNAL_BYTES,
   type MessageKind,
   NO_VALUE,
@@ -36,17 +37,20 @@ import {
   TOPICS_ACTOR,
   type TopicNotification,
   type TopicRequest,
+  USERS_PREFIX,
 } from "../../transport/protocol/topics.ts";
 import { MAX_TURN_MS } from "../applier.ts";
 
-/** The maximum number of subscriptions plus presence members: of one client, and of all clients. */
+/** One client can have this many subscriptions, and as many presence members. */
 const MAX_CLIENT_ENTRIES = 10_000;
+/** The maximum number of subscriptions plus presence members of all clients. */
 const MAX_ENTRIES = 100_000;
 /**
- * The maximum number of presence members of one topic. The number is limited because each join and leave is sent to all
- * members.
+ * The limits of a presence topic. It has few members, because each join and leave is sent to all members. The reports of
+ * users go only to the processes that run actors.
  */
-const MAX_MEMBERS = 1_000;
+const MEMBER_LIMITS = { count: 1_000, bytes: MAX_MEMBER_BYTES };
+const REPORT_LIMITS = { count: 20_000, bytes: MAX_REPORT_BYTES };
 /** A page of members ends after this size, so that a long list does not fill the buffer of a client's link. */
 const MEMBER_PAGE_BYTES = 256 * 1024;
 const MAX_ID_LENGTH = 64;
@@ -263,7 +267,6 @@ export class Topics {
         this.#unsubscribe("members", name, peer);
         return 0;
       case "join":
-        checkSize("value", value.byteLength, MAX_MEMBER_BYTES);
         yield* this.#join(name, id, value, peer);
         return 0;
       case "leave": {
@@ -308,7 +311,7 @@ export class Topics {
   #subscribe(kind: Kind, name: string, peer: Peer): number {
     const subscriber = this.#subscriberOf(peer);
     if (this.#topics.get(idOf(kind, name))?.subscribers.has(subscriber) !== true) {
-      this.#checkRoom(subscriber);
+      this.#checkCapacity(subscriber.topics.size, "subscriptions");
       const topic = this.#getTopic(kind, name);
       topic.subscribers.add(subscriber);
       subscriber.topics.add(topic);
@@ -347,6 +350,12 @@ export class Topics {
     if (id === "" || id.length > MAX_ID_LENGTH) {
       throw invalidArgument(`The id of a member has 1 to ${MAX_ID_LENGTH} characters.`);
     }
+    const isReport = name.startsWith(USERS_PREFIX);
+    if (isReport && peer.identity.caller !== null) {
+      throw new ConclaveError("FORBIDDEN", "A secret with a subject can't report the users of actors.");
+    }
+    const max = isReport ? REPORT_LIMITS : MEMBER_LIMITS;
+    checkSize("value", value.byteLength, max.bytes);
     const owner = this.#subscriberOf(peer);
     const members = this.#topics.get(idOf("members", name))?.members;
     const existing = members?.get(id);
@@ -356,10 +365,10 @@ export class Topics {
       throw new ConclaveError("FORBIDDEN", "Another client has a member with this id.");
     }
     if (existing !== undefined) this.#removeMember(existing);
-    else if (members !== undefined && members.size >= MAX_MEMBERS) {
-      throw new ConclaveError("BUSY", `The topic has ${MAX_MEMBERS} members, which is the limit.`);
+    else if (members !== undefined && members.size >= max.count) {
+      throw new ConclaveError("BUSY", `The topic has ${max.count} members, which is the limit.`);
     }
-    this.#checkRoom(owner);
+    this.#checkCapacity(owner.members.size, "presence members");
     const topic = this.#getTopic("members", name);
     const member: Member = { id, topic, owner, serial: ++this.#lastSerial, joined: encode("joined", name, id, value) };
     topic.members.set(id, member);
@@ -405,9 +414,9 @@ export class Topics {
   }
 
   /** @throws ConclaveError `BUSY` */
-  #checkRoom({ topics, members }: Subscriber): void {
-    if (topics.size + members.size >= MAX_CLIENT_ENTRIES) {
-      throw new ConclaveError("BUSY", `A client can have ${MAX_CLIENT_ENTRIES} subscriptions.`);
+  #checkCapacity(ownCount: number, what: string): void {
+    if (ownCount >= MAX_CLIENT_ENTRIES) {
+      throw new ConclaveError("BUSY", `A client can have ${MAX_CLIENT_ENTRIES} ${what}.`);
     }
     if (this.#entries >= MAX_ENTRIES) {
       throw new ConclaveError("BUSY", `The cluster has ${MAX_ENTRIES} subscriptions, which is the limit.`);

@@ -22,6 +22,13 @@ export const TOPICS_ACTOR = "topics";
  */
 export const MAX_MEMBER_BYTES = 1024;
 
+/**
+ * Gateways report the users of actors on the presence topics with this prefix, which the type of the actors follows.
+ * Each member is a batch of users, so these topics have limits of their own.
+ */
+export const USERS_PREFIX = "conclave:users/";
+export const MAX_REPORT_BYTES = 8 * 1024;
+
 export const MAX_SIGNAL_BYTES = 1024;
 
 interface TopicMessage<Type extends string> {

@@ -13,6 +13,7 @@ import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { isolate } from "../clients.ts";
+import { messengerOf } from "./messenger.ts";
 
 const test = virtualSuite("actors");
 
@@ -496,7 +497,7 @@ async function withExecutor(
 ): Promise<void> {
   const executor = new Actors({
     environment: await createClientEnvironment({}),
-    messenger: { send, listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options) },
+    messenger: messengerOf(client, { send }),
     definitions: [definition],
     zone: null,
     leases: client.leases,

@@ -10,6 +10,7 @@ import { type TestCluster, testCluster } from "../../../src/tools/testing/index.
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
 import { countEntries } from "../clients.ts";
+import { messengerOf } from "./messenger.ts";
 
 const test = virtualSuite("actors: executor");
 
@@ -94,13 +95,13 @@ test("of the calls that an executor does not receive, only one is repeated soon,
   let reportGap: (() => void) | undefined;
   const caller = new Actors({
     environment: await createClientEnvironment({}),
-    messenger: {
+    messenger: messengerOf(client, {
       send: async (route, message) => (++published && isReachable ? client.messenger.send(route, message) : 0),
       listen: (channel, onMessage, options) => {
         reportGap = options?.onGap;
         return client.messenger.listen(channel, onMessage, options);
       },
-    },
+    }),
     definitions: [],
     zone: null,
     leases: client.leases,

@@ -16,6 +16,7 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, virtualHost } from "../../support/virtual-time.ts";
+import { messengerOf } from "./messenger.ts";
 
 const test = virtualSuite("actors: late attempts");
 
@@ -50,7 +51,7 @@ function createCounter(idleAfterMs = 60_000) {
 const createCaller = async (client: Client, send: Messenger["send"]): Promise<Actors> =>
   new Actors({
     environment: await createClientEnvironment({}),
-    messenger: { send, listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options) },
+    messenger: messengerOf(client, { send }),
     definitions: [],
     zone: null,
     leases: client.leases,

@@ -10,6 +10,7 @@ import { createClientEnvironment } from "../../../src/platform/runtime/client-en
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+import { messengerOf } from "./messenger.ts";
 
 const test = virtualSuite("actors: lost answers");
 
@@ -21,7 +22,7 @@ async function startExecutor(cluster: TestCluster, definition: AnyActor): Promis
     route.type === "answer" && answers++ === 0 ? 0 : client.messenger.send(route, ...rest);
   return new Actors({
     environment: await createClientEnvironment({}),
-    messenger: { send, listen: (...args) => client.messenger.listen(...args) },
+    messenger: messengerOf(client, { send }),
     definitions: [definition],
     zone: null,
     leases: client.leases,
@@ -68,7 +69,7 @@ test("a call that the leader could not deliver is sent again, even if the call t
   const send: Messenger["send"] = async (...args) => (isReachable ? client.messenger.send(...args) : 0);
   const caller = new Actors({
     environment: await createClientEnvironment({}),
-    messenger: { send, listen: (...args) => client.messenger.listen(...args) },
+    messenger: messengerOf(client, { send }),
     definitions: [],
     zone: null,
     leases: client.leases,

@@ -72,6 +72,7 @@ export const withObservedExecutor = (
         }),
     };
     const messenger: Messenger = {
+      presence: (...args) => program.messenger.presence(...args),
       listen(channel, onMessage, options) {
         if (channel.kind === "call") forward = onMessage as typeof forward;
         return program.messenger.listen(channel, onMessage, options);

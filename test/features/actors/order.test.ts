@@ -13,6 +13,7 @@ import { testCluster } from "../../../src/tools/testing/index.ts";
 import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
+import { messengerOf } from "./messenger.ts";
 
 const test = virtualSuite("actors: order");
 
@@ -44,7 +45,7 @@ async function createLossy<T>(client: Client, isLost: (message: T) => boolean, d
     isLost(message as T) ? 1 : client.messenger.send(route, message, options);
   return new Actors({
     environment: await createClientEnvironment({}),
-    messenger: { send, listen: (...args) => client.messenger.listen(...args) },
+    messenger: messengerOf(client, { send }),
     definitions,
     zone: null,
     leases: client.leases,

@@ -19,6 +19,7 @@ import { outcomeOf, type SecureCluster, secretFor, tokenFor, withSecureCluster }
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../../support/warnings.ts";
+import { messengerOf } from "./messenger.ts";
 
 const test = virtualSuite("actors: users with tokens");
 
@@ -91,10 +92,9 @@ const withRooms = (body: (scene: Scene) => Promise<void>): Promise<void> =>
 const createForger = async (client: Client, forge: (call: CallMessage) => unknown): Promise<Actors> =>
   new Actors({
     environment: await createClientEnvironment({}),
-    messenger: {
+    messenger: messengerOf(client, {
       send: (route, message) => client.messenger.send(route, forge(message as CallMessage)),
-      listen: (...args) => client.messenger.listen(...args),
-    },
+    }),
     definitions: [],
     zone: null,
     leases: client.leases,
@@ -342,7 +342,7 @@ test("a caller ignores invalid answers of an executor, and a status an invalid s
     };
     const executor = new Actors({
       environment: await createClientEnvironment({}),
-      messenger: { send, listen: (...args) => client.messenger.listen(...args) },
+      messenger: messengerOf(client, { send }),
       definitions: [room],
       zone: null,
       leases: client.leases,

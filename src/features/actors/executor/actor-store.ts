@@ -56,6 +56,8 @@ interface StoreOwner {
    * overtake the calls of that save.
    */
   onRejected(): void;
+  /** Whether the actor owes a user a leave hook. */
+  hasJoined(user: string): boolean;
 }
 
 /**
@@ -104,6 +106,10 @@ export class ActorStore {
   savedRows = RowSet.EMPTY;
   /** The rows that calls have written since the previous save began. */
   readonly #writtenRows = new SeededMap<Uint8Array>();
+  /** The users whose joins are saved (true), or might be saved (false). */
+  readonly #joins = new SeededMap<boolean>();
+  /** The joins (true) and leaves (false) for the next save. */
+  readonly #joinChanges = new SeededMap<boolean>();
   /** True if a call has destroyed the actor since the previous save began. The next save then replaces the whole actor. */
   #isReplaced = false;
   #revision = 0;
@@ -152,14 +158,17 @@ export class ActorStore {
     return this.#unsavedBytes > MAX_UNSAVED_BYTES;
   }
 
-  async load(): Promise<void> {
+  /** Returns the users whose joins are saved. */
+  async load(): Promise<readonly string[]> {
     try {
-      const { actor, state, revision, rows } = await loadActor(this.#options);
+      const { actor, state, revision, rows, joins } = await loadActor(this.#options);
+      for (const user of joins) this.#joins.set(user, true);
       this.savedRows = rows;
       this.#revision = revision;
       this.#savedBytes = state;
       this.#stored = actor;
       this.rollBack();
+      return joins;
     } catch (error) {
       this.phase = "unreadable";
       throw error;
@@ -174,6 +183,7 @@ export class ActorStore {
     this.timers = this.#stored?.timers ?? [];
     this.rows = this.savedRows;
     this.#writtenRows.clear();
+    this.#joinChanges.clear();
     this.#isReplaced = false;
     this.#hasChanged = false;
     this.#unsavedBytes = 0;
@@ -211,7 +221,19 @@ export class ActorStore {
     if (hasChanged) this.#unsavedBytes += sizeOfAttempt(call) + result.byteLength + effects.sentBytes;
     if (hasChanged) this.#addSecretIds(call);
     for (const sent of effects.sent) this.#sent.push(sent);
+    // The leave hook often deletes what the user's calls have stored, so a crash must not lose it either.
+    if (hasChanged && call.user !== null && this.#owner.hasJoined(call.user)) this.saveJoin(call.user, true);
     return hasChanged;
+  }
+
+  /** Adds a join or a leave to the next save. Returns false if the cluster needs no such change. */
+  saveJoin(user: string, isJoin: boolean): boolean {
+    if (isJoin ? this.#joins.get(user) === true : !this.#joins.has(user)) return false;
+    if (isJoin) this.#joins.set(user, false);
+    this.#joinChanges.set(user, isJoin);
+    this.#unsavedBytes += textBytes(user);
+    this.#hasChanged = true;
+    return true;
   }
 
   #commitRows({ rowChanges, isDestroyed }: CallEffects): void {
@@ -346,6 +368,7 @@ export class ActorStore {
     const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);
     const actor = saved && { ...saved, timers: this.timers, rowCount: rows.size };
     const saveId = Math.floor(environment.random.next() * 2 ** 48);
+    const joins = [...this.#joinChanges];
     const request = {
       name,
       token,
@@ -360,7 +383,9 @@ export class ActorStore {
       ...(this.#sent.length > 0 && { sent: this.#sent.splice(0) }),
       ...(this.#receipts.length > 0 && { receipts: this.#receipts.splice(0) }),
       ...(this.#setAside.length > 0 && { setAside: this.#setAside.splice(0) }),
+      ...(joins.length > 0 && { joins }),
     };
+    this.#joinChanges.clear();
     this.#secretIds.clear();
     this.#writtenRows.clear();
     this.#isReplaced = false;
@@ -371,6 +396,10 @@ export class ActorStore {
         this.#savedBytes = actor === null ? null : state;
         this.savedRows = rows;
         this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });
+        for (const [user, isJoin] of joins) {
+          if (isJoin) this.#joins.set(user, true);
+          else this.#joins.delete(user);
+        }
         return;
       } catch (error) {
         // Sending the save again is safe even after an unknown outcome, because the machine recognizes its `saveId`.

@@ -7,6 +7,8 @@ import type { CallOptions } from "../../../client/options.ts";
 import { sizeOf } from "../../../machine/size.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../../platform/errors.ts";
+import { warn } from "../../../platform/runtime/process/warning.ts";
+import { NO_VALUE } from "../../../transport/protocol/topics.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
 import type { ActorClient, AnyActor } from "../definition.ts";
@@ -30,8 +32,10 @@ import type { AcceptedCalls, CallSequencer } from "./call-sequencer.ts";
 import { DeadlockDetector, type DetectorOwner } from "./deadlocks.ts";
 import { IdleTimer } from "./idle-timer.ts";
 import { givenUpError, MethodRun, type RunOwner } from "./method-run.ts";
+import type { PresentUsers } from "./present-users.ts";
 import type { Revocations } from "./revocations.ts";
 import type { Streams } from "./streams.ts";
+import { hasHooks, UserHooks } from "./user-hooks.ts";
 
 export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner, "sendProbe"> {
   readonly id: string;
@@ -39,10 +43,16 @@ export interface AwakeActorOptions extends ActorStoreOptions, Pick<DetectorOwner
   readonly streams: Streams;
   readonly turns: Turns;
   readonly revocations: Revocations;
+  /** The users of all actors of this type. */
+  readonly presentUsers: PresentUsers;
   /** Returns the client through which a method of this actor calls another actor. */
   getActor<A extends AnyActor>(definition: A, id: string, options: CallOptions, from: MethodRun): ActorClient<A>;
-  /** Called when the actor has stopped, because it was idle, has moved, or this process has lost it. */
-  onStopped(): void;
+  /**
+   * Called when the actor has stopped, because it was idle, has moved, or this process has lost it.
+   *
+   * @param isUncertain true if it has stopped because a save might or might not have taken effect
+   */
+  onStopped(isUncertain: boolean): void;
 }
 
 interface QueuedDue {
@@ -83,7 +93,8 @@ export class AwakeActor {
   readonly #options: AwakeActorOptions;
   readonly #runOwner: RunOwner;
   readonly #store: ActorStore;
-  readonly #loading: Promise<void>;
+  /** Settles when the actor is loaded. */
+  readonly loading: Promise<void>;
   readonly #idleTimer: IdleTimer;
   readonly #waiting: QueuedCall[] = [];
   /** All running methods: at most one ordinary method, and any number of methods that interleave. */
@@ -105,17 +116,34 @@ export class AwakeActor {
   #lost: { readonly controller: AbortController; readonly signal: AbortSignal } | null = null;
   #createdStreams: ActorStreams | null = null;
   #deadlocks: DeadlockDetector | null = null;
+  #hooks: UserHooks | null = null;
 
   constructor(options: AwakeActorOptions) {
     this.#options = options;
     const { environment, definition } = options;
-    const stop = (): void => this.stop();
     this.#runOwner = { clock: environment.clock, definition, getLostSignal: () => this.#getSignal() };
-    this.#store = new ActorStore(options, { isLost: () => this.#isLost, stop, onRejected: () => this.#dropUnsaved() });
-    this.#loading = this.#store.load();
-    this.#loading.catch(() => {}); // If loading fails, the waiting calls get the error.
-    const isBusy = (): boolean => this.#store.phase === "loading" || this.#hasWork;
-    this.#idleTimer = new IdleTimer(environment.clock, definition.idleAfterMs, { isBusy, stop });
+    this.#store = new ActorStore(options, {
+      isLost: () => this.#isLost,
+      stop: () => this.stop(true),
+      onRejected: () => this.#dropUnsaved(),
+      hasJoined: (user) => definition.onLeave !== undefined && this.#hooks?.hasJoined(user) === true,
+    });
+    // A type that has lost its hooks in a deployment still has to delete its saved joins.
+    this.loading = this.#store.load().then((joins) => (joins.length > 0 ? this.#getHooks().restore(joins) : undefined));
+    this.loading.catch(() => {}); // If loading fails, the waiting calls get the error.
+    const isBusy = (): boolean => this.#store.phase === "loading" || this.#hasWork || this.#hooks?.isEmpty === false;
+    this.#idleTimer = new IdleTimer(environment.clock, definition.idleAfterMs, { isBusy, stop: () => this.stop() });
+    if (hasHooks(definition)) this.#getHooks();
+  }
+
+  #getHooks(): UserHooks {
+    this.#hooks ??= new UserHooks(this.#options, () => this.#work());
+    return this.#hooks;
+  }
+
+  /** Whether a call or a hook waits. */
+  get #hasWaiting(): boolean {
+    return this.#waiting.length > 0 || (this.#hooks?.hasDue === true && !this.#isLost && !this.#isMovingFor(false));
   }
 
   /**
@@ -207,6 +235,12 @@ export class AwakeActor {
     return answer !== MOVED && !this.#isLost && identity === this.#identity;
   }
 
+  /** Called when a user has come or gone. */
+  updateUser(user: string): void {
+    this.#idleTimer.restart();
+    this.#hooks?.update(user);
+  }
+
   /**
    * Whether a running method of this actor waits, directly or through other actors, for the call that has this `chain`.
    */
@@ -263,8 +297,12 @@ export class AwakeActor {
     return phase.type !== "active" && this.#runs.size === 0 && !this.#hasStreams;
   }
 
-  /** Stops at once. Changes that are not saved yet are lost, unless their save is already in progress. */
-  stop(): void {
+  /**
+   * Stops at once. Changes that are not saved yet are lost, unless their save is already in progress.
+   *
+   * @param isUncertain see `onStopped`
+   */
+  stop(isUncertain = false): void {
     if (this.#phase.type === "stopped") return;
     this.#phase = { type: "stopped" };
     this.#lost?.controller.abort(this.#lostError());
@@ -272,7 +310,8 @@ export class AwakeActor {
     this.#idleTimer.cancel();
     this.#rejectWaiting();
     this.#store.stop();
-    this.#options.onStopped();
+    this.#hooks?.stop();
+    this.#options.onStopped(isUncertain);
   }
 
   /**
@@ -307,38 +346,64 @@ export class AwakeActor {
   #work(): void {
     this.#working ??= this.#handleWaiting().finally(() => {
       this.#working = null;
-      if (this.#waiting.length > 0) this.#work();
+      if (this.#hasWaiting) this.#work();
     });
   }
 
   async #handleWaiting(): Promise<void> {
-    const { clock } = this.#options.environment;
     try {
-      await this.#loading;
+      await this.loading;
     } catch (error) {
       this.#history.lastError = messageOf(error);
+      if (this.#hooks?.hasDue === true && !this.#isLost) warnOfUnloaded(this.#options, error);
       // A later call tries again to load the state.
       const answer = this.#isLost ? MOVED : failed(error, this.#options.name);
       for (const { resolve } of this.#waiting.splice(0)) resolve(answer);
       this.stop();
       return;
     }
-    for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+    for (let wasHook = false; this.#hasWaiting; ) {
       if (this.#isMovingFor(false)) return this.#rejectWaiting();
-      const delay = "due" in next ? this.#options.turns.wait("due") : this.#waitToStart(next.call);
+      const next = this.#chooseNext(wasHook);
+      const isCall = typeof next !== "string" && "call" in next;
+      const delay = isCall ? this.#waitToStart(next.call) : this.#options.turns.wait("due");
       if (delay !== null) {
         await delay;
         continue;
       }
       if (this.#store.phase === "rejected") this.#store.rollBack();
-      this.#waiting.shift();
-      const { resolve } = next;
-      if ("due" in next) await this.#runDue(next, resolve);
-      else if (clock.nowMs() >= next.deadlineMs) resolve(failed(givenUpError(next.call)));
-      else if (next.accepted.isBroken || !this.#admit(next.call)) resolve(MOVED);
-      else await this.#run(next.call, next.deadlineMs, null, resolve, next.accepted);
+      wasHook = typeof next === "string";
+      await (typeof next === "string" ? this.#runHook(next) : this.#runQueued(this.#waiting.shift() as QueuedCall));
       if (this.#store.isFull) await this.#store.saving;
     }
+  }
+
+  /**
+   * Returns the next call, or the user whose hook runs next. Calls and hooks take turns, so that neither can starve the
+   * other, but a user's own hook precedes that user's call.
+   */
+  #chooseNext(wasHook: boolean): QueuedCall | string {
+    const [call] = this.#waiting;
+    const user = call !== undefined && "call" in call ? call.call.user : null;
+    if (user !== null && this.#hooks?.isDue(user) === true) return user;
+    return (wasHook ? (call ?? this.#hooks?.firstDue) : (this.#hooks?.firstDue ?? call)) as QueuedCall | string;
+  }
+
+  #runQueued(next: QueuedCall): Promise<void> | void {
+    const { resolve } = next;
+    if ("due" in next) return this.#runDue(next, resolve);
+    if (this.#options.environment.clock.nowMs() >= next.deadlineMs) return resolve(failed(givenUpError(next.call)));
+    if (next.accepted.isBroken || !this.#admit(next.call)) return resolve(MOVED);
+    return this.#run(next.call, next.deadlineMs, null, resolve, next.accepted);
+  }
+
+  #runHook(user: string): Promise<void> | void {
+    const hooks = this.#getHooks();
+    const hook = hooks.begin(user);
+    if (hook === null) return;
+    const conversation = this.#options.environment.random.id();
+    const call = { ...ownCall(this.#options, hook), conversation, hookUser: user };
+    return this.#run(call, Number.POSITIVE_INFINITY, null, (answer) => hooks.end(user, answer.type === "done"));
   }
 
   /**
@@ -366,7 +431,8 @@ export class AwakeActor {
     resolve: (answer: ActorAnswer) => void,
     accepted?: AcceptedCalls,
   ): Promise<void> {
-    const sent = timer === null ? call : null;
+    const { hookUser } = call;
+    const sent = timer === null && hookUser === undefined ? call : null;
     this.#history.calls++;
     this.#running = call;
     this.#deadlocks?.delete(call);
@@ -386,18 +452,20 @@ export class AwakeActor {
       // token is saved if its method has called other actors. Otherwise the user could repeat it, and only some of the
       // method's calls would take effect again.
       const mustSave = timer !== null || (call.user !== null && from.hasCalled && from.stream === null);
-      answer = {
-        type: "done",
-        result: outcome.result,
-        isSaved: this.#store.commit(outcome, mustSave, call),
-      };
+      let isSaved = this.#store.commit(outcome, mustSave, call);
+      // A join is saved if its hook has had a lasting effect, in this actor or in another.
+      const isJoin = call.method === "onJoin";
+      if (hookUser !== undefined && (!isJoin || isSaved || from.hasCalled)) {
+        isSaved = this.#store.saveJoin(hookUser, isJoin) || isSaved;
+      }
+      answer = { type: "done", result: outcome.result, isSaved };
       broadcasts = outcome.effects.broadcasts;
     } catch (error) {
       if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
       const text = shorten(`${call.method}: ${messageOf(error)}`, MAX_ERROR_LENGTH);
       if (from.stream?.hasLeft !== true) this.#history.lastError = text;
       if (timer !== null && !isSentCall(timer.id)) this.#store.repeatLater(timer);
-      if (timer !== null) warnOfFailure(this.#options, call, error);
+      if (sent === null) warnOfFailure(this.#options, call, error);
       // A call that this method makes to another actor seems to crash processes. Each repetition would crash more of
       // them.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
@@ -406,6 +474,7 @@ export class AwakeActor {
       this.#running = null;
       this.#runs.delete(from);
     }
+    if (hookUser !== undefined && answer.type === "failed") return resolve(answer);
     if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, answer.type === "failed");
     const { stream } = from;
     const ended = { call: stream === null ? sent : null, answer, broadcasts, resolve: stream?.end ?? resolve };
@@ -416,7 +485,7 @@ export class AwakeActor {
     from: MethodRun,
     { state, getRows, timers }: Pick<CallContextOptions, "state" | "getRows" | "timers">,
   ): CallContext {
-    const { id, token, definition, environment, getActor } = this.#options;
+    const { id, token, definition, environment, getActor, presentUsers } = this.#options;
     return new CallContext({
       id,
       caller: from.call.caller,
@@ -427,6 +496,7 @@ export class AwakeActor {
       timers,
       methods: definition.methods,
       run: from,
+      getUsers: () => this.#hooks?.users ?? presentUsers.usersOf(id),
       createId: () => environment.random.id(),
       getActor: (other, otherId, options) => getActor(other, otherId, options, from),
     });
@@ -444,7 +514,7 @@ export class AwakeActor {
     const { call } = from;
     this.#runs.add(from);
     try {
-      await this.#loading;
+      await this.loading;
       for (let delay = this.#waitToStart(call); delay !== null; delay = this.#waitToStart(call)) await delay;
       if (!this.#admit(call)) return MOVED;
       const saved = this.#store.savedBytes;
@@ -500,22 +570,27 @@ export class AwakeActor {
 }
 
 /** Returns the call that runs the method of a scheduled or one-way call. */
-const callOfTimer = (
-  { name, token, definition }: AwakeActorOptions,
-  { id, method, args, failures }: ActorTimer,
-): ActorCall => ({
+const callOfTimer = (options: AwakeActorOptions, { id, method, args, failures }: ActorTimer): ActorCall => ({
+  ...ownCall(options, method),
+  args,
+  conversation: id,
+  // Counts as a second attempt, because the call might have run before in a process that has crashed.
+  attempt: 2,
+  timer: { name: options.name, id, failures },
+});
+
+/** Returns the fields of a call that has no caller. */
+const ownCall = ({ name, token, definition }: AwakeActorOptions, method: string): Omit<ActorCall, "conversation"> => ({
   kind: "call",
   name,
   version: definition.version ?? 1,
   token,
   method,
-  args,
-  conversation: id,
+  args: NO_VALUE,
   number: 0,
-  // Counts as a second attempt, because the call might have run before in a process that has crashed.
-  attempt: 2,
+  attempt: 1,
   sinceMs: 0,
-  timer: { name, id, failures },
+  timer: null,
   place: null,
   timeoutMs: 0,
   chain: [],
@@ -523,3 +598,8 @@ const callOfTimer = (
   caller: null,
   ...FROM_THIS_PROCESS,
 });
+
+function warnOfUnloaded({ environment, definition, name }: AwakeActorOptions, error: unknown): void {
+  const message = `The hooks of "${name}" can't run, because the actor can't be loaded: ${messageOf(error)}`;
+  (environment.warn ?? warn)(`hooks-unloaded ${definition.name}`, message);
+}

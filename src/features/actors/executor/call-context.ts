@@ -41,6 +41,7 @@ export interface CallContextOptions {
   readonly timers: readonly ActorTimer[] | null;
   readonly methods: Readonly<Record<string, unknown>>;
   readonly run: Pick<MethodRun, "call" | "signal" | "isAborted">;
+  getUsers(): string[];
   createId(): string;
   getActor<A extends AnyActor>(definition: A, id: string, options: CallOptions): ActorClient<A>;
 }
@@ -112,7 +113,7 @@ export class CallContext implements ActorContext<object> {
   }
 
   get users(): string[] {
-    return [];
+    return this.#options.getUsers();
   }
 
   get rows(): Rows {

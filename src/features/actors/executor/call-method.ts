@@ -14,6 +14,7 @@ import type { CallContext, CallEffects } from "./call-context.ts";
 import { checkCall } from "./check-call.ts";
 import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
+import type { Hook } from "./user-hooks.ts";
 
 /** The outcome of a method that has returned. */
 export interface MethodOutcome {
@@ -28,8 +29,8 @@ const FAILED = new ConclaveError("ABORTED", "The method has failed.");
 /**
  * Checks the arguments of a call, runs its method, and returns the result with the method's changes.
  *
- * @param produce sends the items of a streaming method to the caller. Null for a scheduled or one-way call, which has
- * no caller
+ * @param produce sends the items of a streaming method to the caller. Null for a hook, and for a scheduled or one-way
+ * call, which have no caller
  */
 export async function callMethod(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
@@ -38,18 +39,20 @@ export async function callMethod(
   produce: ((items: AsyncIterable<unknown>) => Promise<void>) | null,
 ): Promise<MethodOutcome> {
   const { call } = from;
-  const { name, method, traceparent, usage } = call;
+  const { name, method, traceparent, usage, hookUser } = call;
   from.throwIfAborted();
   const startMs = environment.clock.nowMs();
   let args: readonly unknown[];
   try {
-    args = checkCall(definition, call, produce === null);
+    args = hookUser === undefined ? checkCall(definition, call, produce === null) : [hookUser];
   } finally {
     usage?.addTime(environment.clock.nowMs() - startMs);
   }
-  const body = definition.methods[method] as (context: unknown, ...args: readonly unknown[]) => unknown;
+  const found = hookUser === undefined ? definition.methods[method] : (definition[method as Hook] ?? (() => {}));
+  const body = found as (context: unknown, ...args: readonly unknown[]) => unknown;
   const run = async (): Promise<unknown> => {
     const value = await from.waitFor(body(context, ...args));
+    if (hookUser !== undefined) return undefined;
     if (!isAsyncIterable(value)) return value;
     return produce === null ? from.waitFor(dropItems(value, from)) : produce(value);
   };
@@ -71,16 +74,16 @@ export async function callMethod(
   }
 }
 
-/** Warns that the method of a scheduled or one-way call has failed, because no caller gets its error. */
+/** Warns that a hook, or the method of a scheduled or one-way call, has failed, because no caller gets its error. */
 export function warnOfFailure(
   { definition, environment }: { readonly definition: AnyActor; readonly environment: ClientEnvironment },
-  { name, method, conversation }: ActorCall,
+  { name, method, conversation, hookUser }: ActorCall,
   error: unknown,
 ): void {
-  const kind = isSentCall(conversation) ? "one-way" : "scheduled";
+  const kind = isSentCall(conversation) ? "A one-way call of" : "A scheduled call of";
   (environment.warn ?? warn)(
     `call-repeated ${definition.name}`,
-    `A ${kind} call of ${definition.name}.${method} has failed, and is repeated.`,
+    `${hookUser === undefined ? kind : "The hook"} ${definition.name}.${method} has failed, and is repeated.`,
     `${name}: ${formatStack(error)}`,
   );
 }

@@ -42,11 +42,14 @@ import { AwakeActor, type AwakeActorOptions } from "./awake-actor.ts";
 import { CallSequencer } from "./call-sequencer.ts";
 import { type Probe, readProbe } from "./deadlocks.ts";
 import { DueCalls } from "./due-calls.ts";
+import { PresentUsers } from "./present-users.ts";
 import { RemoteCalls, readCall, readKeepAlive } from "./remote-calls.ts";
 import { Revocations } from "./revocations.ts";
 import { type RunningSlot, RunningSlots } from "./running-slots.ts";
 import { warnOfConversion } from "./saved-state.ts";
 import { Streams } from "./streams.ts";
+import { hasHooks } from "./user-hooks.ts";
+import { UserWaker } from "./user-waker.ts";
 
 export interface ActorExecutorOptions extends Pick<AwakeActorOptions, "getActor" | "sendProbe"> {
   readonly environment: ClientEnvironment;
@@ -166,7 +169,9 @@ class ExecutorRegistration {
   readonly streams: Streams;
   readonly #options: ActorExecutorOptions;
   readonly #lease: LeaseHandle;
-  readonly #definitions: ReadonlyMap<string, AnyActor>;
+  /** The types that this process runs, by name. */
+  readonly #types: ReadonlyMap<string, { readonly definition: AnyActor; readonly presentUsers: PresentUsers }>;
+  readonly #userWaker: UserWaker;
   readonly #slots: RunningSlots;
   readonly #sequencer: CallSequencer;
   readonly #turns: Turns;
@@ -200,7 +205,14 @@ class ExecutorRegistration {
       return slot && this.#wake(name, slot);
     };
     this.#dueCalls = new DueCalls({ environment, executor: this.id, lease: this.#lease, machine, wake });
-    this.#definitions = new Map(options.definitions.map((definition) => [definition.name, definition]));
+    const types = options.definitions.map((definition) => {
+      const find = hasHooks(definition) ? wake : (name: string) => this.#findAwake(name);
+      const onChange = (id: string, user: string): void => find(`${definition.name}/${id}`)?.updateUser(user);
+      return { definition, presentUsers: new PresentUsers({ ...options, definition, onChange }) };
+    });
+    this.#types = new Map(types.map((type) => [type.definition.name, type]));
+    const withHooks = types.filter(({ definition }) => hasHooks(definition));
+    this.#userWaker = new UserWaker({ environment, machine, wake, types: withHooks, signal: this.#lease.signal });
   }
 
   get #status(): StatusAnswer {
@@ -217,13 +229,18 @@ class ExecutorRegistration {
     const { signal } = this.#lease;
     const receive = (forwarded: Forwarded): void => void this.#receive(forwarded);
     const subscribe = () => messenger.listen({ kind: "call", topic: this.id }, receive, { signal });
+    const update = (): void => {
+      this.#slots.update();
+      this.#userWaker.wakeAll();
+    };
     try {
-      await retryUntilAvailable(environment, subscribe, signal);
+      const watching = [...this.#types.values()].map(({ presentUsers }) => presentUsers.watch(signal));
+      await Promise.all([retryUntilAvailable(environment, subscribe, signal), ...watching]);
       const converted = await this.#join(definitions);
       this.#hasJoined = true;
       for (const one of definitions) if (converted.includes(one.name)) warnOfConversion(one, environment.warn);
-      const stopWatching = placement.onChange(() => this.#slots.update());
-      this.#slots.update();
+      const stopWatching = placement.onChange(update);
+      update();
       void this.#dueCalls.run();
       if (!signal.aborted) await new Promise<void>((resolve) => onAbort(signal, resolve));
       stopWatching();
@@ -263,6 +280,7 @@ class ExecutorRegistration {
     this.#attempts.stop();
     this.#slots.stop();
     this.streams.stop();
+    for (const { presentUsers } of this.#types.values()) presentUsers.stop();
   }
 
   handle(call: ActorCall): Promise<ActorAnswer> {
@@ -355,11 +373,11 @@ class ExecutorRegistration {
     const present = actors.get(id);
     if (present !== undefined) return present;
     const { environment, machine, getActor, sendProbe } = this.#options;
-    const definition = this.#definitions.get(type);
-    if (definition === undefined) throw new TypeError(`this process can't run "${name}"`);
+    const known = this.#types.get(type);
+    if (known === undefined) throw new TypeError(`this process can't run "${name}"`);
     const actor = new AwakeActor({
+      ...known,
       environment,
-      definition,
       name,
       id,
       token,
@@ -372,7 +390,13 @@ class ExecutorRegistration {
       revocations: this.#revocations,
       getActor,
       sendProbe,
-      onStopped: () => this.#slots.remove(name, slot),
+      onStopped: (isUncertain) => {
+        this.#slots.remove(name, slot);
+        if (!isUncertain || !this.#lease.isHeld) return;
+        // The actor might stay in this process, and then no move tells the subscribers of the missing broadcasts.
+        void this.#broadcast(name, GAP);
+        this.#userWaker.wakeAll();
+      },
     });
     actors.set(id, actor);
     return actor;

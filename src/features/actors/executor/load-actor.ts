@@ -28,6 +28,8 @@ export interface LoadedActor {
   readonly state: Uint8Array | null;
   readonly revision: number;
   readonly rows: RowSet;
+  /** The users whose joins are saved. */
+  readonly joins: readonly string[];
 }
 
 /**
@@ -38,12 +40,23 @@ export async function loadActor(options: LoadOptions): Promise<LoadedActor> {
   const { environment, name, machine, lease: signal } = options;
   const load = () => machine().load({ name }, { ...OWN_REQUEST, signal });
   for (;;) {
-    const { actor, revision } = await retryUntilAvailable(environment, load, signal);
+    const { actor, revision, joinCount } = await retryUntilAvailable(environment, load, signal);
     // Comes first, so that an actor that this process can't read does not load its rows again for each call.
     const state = actor && readState(options.definition, name, actor);
     const rows = actor === null || actor.rowCount === 0 ? RowSet.EMPTY : await loadRows(options, actor);
-    if (rows !== null) return { actor, state, revision, rows };
+    if (rows !== null) return { actor, state, revision, rows, joins: await loadJoins(options, joinCount) };
   }
+}
+
+async function loadJoins({ environment, name, machine, lease: signal }: LoadOptions, count: number): Promise<string[]> {
+  const users: string[] = [];
+  const load = () => machine().joins({ name, skip: users.length }, { ...OWN_REQUEST, signal });
+  while (users.length < count) {
+    const page = await retryUntilAvailable(environment, load, signal);
+    if (page.length === 0) break;
+    users.push(...page);
+  }
+  return users;
 }
 
 /** Returns null if the cluster no longer has this save of the actor. */

@@ -20,7 +20,7 @@ import {
 import { isName } from "../../shared/checks.ts";
 import { MAX_TAKEN_ACTORS, MAX_TAKEN_CALLS } from "./due-actors.ts";
 import { MAX_LOADED_BYTES, MAX_ROW_KEY_LENGTH } from "./pages.ts";
-import { type ActorTimer, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
+import { type ActorTimer, type JoinChange, MAX_KEPT, type SentCall, SLOTS } from "./state.ts";
 
 export const MAX_TYPES = 100;
 /** The maximum number of scheduled calls that one actor can have. */
@@ -65,6 +65,9 @@ const TIMER = fields({ id: NAME, atMs: TIME, method: NAME, args: BYTES, failures
 const RESULT = v.strictTuple([CALL, BYTES], "must be a call and its result");
 /** The process that runs an actor also checks this schema in `send`, for the same reason as `CALLING_TIMER`. */
 export const SENT_CALL = v.strictTuple([ACTOR, NAME, BYTES], "must be an actor, a method and its arguments");
+/** The subject of a user. */
+export const USER = text(256);
+const JOIN_CHANGE = v.strictTuple([USER, BOOLEAN], "must be a user, and whether the user has joined");
 const RECEIPT = fields({ id: NAME, failures: COUNT, repeatMs: v.nullable(TIME) });
 
 export const ACTOR_ARGS = {
@@ -103,12 +106,15 @@ export const ACTOR_ARGS = {
     sent: v.optional(list<SentCall>(SENT_CALL)),
     setAside: v.optional(list(fields({ id: NAME, failures: COUNT }))),
     receipts: v.optional(list(RECEIPT)),
+    joins: v.optional(list<JoinChange>(JOIN_CHANGE)),
   }),
   keepCall: args({ name: ACTOR, call: CALL }),
   closeCall: args({ name: ACTOR, call: CALL }),
   placement: args({ name: ACTOR }),
   load: args({ name: ACTOR }),
   pages: args({ name: ACTOR, start: text(MAX_ROW_KEY_LENGTH), maxBytes: integer(1, MAX_LOADED_BYTES) }),
+  joins: args({ name: ACTOR, skip: COUNT }),
+  actorsWithJoins: args({ name: ACTOR }),
   generation: NO_ARGUMENTS,
   status: args({ name: ACTOR, call: CALL }),
   takeCalls: args({ executor: NAME, maxActors: integer(1, MAX_TAKEN_ACTORS) }),

@@ -49,6 +49,7 @@ import {
   findActor,
   findOwner,
   isClosing,
+  type JoinChange,
   type LastSave,
   type OwnedSlot,
   type SavedActor,
@@ -95,6 +96,8 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   readonly receipts?: readonly Receipt[] | undefined;
   /** The scheduled and one-way calls to set aside, because the calls that they make to other actors crash processes. */
   readonly setAside?: readonly Pick<DueCall, "id" | "failures">[] | undefined;
+  /** The users who have joined or left. Their joins do not belong to `actor`, and so outlive its deletion. */
+  readonly joins?: readonly JoinChange[] | undefined;
 }
 
 interface CallRequest extends Pick<SaveRequest, "name"> {
@@ -232,6 +235,10 @@ export const actors = defineMachine({
       if (receipts !== undefined) saveReceipts(state, name, receipts, context);
       const { rowsId, addedRows } = saveRows(state, request, context);
       if (sent !== undefined) addSentCalls(state, name, sent, context);
+      for (const [user, isJoin] of request.joins ?? []) {
+        if (isJoin) state.joins.put(name, { id: user });
+        else state.joins.delete(name, user);
+      }
       updateTimers(state, request, before?.timers ?? [], actor?.timers ?? [], context);
       const save = { revision: revision + 1, saveId };
       if (actor === null) {
@@ -321,10 +328,28 @@ export const actors = defineMachine({
     },
 
     /** Returns the most recent save of an actor. If it has saved nothing, `actor` is null. */
-    load(state, { name }: Pick<SaveRequest, "name">): { readonly actor: SavedActor | null; readonly revision: number } {
+    load(
+      state,
+      { name }: Pick<SaveRequest, "name">,
+    ): { readonly actor: SavedActor | null; readonly revision: number; readonly joinCount: number } {
       const record = findActor(state, name);
       const last = record ?? state.deleted.get(...splitName(name));
-      return { actor: record === undefined ? null : toSaved(record, record), revision: last?.revision ?? 0 };
+      const actor = record === undefined ? null : toSaved(record, record);
+      return { actor, revision: last?.revision ?? 0, joinCount: state.joins.countOf(name) };
+    },
+
+    /** Returns a page of the users whose joins an actor has saved. */
+    joins: (state, { name, skip }: Pick<SaveRequest, "name"> & { readonly skip: number }): readonly string[] =>
+      [...state.joins.valuesOf(name)].slice(skip, skip + MAX_PAGE_SIZE).map(({ id }) => id),
+
+    /** Returns a page of the actors that have saved joins, have the type of `name`, and are sorted after `name`. */
+    actorsWithJoins(state, { name }: Pick<SaveRequest, "name">): readonly string[] {
+      const names: string[] = [];
+      for (const other of state.actorsWithJoins.keys(`${name}\0`)) {
+        if (names.length === MAX_PAGE_SIZE || splitName(other)[0] !== splitName(name)[0]) break;
+        names.push(other);
+      }
+      return names;
     },
 
     /**
@@ -423,7 +448,7 @@ function kindOfSave(state: State, { results, sent, rows }: SaveRequest): WorkKin
   // A deletion never counts as growth, although it can give a page a longer first key.
   const isDeletion = rows !== undefined && readChanges(rows).every(([, value]) => value.length === 0);
   const rowBytes = isDeletion ? Math.min(0, state.rows.growthIn(state)) : state.rows.growthIn(state);
-  return state.growthOf([state.actors]).bytes + rowBytes > 0 ? "new" : "accepted";
+  return state.growthOf([state.actors, state.joins]).bytes + rowBytes > 0 ? "new" : "accepted";
 }
 
 /** Makes the running command count towards the share of the quota that the type of an actor has. */

@@ -80,6 +80,9 @@ export interface PendingCall extends Pick<ActorTimer, "id" | "method" | "args" |
   readonly name: string;
 }
 
+/** A join to save, or the leave that deletes it. */
+export type JoinChange = readonly [user: string, isJoin: boolean];
+
 /** Identifies the most recent save of an actor. */
 export interface LastSave {
   /** Increases by one with each save. */
@@ -224,6 +227,18 @@ export class State extends Tables {
   readonly taken = this.addTable<WithId<{ readonly callIds: readonly string[] }>>(EXEMPT);
   /** The calls that are set aside, by id, oldest first. A scheduled call also stays among the timers of its actor. */
   readonly setAside = this.addTable<DueCall & { readonly setAsideAt: number }>(EXEMPT);
+
+  /** The saved joins, by the name of the actor and the user. See `executor/user-hooks.ts`. */
+  readonly joins: Table<WithId> = this.addTable({
+    isExempt: true,
+    onChange: (name, before, after) => {
+      const count = this.joins.countOf(name) + Number(after !== undefined) - Number(before !== undefined);
+      if (count > 0) this.actorsWithJoins.set(name, undefined);
+      else this.actorsWithJoins.delete(name);
+    },
+  });
+  /** An index: the sorted names of the actors that have saved joins. */
+  readonly actorsWithJoins = emptyTree<string, undefined>();
 
   constructor() {
     super({ hasKeysOfUsers: true });

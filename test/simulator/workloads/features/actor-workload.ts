@@ -496,6 +496,7 @@ async function leave(member: Member): Promise<void> {
 function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number): Messenger {
   return {
     listen: (channel, onMessage, options) => client.messenger.listen(channel, onMessage, options),
+    presence: (topic, options) => client.messenger.presence(topic, options),
     send: async (route, message) => {
       if (prng.chance(lateShare)) {
         if (route.type === "broadcast" && prng.chance(LOST_BROADCAST_SHARE)) throw unknownOutcome("it is lost", null);

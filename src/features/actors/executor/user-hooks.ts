@@ -1,0 +1,157 @@
+/**
+ * Decides which hooks an awake actor has to run. `PresentUsers` is the truth, and a hook is due for each user for whom
+ * the most recent hook disagrees with that truth.
+ *
+ * An actor knows of the hooks that it has run since it was loaded, and of its *saved joins*. A join is saved together
+ * with the changes of its hook, and deleted together with the changes of its leave hook. So each saved join gets exactly
+ * one leave, in whichever process. A hook that changes nothing costs no log entry, and the next process runs it again.
+ */
+
+import { Alarm } from "../../../platform/runtime/async/alarm.ts";
+import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
+import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { AnyActor } from "../definition.ts";
+import type { PresentUsers } from "./present-users.ts";
+
+export type Hook = "onJoin" | "onLeave";
+
+export interface UserHooksOptions {
+  readonly environment: ClientEnvironment;
+  readonly id: string;
+  readonly presentUsers: PresentUsers;
+}
+
+interface UserState {
+  readonly user: string;
+  /** Whether `context.users` has the user. It changes when a hook begins, so that each hook sees its own change. */
+  isListed: boolean;
+  /** Whether the most recent hook that has succeeded is `onJoin`. */
+  hasJoined: boolean;
+  /** Whether a hook runs, or waits for its save. */
+  isRunning: boolean;
+}
+
+/** Failed hooks are repeated after this delay, which doubles up to the maximum. */
+const FIRST_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 60_000;
+
+export const hasHooks = ({ onJoin, onLeave }: AnyActor): boolean => onJoin !== undefined || onLeave !== undefined;
+
+export class UserHooks {
+  readonly #options: UserHooksOptions;
+  readonly #onDue: () => void;
+  readonly #states = new SeededMap<UserState>();
+  /** The users whose hooks might have to run, in their order. */
+  readonly #due = new Set<UserState>();
+  /** The users whose most recent hooks have failed. */
+  readonly #failed = new Set<UserState>();
+  readonly #retryAlarm: Alarm;
+  #retryMs = FIRST_RETRY_MS;
+  #hasStopped = false;
+
+  /** @param onDue is called when `hasDue` has become true */
+  constructor(options: UserHooksOptions, onDue: () => void) {
+    this.#options = options;
+    this.#onDue = onDue;
+    this.#retryAlarm = new Alarm(options.environment.clock, () => {
+      this.#retryMs = Math.min(2 * this.#retryMs, MAX_RETRY_MS);
+      for (const { user } of this.#failed) this.update(user);
+    });
+    // Lists the users who are already here before their hooks run, so that `users` does not shrink when the actor moves.
+    for (const user of options.presentUsers.usersOf(options.id)) this.update(user).isListed = true;
+  }
+
+  get users(): string[] {
+    const users: string[] = [];
+    for (const { user, isListed } of this.#states.values()) if (isListed) users.push(user);
+    return users;
+  }
+
+  /** False while the actor has to stay awake, because it would forget the joins that it has not saved. */
+  get isEmpty(): boolean {
+    return this.#states.size === 0;
+  }
+
+  get hasDue(): boolean {
+    return this.#due.size > 0;
+  }
+
+  get firstDue(): string | undefined {
+    return this.#due.size > 0 ? this.#due.values().next().value?.user : undefined;
+  }
+
+  isDue(user: string): boolean {
+    return this.#due.has(this.#states.get(user) as UserState);
+  }
+
+  /** Whether `onJoin` has returned for a user, and `onLeave` has not begun. Must not be called while a hook runs. */
+  hasJoined(user: string): boolean {
+    const state = this.#states.get(user);
+    return state?.isListed === true && (state.hasJoined || state.isRunning);
+  }
+
+  /** Adds the saved joins. Their users get time to return, because their pages might be waiting for this very process. */
+  restore(joins: readonly string[]): void {
+    if (this.#hasStopped) return;
+    for (const user of joins) Object.assign(this.#stateOf(user), { isListed: true, hasJoined: true });
+    this.#options.presentUsers.expect(this.#options.id, joins);
+  }
+
+  /** Called when a user has come or gone. */
+  update(user: string): UserState {
+    const state = this.#stateOf(user);
+    if (state.isRunning) return state;
+    this.#due.add(state);
+    this.#onDue();
+    return state;
+  }
+
+  /** Returns the hook that has to run now for a due user, after which `end` has to be called. Returns null if there is none. */
+  begin(user: string): Hook | null {
+    const state = this.#stateOf(user);
+    this.#due.delete(state);
+    // A method might have told pages of a listed user, so that user gets both hooks even after leaving.
+    const isOwedJoin = state.isListed && !state.hasJoined && !this.#failed.has(state);
+    state.isListed = isOwedJoin || this.#isHere(state);
+    state.isRunning = state.isListed !== state.hasJoined;
+    if (state.isRunning) return state.isListed ? "onJoin" : "onLeave";
+    this.#settle(state);
+    return null;
+  }
+
+  /** @param isDone false if the hook has thrown, or its changes could not be saved */
+  end(user: string, isDone: boolean): void {
+    if (this.#hasStopped) return;
+    const state = this.#stateOf(user);
+    const hasChanged = state.isListed !== this.#isHere(state);
+    state.isRunning = false;
+    if (isDone) {
+      state.hasJoined = state.isListed;
+      this.#settle(state);
+    } else {
+      this.#failed.add(state);
+      this.#retryAlarm.setFor(this.#options.environment.clock.nowMs() + this.#retryMs);
+    }
+    if (hasChanged) this.update(user);
+  }
+
+  stop(): void {
+    this.#hasStopped = true;
+    this.#retryAlarm.cancel();
+  }
+
+  #isHere({ user }: UserState): boolean {
+    return this.#options.presentUsers.has(this.#options.id, user);
+  }
+
+  #stateOf(user: string): UserState {
+    const state = this.#states.get(user) ?? { user, isListed: false, hasJoined: false, isRunning: false };
+    this.#states.set(user, state);
+    return state;
+  }
+
+  #settle(state: UserState): void {
+    if (!state.isListed) this.#states.delete(state.user);
+    if (this.#failed.delete(state) && this.#failed.size === 0) this.#retryMs = FIRST_RETRY_MS;
+  }
+}
