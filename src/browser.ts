@@ -26,8 +26,9 @@ import { ownFields } from "./platform/security/own-fields.ts";
 export type { Subscription } from "./client/topics.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/answers.ts";
 export { Rejection } from "./machine/typed/definition.ts";
-export type { PageActor, PageClient, PageSubscribeOptions } from "./pages/client/client.ts";
+export type { PageActor, PageClient } from "./pages/client/client.ts";
 export type { PageState } from "./pages/client/connection.ts";
+export type { PageSubscribeOptions } from "./pages/client/subscription.ts";
 export { ConclaveError, type ErrorCode, hasCode } from "./platform/errors.ts";
 
 /** The options of `connect` in a page. */

@@ -51,8 +51,8 @@ const FROM_PAGE = {
     repetition: "count",
     sinceMs: "count",
     name: "text",
-    version: "count",
     method: "text",
+    isLoad: "flag",
     timeoutMs: "number",
     isCancelled: "flag",
     isStreaming: "flag",
@@ -73,7 +73,7 @@ const TO_PAGE = {
   heartbeat: { sinceMs: "count", isReceiving: "flag" },
   /** A stream, subscription or watch is active. It is repeated after a gap. For a watch, the value has all entries. */
   opened: { id: "count", value: "value" },
-  /** An item of a stream, a message of a subscription, or a change of a watch. */
+  /** An item of a stream, a message of a topic, a `Positioned` broadcast of an actor, or a change of a watch. */
   item: { id: "count", value: "value" },
   result: { id: "count", value: "value" },
   /** The value is a `Failure`. */

@@ -32,7 +32,7 @@ export type RawCall = Extract<FromPage, { type: "call" }>;
 
 /** The first attempt of a call without arguments. */
 export const CALL: RawCall = {
-  ...{ type: "call", id: 1, conversation: "a", repetition: 0, sinceMs: 0, name: "", version: 1, method: "" },
+  ...{ type: "call", id: 1, conversation: "a", repetition: 0, sinceMs: 0, name: "", isLoad: false, method: "" },
   ...{ timeoutMs: 30_000, isCancelled: false, isStreaming: false, received: 0, consumed: 0, value: encodeValue([]) },
 };
 

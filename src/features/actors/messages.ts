@@ -109,7 +109,15 @@ export interface CallMessage extends CallAttempt {
   readonly traceparent: string | null;
   /** Set by a gateway, which has verified the token of this user. */
   readonly onBehalfOf?: CallingUser | undefined;
+  /** True if a page loads the data for a subscription. The result is then an encoded `Positioned`. */
+  readonly isLoad?: boolean | undefined;
 }
+
+/**
+ * An encoded broadcast, or the encoded result of a load, with its position in the history of its actor: the fencing token
+ * of the actor's slot, and a number that grows within the process. A load reflects the calls up to its own position.
+ */
+export type Positioned = readonly [token: number, sequence: number, value: Uint8Array];
 
 export interface CallingUser extends Pick<Forwarded, "secretIds"> {
   readonly subject: string;
@@ -300,5 +308,8 @@ const statusSchema = v.object({
   busiest: v.pipe(v.array(actorStatusSchema), v.maxLength(MAX_BUSIEST)),
 });
 
+const positionedSchema = v.strictTuple([COUNT, COUNT, BYTES]);
+
+export const isPositioned = (message: unknown): message is Positioned => v.is(positionedSchema, message);
 export const isAnswerMessage = (message: unknown): message is AnswerMessage => v.is(answerSchema, message);
 export const isStatusAnswer = (message: unknown): message is StatusAnswer => v.is(statusSchema, message);

@@ -10,8 +10,9 @@ import type { RequestOptions, Requests } from "./requests.ts";
 export interface Method {
   /** The actor, such as `room/7`. */
   readonly name: string;
-  readonly version: number;
   readonly method: string;
+  /** See `CallMessage.isLoad`. */
+  readonly isLoad: boolean;
 }
 
 /** The page reports its progress after this many items or bytes: a quarter of the window in `stream-messages.ts`. */
@@ -51,7 +52,7 @@ export class Calls {
   }
 
   #open(
-    { name, version, method }: Method,
+    { name, method, isLoad }: Method,
     args: readonly unknown[],
     options: RequestOptions,
     { resolve, reject }: { resolve(value: unknown): void; reject(error: unknown): void },
@@ -81,7 +82,7 @@ export class Calls {
         isCall: true,
         bytes: textBytes(title) + value.length,
         toMessage: ({ id, repetition, sinceMs, hasEnded, wasOpen }, timeoutMs) => ({
-          ...{ type: "call", id, conversation, repetition, sinceMs, name, version, method, timeoutMs },
+          ...{ type: "call", id, conversation, repetition, sinceMs, name, method, isLoad, timeoutMs },
           ...{ isCancelled: hasEnded, isStreaming: wasOpen, received: consumed + sizes.length, consumed },
           value: hasEnded || wasOpen ? NO_VALUE : value,
         }),

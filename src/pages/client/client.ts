@@ -4,27 +4,19 @@
 
 import { callListener } from "../../client/call-listener.ts";
 import type { CallOptions, ListOptions } from "../../client/options.ts";
-import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
+import type { Subscription } from "../../client/topics.ts";
 import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/answers.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
-import { type ConclaveError, hasCode, invalidArgument } from "../../platform/errors.ts";
+import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import type { FromPage } from "../protocol.ts";
 import { Calls } from "./call.ts";
-import type { ConnectionOptions, PageState } from "./connection.ts";
+import type { ConnectionOptions, PageEnvironment, PageState } from "./connection.ts";
 import { type RequestOptions, Requests } from "./requests.ts";
+import { type PageSubscribeOptions, subscribe } from "./subscription.ts";
 import { watch } from "./watch.ts";
-
-/** The options of a page's `subscribe`. */
-export interface PageSubscribeOptions extends SubscribeOptions {
-  /**
-   * Called if the subscription ends although the page has not closed it: with `FORBIDDEN` if a new token does not allow
-   * it, or with `BUSY`. Default: the error is written to the console.
-   */
-  readonly onError?: (error: ConclaveError) => void;
-}
 
 /** The result of a page's `actor`, as in `PageActor<typeof room>`: the public methods of the actor, and `subscribe`. */
 export type PageActor<A extends AnyActor = AnyActor> = PublicMethods<A> & {
@@ -47,7 +39,7 @@ type LoadOptions<Methods> = {
 interface Load<Name, Data> {
   /**
    * The name of a method that returns the current data. It is called without arguments when the subscription is active,
-   * and again after each gap.
+   * and again after each gap. `subscribe` resolves after the first result, and by default waits for it without a limit.
    */
   readonly load: Name;
   /** Gets each result of `load`. `onMessage` then gets exactly the broadcasts that came after that result. */
@@ -63,9 +55,7 @@ const READ_TIMEOUT_MS = 10_000;
 const CALL_TIMEOUT_MS = 30_000;
 const DEFAULT_LIST_LIMIT = 100;
 const CALL_OPTIONS = ["timeoutMs", "signal"];
-
-/** Every runtime has this global, but the type check of JSR does not know it. */
-declare const console: { error(error: unknown): void };
+const SUBSCRIBE_OPTIONS = [...CALL_OPTIONS, "onGap", "onError"];
 
 /**
  * A page's connection to its server, as returned by `connect` of `conclave/browser`.
@@ -77,6 +67,7 @@ declare const console: { error(error: unknown): void };
 export class PageClient {
   readonly #requests: Requests;
   readonly #calls: Calls;
+  readonly #environment: PageEnvironment;
   readonly #timeoutMs: number | undefined;
   readonly #listeners = new Set<(state: PageState) => void>();
   readonly #stopListening: (() => void) | undefined;
@@ -94,6 +85,7 @@ export class PageClient {
     };
     this.#requests = new Requests({ ...options, onState });
     this.#calls = new Calls(this.#requests, () => options.environment.random.id());
+    this.#environment = options.environment;
     this.#timeoutMs = options.timeoutMs;
     this.#stopListening = listen?.(() => this.#requests.connection.hurry());
   }
@@ -177,7 +169,7 @@ export class PageClient {
     const settings = this.#optionsOf(options, CALL_TIMEOUT_MS);
     return createActorProxy(
       (onMessage: (message: unknown) => void, given = {}) => this.#subscribe(name, true, onMessage, given),
-      (method, args) => this.#calls.call({ name, version: 1, method }, args, settings),
+      (method, args) => this.#calls.call({ name, method, isLoad: false }, args, settings),
     ) as PageActor<A>;
   }
 
@@ -206,36 +198,31 @@ export class PageClient {
     });
   }
 
-  #subscribe<T>(
+  async #subscribe<T>(
     name: string,
     isActor: boolean,
     onMessage: (message: T) => void,
-    options: PageSubscribeOptions,
+    options: PageSubscribeOptions & Partial<Load<string, unknown>>,
   ): Promise<Subscription> {
-    return new Promise((resolve, reject) => {
-      checkArguments("subscribe", [name], options, [...CALL_OPTIONS, "onGap", "onError"]);
-      const { onGap = () => {}, onError = (error) => console.error(error) } = options;
-      let isActive = false;
-      const close = async (): Promise<void> => this.#requests.cancel(request, null);
-      const request = this.#requests.open(
-        {
-          title: "subscribe",
-          isCall: false,
-          bytes: textBytes(name),
-          toMessage: ({ id }) => ({ type: "subscribe", id, name, isActor }),
-          onOpened: () => {
-            if (isActive) callListener(onGap, undefined);
-            isActive = true;
-            resolve({ topic: name, close, [Symbol.asyncDispose]: close });
-          },
-          onItem: (value) => callListener(onMessage, decodeValue(value) as T),
-          onError: (error) => {
-            if (!isActive) reject(error);
-            else if (!hasCode(error, "ABORTED", "CLOSED")) callListener(onError, error as ConclaveError);
-          },
-        },
-        this.#optionsOf(options, READ_TIMEOUT_MS),
-      );
+    checkArguments("subscribe", [name], options, [...SUBSCRIBE_OPTIONS, ...(isActor ? ["load", "onLoad"] : [])]);
+    const { load: method, onLoad, timeoutMs, signal } = options;
+    const source = { requests: this.#requests, name, isActor };
+    if (method === undefined && onLoad === undefined) {
+      return subscribe(source, onMessage, { ...options, ...this.#optionsOf(options, READ_TIMEOUT_MS) });
+    }
+    if (typeof method !== "string" || typeof onLoad !== "function") {
+      throw invalidArgument('To load data, subscribe needs both options, as in { load: "read", onLoad: show }.');
+    }
+    const load = (signal: AbortSignal) =>
+      this.#calls.call({ name, method, isLoad: true }, [], this.#optionsOf({ ...options, signal }, CALL_TIMEOUT_MS));
+    const patient = {
+      timeoutMs: timeoutMs ?? Number.POSITIVE_INFINITY,
+      hasDefaultTimeout: timeoutMs === undefined,
+      signal,
+    };
+    return subscribe({ ...source, loading: { environment: this.#environment, load, onLoad } }, onMessage, {
+      ...options,
+      ...patient,
     });
   }
 }

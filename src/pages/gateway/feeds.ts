@@ -6,7 +6,6 @@
  * page could get a large value sent to this process once for each character of its key.
  */
 
-import { splitName } from "../../features/actors/machine/state.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import type { Change } from "../../features/key-value/answers.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
@@ -87,14 +86,11 @@ export class Feeds {
   }
 
   async #subscribe(kind: FeedKind, name: string, feed: Feed): Promise<void> {
-    const { client, environment } = this.#context;
+    const { client, environment, listen } = this.#context;
     const options = { signal: feed.ending.signal, onGap: () => activate(feed) };
     const onMessage = (message: unknown): void => pass([...feed.followers], message, 0);
-    const [type, id] = splitName(name);
     const subscribe = () =>
-      kind === "topic"
-        ? client.subscribe(name, onMessage, options)
-        : client.actor(type, id).subscribe(onMessage, options);
+      kind === "topic" ? client.subscribe(name, onMessage, options) : listen(name, onMessage, options);
     await retryUntilAvailable(environment, subscribe, options.signal);
     activate(feed);
   }

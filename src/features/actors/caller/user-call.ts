@@ -18,7 +18,7 @@ import { Call, type PagePart } from "./open-call.ts";
 import { StreamReceiver, type StreamSink } from "./stream-receiver.ts";
 
 export interface UserCall
-  extends Pick<CallMessage, "conversation" | "number" | "version" | "method" | "args" | "timeoutMs">,
+  extends Pick<CallMessage, "conversation" | "number" | "isLoad" | "method" | "args" | "timeoutMs">,
     Pick<PagePart, "page" | "isStreaming"> {
   readonly user: CallingUser;
   /** The actor, such as `room/lobby`. */
@@ -51,7 +51,7 @@ export class ForwardedCall {
   #receiver: StreamReceiver | null = null;
 
   constructor(calls: ActorCalls, given: UserCall, listener: UserCallListener) {
-    const { user, page, number, repetition, name, version, method, args, isStreaming, received, consumed } = given;
+    const { user, page, number, repetition, name, isLoad, method, args, isStreaming, received, consumed } = given;
     const conversation = conversationOf(user.subject, given.conversation);
     const onBehalfOf = { subject: user.subject, secretIds: user.secretIds };
     // Each call gets a `root`, like a call with a long timeout, because its method might run for longer than the user waits.
@@ -67,10 +67,11 @@ export class ForwardedCall {
       kind: given.isCancelled ? "cancel" : "call",
       ...ids,
       name,
-      version,
+      version: 1,
       method,
       args,
       onBehalfOf,
+      ...(isLoad === true && { isLoad }),
     } as const;
     const attempt = repetition * ATTEMPTS_PER_REPETITION;
     const released = withResolvers<void>();

@@ -13,7 +13,7 @@ import { OWN_REQUEST } from "../../../client/call.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
 import { copyOfPlain } from "../../../platform/codec/plain-value.ts";
-import { decodeState } from "../../../platform/codec/value-codec.ts";
+import { decodeState, encodeValue } from "../../../platform/codec/value-codec.ts";
 import { checkSize, hasCode } from "../../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../../platform/retry.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
@@ -31,6 +31,7 @@ import {
   InvalidCall,
   MOVED,
   OMITTED_RESULT,
+  type Positioned,
 } from "../messages.ts";
 import type { CallEffects } from "./call-context.ts";
 import type { MethodOutcome } from "./call-method.ts";
@@ -42,8 +43,10 @@ import { encodeState, writeState } from "./saved-state.ts";
 export interface ActorStoreOptions extends LoadOptions {
   /** The fencing token of the actor's slot, see `machine.ts`. */
   readonly token: number;
-  /** Sends an encoded message to the subscribers. */
-  broadcast(message: Uint8Array): void;
+  /** Sends a message to the subscribers. */
+  broadcast(message: Positioned): void;
+  /** Returns a number that is larger than all that it has returned before. */
+  nextSequence(): number;
 }
 
 interface StoreOwner {
@@ -76,6 +79,8 @@ export interface PendingAnswer {
   readonly resolve: (answer: ActorAnswer) => void;
 }
 
+type PositionedAnswer = PendingAnswer & { readonly sequence: number };
+
 /** The largest encoded result of a call that changes the state. */
 const MAX_RESULT_BYTES = 256 * 1024;
 /** While more than this many bytes of results, rows and one-way calls wait for a save, the actor starts no further call. */
@@ -104,6 +109,8 @@ export class ActorStore {
   rows = RowSet.EMPTY;
   /** The most recently saved rows, which methods that interleave read. */
   savedRows = RowSet.EMPTY;
+  /** The position of the most recent call whose changes are saved, see `Positioned`. */
+  savedSequence: number;
   /** The rows that calls have written since the previous save began. */
   readonly #writtenRows = new SeededMap<Uint8Array>();
   /** The users whose joins are saved (true), or might be saved (false). */
@@ -123,7 +130,7 @@ export class ActorStore {
   #hasChanged = false;
   /** True if the actor has no state, because no call has changed it yet, or the most recent change was `destroy`. */
   #isDestroyed = true;
-  #pendingAnswers: PendingAnswer[] = [];
+  #pendingAnswers: PositionedAnswer[] = [];
   /** This list and the next three collect the content of the next save. See their fields in `SaveRequest`. */
   readonly #sent: SentCall[] = [];
   readonly #receipts: Receipt[] = [];
@@ -141,6 +148,7 @@ export class ActorStore {
   constructor(options: ActorStoreOptions, owner: StoreOwner) {
     this.#options = options;
     this.#owner = owner;
+    this.savedSequence = options.nextSequence();
   }
 
   /** The size of the encoded state. */
@@ -222,17 +230,26 @@ export class ActorStore {
     if (hasChanged) this.#addSecretIds(call);
     for (const sent of effects.sent) this.#sent.push(sent);
     // The leave hook often deletes what the user's calls have stored, so a crash must not lose it either.
-    if (hasChanged && call.user !== null && this.#owner.hasJoined(call.user)) this.saveJoin(call.user, true);
+    if (hasChanged && call.user !== null && this.#owner.hasJoined(call.user)) this.addJoin(call.user, true);
     return hasChanged;
   }
 
   /** Adds a join or a leave to the next save. Returns false if the cluster needs no such change. */
-  saveJoin(user: string, isJoin: boolean): boolean {
+  addJoin(user: string, isJoin: boolean): boolean {
     if (isJoin ? this.#joins.get(user) === true : !this.#joins.has(user)) return false;
     if (isJoin) this.#joins.set(user, false);
     this.#joinChanges.set(user, isJoin);
     this.#unsavedBytes += textBytes(user);
     this.#hasChanged = true;
+    return true;
+  }
+
+  /** Starts a save with as many of these joins as fit. Returns false if all are saved, or if the previous save has failed. */
+  saveJoins(users: readonly string[]): boolean {
+    if (this.phase !== "ready") return false;
+    for (const user of users) if (!this.isFull) this.addJoin(user, true);
+    if (!this.#hasChanged) return false;
+    this.answer({ call: null, answer: MOVED, broadcasts: [], resolve: () => {} });
     return true;
   }
 
@@ -286,17 +303,30 @@ export class ActorStore {
    * Answers a call that has ended, as soon as everything before it is saved. @param accepted the sequence of calls to
    * which it belongs
    */
-  answer(ended: PendingAnswer, accepted?: AcceptedCalls): void {
+  answer({ call, answer: given, broadcasts, resolve }: PendingAnswer, accepted?: AcceptedCalls): void {
     if (this.phase === "rejected") {
-      ended.resolve(MOVED);
+      resolve(MOVED);
       return;
     }
-    for (const call of accepted?.end(ended.call, ended.answer) ?? []) {
-      this.#overtaken.push(call);
-      this.#unsavedBytes += sizeOfAttempt(call[0]) + call[1].byteLength;
+    const sequence = this.#options.nextSequence();
+    const answer = this.addPosition(call, given, sequence);
+    for (const overtaken of accepted?.end(call, answer) ?? []) {
+      this.#overtaken.push(overtaken);
+      this.#unsavedBytes += sizeOfAttempt(overtaken[0]) + overtaken[1].byteLength;
     }
-    this.#pendingAnswers.push(ended);
+    this.#pendingAnswers.push({ call, answer, broadcasts, resolve, sequence });
     this.#saveSoon();
+  }
+
+  /** Returns the answer of a load with its position, and any other answer as it is. */
+  addPosition(call: ActorCall | null, answer: ActorAnswer, sequence: number): ActorAnswer {
+    if (call?.isLoad !== true || answer.type !== "done" || answer.isStream === true) return answer;
+    return { ...answer, result: encodeValue([this.#options.token, sequence, answer.result] satisfies Positioned) };
+  }
+
+  /** Sends encoded messages to the subscribers now. */
+  broadcast(messages: readonly Uint8Array[], sequence = this.#options.nextSequence()): void {
+    for (const message of messages) this.#options.broadcast([this.#options.token, sequence, message]);
   }
 
   /** Answers `MOVED` to the calls whose save has not begun, so that their callers send them again. */
@@ -348,15 +378,16 @@ export class ActorStore {
       // If this process has lost the actor, a call that has only read gets `MOVED` instead of its answer, because
       // another process may have changed the state.
       const isValid = !this.#owner.isLost();
-      for (const { answer, broadcasts, resolve } of ended) {
+      for (const { answer, broadcasts, resolve, sequence } of ended) {
+        this.savedSequence = sequence;
         const isFinal = isValid || (answer.type === "done" && answer.isSaved);
-        if (isFinal) for (const message of broadcasts) this.#options.broadcast(message);
+        if (isFinal) this.broadcast(broadcasts, sequence);
         resolve(isFinal ? answer : MOVED);
       }
     }
   }
 
-  async #save(ended: readonly PendingAnswer[]): Promise<void> {
+  async #save(ended: readonly PositionedAnswer[]): Promise<void> {
     const { definition, name, token, environment, machine } = this.#options;
     const state = this.#bytes;
     const { rows } = this;
@@ -395,6 +426,7 @@ export class ActorStore {
         this.#revision = await machine().save(request, OWN_REQUEST);
         this.#savedBytes = actor === null ? null : state;
         this.savedRows = rows;
+        this.savedSequence = ended.at(-1)?.sequence ?? this.savedSequence;
         this.#stored = actor && toSaved(actor, { revision: this.#revision, saveId });
         for (const [user, isJoin] of joins) {
           if (isJoin) this.#joins.set(user, true);

@@ -16,7 +16,6 @@ export interface ActorStreamsOptions {
   readonly streams: Streams;
   readonly store: ActorStore;
   isLost(): boolean;
-  broadcast(message: Uint8Array): void;
   /** Called when the caller of a stream has received all items, or is gone. */
   onClose(): void;
 }
@@ -69,7 +68,7 @@ export class ActorStreams {
     resolve(STREAM);
     return stream.produce(items, (result) => {
       this.#checkOwner();
-      for (const message of context.takeEffects().broadcasts) this.#options.broadcast(message);
+      this.#options.store.broadcast(context.takeEffects().broadcasts);
       stream.add({ type: "done", result, isSaved: false });
       return null;
     });

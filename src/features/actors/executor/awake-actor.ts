@@ -169,9 +169,9 @@ export class AwakeActor {
   }
 
   get #streams(): ActorStreams {
-    const { streams, broadcast } = this.#options;
+    const { streams } = this.#options;
     const [isLost, onClose] = [() => this.#isLost, () => this.#onInterleavedEnd?.()];
-    this.#createdStreams ??= new ActorStreams({ streams, store: this.#store, broadcast, isLost, onClose });
+    this.#createdStreams ??= new ActorStreams({ streams, store: this.#store, isLost, onClose });
     return this.#createdStreams;
   }
 
@@ -271,7 +271,7 @@ export class AwakeActor {
    * @param isClosing true if this process closes, see `Phase`
    */
   drain(isClosing: boolean): Promise<void> {
-    if (!this.#hasWork) this.stop();
+    if (!this.#hasWork && !this.#saveJoins()) this.stop();
     const phase = this.#phase;
     if (phase.type === "stopped") return Promise.resolve();
     if (phase.type === "closing") return phase.stopped;
@@ -282,10 +282,18 @@ export class AwakeActor {
   }
 
   async #drain(): Promise<void> {
-    while (this.#phase.type !== "stopped" && this.#hasWork) {
+    while (this.#phase.type !== "stopped" && (this.#hasWork || this.#saveJoins())) {
       await (this.#working ?? this.#store.saving ?? new Promise<void>((end) => (this.#onInterleavedEnd = end)));
     }
     this.stop();
+  }
+
+  /** Starts to save the joins, so that the next process continues with the same users. Returns false if none is left. */
+  #saveJoins(): boolean {
+    const hooks = this.#hooks;
+    return (
+      hooks !== null && !this.#isLost && this.#store.saveJoins(hooks.users.filter((user) => hooks.hasJoined(user)))
+    );
   }
 
   /**
@@ -456,7 +464,7 @@ export class AwakeActor {
       // A join is saved if its hook has had a lasting effect, in this actor or in another.
       const isJoin = call.method === "onJoin";
       if (hookUser !== undefined && (!isJoin || isSaved || from.hasCalled)) {
-        isSaved = this.#store.saveJoin(hookUser, isJoin) || isSaved;
+        isSaved = this.#store.addJoin(hookUser, isJoin) || isSaved;
       }
       answer = { type: "done", result: outcome.result, isSaved };
       broadcasts = outcome.effects.broadcasts;
@@ -469,12 +477,12 @@ export class AwakeActor {
       // A call that this method makes to another actor seems to crash processes. Each repetition would crash more of
       // them.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
+      if (hookUser !== undefined) return resolve(MOVED);
       answer = failed(error, `${this.#options.name}.${call.method}`);
     } finally {
       this.#running = null;
       this.#runs.delete(from);
     }
-    if (hookUser !== undefined && answer.type === "failed") return resolve(answer);
     if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, answer.type === "failed");
     const { stream } = from;
     const ended = { call: stream === null ? sent : null, answer, broadcasts, resolve: stream?.end ?? resolve };
@@ -517,11 +525,12 @@ export class AwakeActor {
       await this.loading;
       for (let delay = this.#waitToStart(call); delay !== null; delay = this.#waitToStart(call)) await delay;
       if (!this.#admit(call)) return MOVED;
-      const saved = this.#store.savedBytes;
+      const { savedBytes: saved, savedSequence } = this.#store;
+      // Only a load keeps its version of the rows, because a stream would keep that memory for as long as it is open.
+      const loadedRows = call.isLoad === true ? this.#store.savedRows : null;
       const context = this.#contextOf(from, {
         state: decodeState(saved) as object,
-        // A stream can stay open for long, and must not keep an old version of all rows in memory.
-        getRows: () => this.#store.savedRows,
+        getRows: () => loadedRows ?? this.#store.savedRows,
         timers: null,
       });
       call.usage?.addMemory(sizeOf(context.state));
@@ -532,8 +541,8 @@ export class AwakeActor {
         const why = "it interleaves, so it can't change the state. Call another method for that";
         throw invalidArgument(`${this.#options.name}.${call.method}: ${why}.`);
       }
-      for (const message of effects.broadcasts) this.#options.broadcast(message);
-      return { type: "done", result, isSaved: false };
+      this.#store.broadcast(effects.broadcasts);
+      return this.#store.addPosition(call, { type: "done", result, isSaved: false }, savedSequence);
     } catch (error) {
       if (this.#isLost) return MOVED;
       if (this.#store.phase === "unreadable") this.stop();

@@ -32,6 +32,7 @@ import {
   MAX_BUSIEST,
   type Messenger,
   MOVED,
+  type Positioned,
   type StatusAnswer,
   sortByWork,
 } from "../messages.ts";
@@ -183,6 +184,8 @@ class ExecutorRegistration {
   readonly #gaps = new Set<string>();
   /** The attempts from other processes whose response is not sent yet, by `keyOf`. */
   readonly #unanswered = new SeededMap<true>();
+  /** See `Positioned`. */
+  #sequence = 0;
   #hasJoined = false;
 
   constructor(options: ActorExecutorOptions) {
@@ -384,6 +387,7 @@ class ExecutorRegistration {
       lease: this.#lease.signal,
       machine,
       broadcast: (message) => void this.#broadcast(name, message),
+      nextSequence: () => ++this.#sequence,
       sequencer: this.#sequencer,
       streams: this.streams,
       turns: this.#turns,
@@ -406,7 +410,7 @@ class ExecutorRegistration {
    * Sends an actor's message to its subscribers. If the message might be lost, they get `GAP` as soon as the cluster
    * answers again.
    */
-  async #broadcast(name: string, message: Uint8Array | typeof GAP, earlier?: Backoff): Promise<void> {
+  async #broadcast(name: string, message: Positioned | typeof GAP, earlier?: Backoff): Promise<void> {
     const { environment, messenger } = this.#options;
     try {
       await messenger.send({ type: "broadcast", topic: name }, message, OWN_REQUEST);

@@ -54,6 +54,7 @@ const callSchema = v.object({
   chain: list(text(512), MAX_CHAIN),
   traceparent: v.fallback(v.nullable(v.pipe(v.string(), v.check(isTraceparent))), null),
   onBehalfOf: v.optional(v.object({ subject: v.string(), secretIds: v.array(v.string()) })),
+  isLoad: v.optional(v.boolean()),
 });
 
 /** Returns null if the body is not a valid call. */

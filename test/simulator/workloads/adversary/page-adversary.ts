@@ -51,7 +51,7 @@ export const createRequests = (id: number, name: string): PageRequest[] => [
 ];
 
 export const createCall = (id: number, name: string): Extract<FromPage, { type: "call" }> => ({
-  ...{ type: "call", id, conversation: `forged ${id}`, repetition: 0, sinceMs: 0, name, version: 1, method: "read" },
+  ...{ type: "call", id, conversation: `forged ${id}`, repetition: 0, sinceMs: 0, name, isLoad: false, method: "read" },
   ...{ timeoutMs: 3_000, isCancelled: false, isStreaming: false, received: 0, consumed: 0 },
   value: encodeValue(["forged"]),
 });
