@@ -4,7 +4,8 @@
  *
  * An actor knows of the hooks that it has run since it was loaded, and of its *saved joins*. A join is saved together
  * with the changes of its hook, and deleted together with the changes of its leave hook. So each saved join gets exactly
- * one leave, in whichever process. A hook that changes nothing costs no log entry, and the next process runs it again.
+ * one leave, in whichever process. A hook that changes nothing costs no log entry. Its join is saved only if the user
+ * changes the actor later, or if the actor moves. After a crash, such a hook can therefore run again.
  */
 
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
