@@ -2,9 +2,9 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Client, NodeStatus } from "../client.ts";
 import type { ConclaveError } from "../platform/errors.ts";
+import type { HttpRequest, HttpResponse } from "./http-server.ts";
 
 /**
  * The node of this process. On one host and with `storage`, the node might be running in another process, until this
@@ -36,7 +36,7 @@ export interface ClusterNode {
    * for all other requests, which the program has to answer. Call it before anything reads the body. It never throws.
    * Without the option `server`, it always returns false.
    */
-  handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
+  handleRequest(request: HttpRequest, response: HttpResponse): boolean;
   /** Transfers leadership to another node if this one is the leader, and stops. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;

@@ -1,6 +1,5 @@
 /** The environment of a node that `join` starts, with the secrets and certificates that its options name. */
 
-import type { Server } from "node:http";
 import type { Config } from "../platform/config/index.ts";
 import { ConclaveError, invalidArgument } from "../platform/errors.ts";
 import type { Environment } from "../platform/runtime/environment.ts";
@@ -13,7 +12,7 @@ import { hasSecurityOptions } from "../platform/security/security.ts";
 
 export interface EnvironmentOptions extends SecurityOptions {
   readonly id: string;
-  readonly server?: Server | undefined;
+  readonly server?: object | null | undefined;
   readonly environment?: Environment;
 }
 

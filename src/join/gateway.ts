@@ -4,6 +4,7 @@
  * thread.
  */
 
+import type { Server } from "node:http";
 import type { Client } from "../client.ts";
 import { PageGateway } from "../pages/gateway/gateway.ts";
 import { MAX_CHUNK_BYTES } from "../pages/protocol.ts";
@@ -87,7 +88,7 @@ export function servePages(
 export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   const { server, config, environment, security, client, findRoute, onEvent } = ownFields(options);
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
-  const network = acceptOn(server, gatewayPathOf(options));
+  const network = acceptOn(server as Server, gatewayPathOf(options));
   const system = new ActorSystem({
     // Without the name of the process, because strangers get the hello.
     environment: { clock: environment.clock, random: environment.random, network, security },

@@ -2,6 +2,7 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { Server } from "node:http";
 import { type Client, connect, type NodeStatus } from "../client.ts";
 import { nameCaller, nameCallers } from "../platform/caller.ts";
 import { type Config, portOf } from "../platform/config/index.ts";
@@ -97,7 +98,7 @@ function needsGateway(options: JoinOptions, config: Config): boolean {
   if (server === undefined) return false;
   if (url === undefined) throw invalidArgument(`Beside "server", join needs the URL of ${id}. Pass it as "url".`);
   const ownPath = new URL(url).pathname;
-  if (ownPath === "/" && addressOf(server).port !== portOf(url)) return true;
+  if (ownPath === "/" && addressOf(server as Server).port !== portOf(url)) return true;
   if (host === undefined && (path ?? ownPath) === ownPath) return false;
   const name = host === undefined ? "path" : "host";
   throw invalidArgument(
@@ -160,7 +161,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     // Never resolve if a signal is ending the process: without our listeners, the program would not have continued.
     if (listeners?.isEnding()) await new Promise(() => {});
     client = await connectTo(node, options, config, environment);
-    if (server !== undefined && security !== null) {
+    if (server && security !== null) {
       const findRoute = async () => {
         // A node that has failed, or has left the cluster, knows no leader. The client of this process might know one.
         const url = (node.status().leader === null && client?.leader?.url) || node.url;

@@ -5,6 +5,7 @@
 import { once } from "node:events";
 import { mkdtempSync, renameSync, rmSync } from "node:fs";
 import { createServer, type Server } from "node:http";
+import { createSecureServer } from "node:http2";
 import { type AddressInfo, createServer as createTcpServer } from "node:net";
 import * as os from "node:os";
 import * as path from "node:path";
@@ -14,6 +15,7 @@ import { freePorts } from "../../scripts/bench/ports.ts";
 import { postgres } from "../../src/backends/postgres/index.ts";
 import { connect as connectPage, type PageClient } from "../../src/browser.ts";
 import { type ClusterNode, connect, defineActor, join, type NodeEvent } from "../../src/index.ts";
+import { CERTIFICATE } from "../support/certificate.ts";
 import { codeOf, Events, eventually, statusOf, upgradeFrom } from "../support/network.ts";
 import { sharedPostgres } from "../support/postgres.ts";
 import { SECRET } from "../support/secure-cluster.ts";
@@ -40,7 +42,7 @@ const pageHeaders: Record<string, string> = {};
 /** Sends the origin of a page from the host that it connects to, as browsers do. */
 class PageWebSocket extends WebSocket {
   constructor(url: string) {
-    super(url, { origin: new URL(url.replace("ws:", "http:")).origin, headers: pageHeaders });
+    super(url, { origin: new URL(url.replace("ws", "http")).origin, headers: pageHeaders, ca: CERTIFICATE.cert });
     this.on("error", () => {}); // Browsers do not throw it.
     dialed.push(url);
   }
@@ -155,6 +157,17 @@ test("`authenticate` checks the tokens of pages at the chosen path", async () =>
   assert.is(await (await openPage(own, "session")).actor<typeof counter>("counter", "ann").add(), 1);
   assert.is(await codeOf((await openPage(own, "forged")).get("a")), "WRONG_SECRET");
   await node.close();
+});
+
+test("a page connects to an HTTP/2 server that allows HTTP/1.1", async () => {
+  const server = createSecureServer({ ...CERTIFICATE, allowHTTP1: true });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  afterTest(() => void server.close());
+  Reflect.deleteProperty(globalThis, Symbol.for("conclave.oneHost"));
+  await using node = await join({ oneHost: true, dataDir: createFolder(), server, actors: [counter] });
+  const url = `wss://localhost:${(server.address() as AddressInfo).port}/conclave`;
+  await using page = await openPage(url, node.client.accessToken(GRANT));
+  assert.is(await page.actor<typeof counter>("counter", "ann").add(), 1);
 });
 
 test.slow("`insecure` beside a gateway lets the links between nodes neither accept nor use plain text", async () => {

@@ -45,6 +45,19 @@ test("a server with a derived secret serves the tokens of that secret, and those
   assert.equal(outcomes, [100_000, 100_000, "WRONG_SECRET", "WRONG_SECRET"]);
 });
 
+test("a gateway accepts the socket that Hono wraps", async () => {
+  await using cluster = await testCluster({ nodes: 1, secret: createSecret() });
+  using web = await listen();
+  await using gateway = await createGateway(cluster.client);
+  new WebSocketServer({ server: web.server }).on("connection", (raw) => {
+    const wrapper = { raw, send() {}, close() {} };
+    gateway.accept(wrapper);
+  });
+  const accessToken = cluster.client.accessToken({ allow: { keys: ["news"] }, expiresInMs: 60_000 });
+  await using page = await connect({ nodes: web.nodes, accessToken });
+  assert.is(await page.get("news"), null);
+});
+
 test("createGateway needs a client with a secret", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   assert.is(await codeOf(createGateway(cluster.client)), "SECRET_REQUIRED");

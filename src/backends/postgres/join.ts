@@ -48,7 +48,7 @@ export async function joinPostgres(
   // Checks the options now, so that a mistake fails at the start, and not at a later takeover.
   const config = sharedConfigOf(options);
   const readSecret = await loadSecurityFiles(options);
-  const security = given.server && gatewaySecurityOf(given, readSecret);
+  const security = given.server ? gatewaySecurityOf(given, readSecret) : undefined;
   const environment = environmentOf({ ...options, id: NODE_ID }, config, readSecret);
   const direct = findDirectPort(options, environment);
   const tables = await openTables(database, schema, options.environment);

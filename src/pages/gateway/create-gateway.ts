@@ -25,7 +25,7 @@ export interface Gateway {
   /**
    * Serves the page at the other end of a WebSocket, which your server has upgraded. With the sockets of `ws` and of
    * `Deno.upgradeWebSocket`, there is nothing else to do. The sockets of `Bun.serve` have no events, so pass each message
-   * and the close on to the result.
+   * and the close on to the result. Hono's socket behaves like the socket of its runtime.
    *
    * @throws ConclaveError `INVALID_ARGUMENT` if the argument is not such a socket
    */

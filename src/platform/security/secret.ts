@@ -39,6 +39,8 @@ export const MAX_GRANTS = 8;
 /**
  * The key pair of a cluster. Holders of derived secrets have only the public half, so they can verify nodes but not
  * pose as one.
+ *
+ * @internal The published types must not need those of Node, because pages import them too.
  */
 interface Authority {
   /** Identifies the secret of the cluster. It is not confidential. */
@@ -49,6 +51,7 @@ interface Authority {
   readonly privateKey: KeyObject | null;
 }
 
+/** @internal */
 export interface Secret {
   readonly authority: Authority;
   /** The secret's grants as JSON, in the order in which they were added. Empty for the cluster's own secret. */
@@ -86,6 +89,7 @@ export const hasSecretPrefix = (text: string): boolean =>
 export const isAccessSecret = (text: string): boolean => text.startsWith(ACCESS_PREFIX);
 
 /**
+ * @internal
  * @param source the option or variable that has the text, for errors
  * @throws ConclaveError `SECRET_INVALID`, without the text of the secret
  */
@@ -159,6 +163,7 @@ function parseAccessSecret(text: string): Secret | string {
  * Checks the HMAC of a derived secret that an unauthenticated client has sent. It parses neither the grants nor the key
  * of the authority, because the check does not need them, and a well-formed key can be slow to parse.
  *
+ * @internal
  * @returns the grants; null unless the text was derived from one of `secrets`
  */
 export function verifyAccessSecret(text: string, secrets: readonly Secret[]): readonly string[] | null {
@@ -171,7 +176,7 @@ export function verifyAccessSecret(text: string, secrets: readonly Secret[]): re
   return secrets.some(isDerivedFrom) ? grants : null;
 }
 
-/** Returns a new secret that is allowed to do only what both the given secret and the grant allow. */
+/** @internal Returns a new secret that is allowed to do only what both the given secret and the grant allow. */
 export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant | SecretGrant): string {
   if (grants.length === MAX_GRANTS) {
     throw invalidArgument(`This secret was derived ${MAX_GRANTS} times, which is the maximum.`);
@@ -193,7 +198,7 @@ export function deriveSecret({ authority, grants, parent }: Secret, grant: Grant
 /** The `parent` of each secret as a key. Node 24 takes several times as long for an HMAC whose key is an array. */
 const parentKeys = new WeakMap<Uint8Array, KeyObject>();
 
-/** Returns the bytes of the secret that is derived with these grants. */
+/** @internal Returns the bytes of the secret that is derived with these grants. */
 export function deriveBytes(parent: Uint8Array, grants: readonly string[]): Buffer {
   const parentKey = parentKeys.get(parent) ?? createSecretKey(parent);
   parentKeys.set(parent, parentKey);

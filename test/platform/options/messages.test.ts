@@ -1,6 +1,7 @@
 /** The errors for wrong options name the option, and say what to do. */
 
 import { createServer } from "node:http";
+import * as http2 from "node:http2";
 import * as assert from "uvu/assert";
 import { rateLimitStore } from "../../../src/adapters/fastify-rate-limit.ts";
 import { rateLimitClient } from "../../../src/adapters/rate-limiter-flexible.ts";
@@ -36,6 +37,9 @@ const MISTAKES: readonly (readonly [(client: Client) => unknown, string])[] = [
   [joinWith({ joinUrls: ["10.0.0.1"] }), '"10.0.0.1" in the option "joinUrls" of join is not a URL'],
   [joinWith({ url: "a" }), '"a" in the option "url" of join is not a URL'],
   [joinWith({ server: { server: {} } }), 'The option "server" of join must be a server of node:http.'],
+  [joinWith({ server: null }), 'The option "server" of join must'],
+  [joinWith({ server: http2.createServer() }), 'The option "server" of join must accept HTTP/1.1'],
+  [joinWith({ server: http2.createSecureServer() }), "with `allowHTTP1: true`"],
   [joinWith({ tls: { certificate: "a" } }), 'Unknown option "tls.certificate" of join.'],
   [joinWith({ tls: true }), 'The option "tls" of join must be an object'],
   [joinWith({ actors: [{ name: "a" }] }), 'The option "actors[0].state" of join is missing.'],

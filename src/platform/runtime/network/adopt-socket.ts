@@ -2,11 +2,12 @@
 
 import { invalidArgument } from "../../errors.ts";
 import { IN_PROCESS } from "../../security/admission.ts";
+import { ownField } from "../../security/own-fields.ts";
 import { standardClock } from "../clock.ts";
 import type { AcceptedSocket, SocketHandlers, Timer } from "../environment.ts";
 import { shortened } from "./close-reason.ts";
 
-/** A WebSocket of the package `ws`, of `Deno.upgradeWebSocket` or of `Bun.serve`. With Hono, it is `ws.raw`. */
+/** A WebSocket of the package `ws`, of `Deno.upgradeWebSocket`, of `Bun.serve`, or of Hono's `upgradeWebSocket`. */
 export interface PageSocket {
   send(message: Uint8Array<ArrayBuffer>): unknown;
   close(code?: number, reason?: string): unknown;
@@ -20,6 +21,8 @@ export interface PageSocketEvents {
 
 /** The members that only some kinds of sockets have. */
 interface AnySocket extends PageSocket {
+  /** The socket that Hono wraps. */
+  readonly raw?: unknown;
   binaryType?: string;
   readonly bufferedAmount?: number;
   getBufferedAmount?(): number;
@@ -38,10 +41,11 @@ const EMPTY = new Uint8Array();
 const CHANNEL = { ...IN_PROCESS, isLoopback: false, tls: "none" } as const;
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
-export function adoptSocket(socket: AnySocket, accept: (socket: AcceptedSocket) => void): PageSocketEvents {
+export function adoptSocket(given: AnySocket, accept: (socket: AcceptedSocket) => void): PageSocketEvents {
+  const socket = (given && (ownField(given, "raw") ?? given)) as AnySocket;
   // Without the size of its buffer, a page that does not read could fill the memory.
   if (typeof socket?.send !== "function" || (socket.bufferedAmount ?? socket.getBufferedAmount) === undefined) {
-    throw invalidArgument("accept needs a WebSocket of `ws`, Deno or Bun. With Hono, pass `ws.raw`.");
+    throw invalidArgument("accept needs a WebSocket of `ws`, Deno, Bun or Hono.");
   }
   let handlers: Omit<SocketHandlers, "onOpen"> | undefined;
   let closing: Timer | undefined;
@@ -89,8 +93,8 @@ export function adoptSocket(socket: AnySocket, accept: (socket: AcceptedSocket) 
       attempt(() => socket.close(code, shortened(reason)));
     },
     terminate,
-    handle: (given) => {
-      handlers = given;
+    handle: (all) => {
+      handlers = all;
     },
     endHandshake: () => {},
   });
