@@ -15,6 +15,7 @@ import { EXPORTS } from "./from-sources.ts";
 import { createProject, npmInstall, PROJECT, packAndInstall, removeAll, run, SKIP_REASON } from "./packed.ts";
 import { COMMON_JS, SERVER, SERVER_RESULTS, TYPED_PAGE, TYPED_SERVER } from "./programs.ts";
 import { runTraced, tracePrograms } from "./traced.ts";
+import { ROOM, ROOM_PAGE } from "./typed-actors.ts";
 
 const MAX_PACKAGE_BYTES = 2_300_000;
 const MAX_DEPENDENCIES = 8;
@@ -202,7 +203,8 @@ if (SKIP_REASON !== null) {
       lib: ["es2023", "dom", "dom.iterable", "dom.asynciterable"],
       types: [],
     });
-    await typeCheck(project, "bundled", TYPED_PAGE, { lib: ["es2023", "dom"], types: [], ...bundler });
+    writeProgram(project, "room.mts", ROOM);
+    await typeCheck(project, "bundled", ROOM_PAGE, { lib: ["es2023", "dom"], types: [], ...bundler });
   });
 
   slow("a stack trace of the package names its functions, and leads to readable code", async () => {
