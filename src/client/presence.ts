@@ -248,9 +248,10 @@ export class MemberLists {
   /** Watches the members of a topic, and resolves when all of them are known. */
   async #load(topic: string, ask: Ask): Promise<void> {
     await ask({ type: "watch-members", topic });
-    let next = 0;
-    do next = await ask({ type: "list-members", topic, id: `${next}` });
-    while (next > 0);
+    for (let [serial, next] = [-1, 0]; next > serial; ) {
+      serial = next;
+      next = await ask({ type: "list-members", topic, id: `${serial}` });
+    }
     // Waits for the end of the tick. The members arrive before the answer, but are handled only then.
     await new Promise<void>((resolve) => this.#environment.clock.defer(resolve));
   }

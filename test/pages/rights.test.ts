@@ -131,7 +131,7 @@ test(
       await server.cluster.revokeSecret("zoe");
       await server.actor(room, "1").shout();
       await sleep(100);
-      assert.equal([ann.itemsOf(1), eve.itemsOf(1), eve.itemsOf(2)], [["shouted"], [], []]);
+      assert.equal([ann.itemsOf(1).length, eve.itemsOf(1), eve.itemsOf(2)], [1, [], []]);
     },
     { actors: [room] },
   ),

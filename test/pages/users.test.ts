@@ -7,6 +7,7 @@ import { testCluster } from "../../src/tools/testing/index.ts";
 import { connectTo } from "../support/pages.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
+import { collectWarningsStartingWith } from "../support/warnings.ts";
 import { startSite } from "./site.ts";
 
 const test = virtualSuite("pages: users");
@@ -171,6 +172,7 @@ for (const isSaving of [true, false]) {
 }
 
 test("a hook that throws is repeated, and the list does not wait for it", async () => {
+  const warnings = collectWarningsStartingWith("The hook room.onJoin has failed");
   const failing = new Set(["+ann", "-ann"]);
   const { room } = createRoom(true, (event) => assert.not.ok(failing.has(event)));
   await using site = await startSite([room]);
@@ -187,6 +189,7 @@ test("a hook that throws is repeated, and the list does not wait for it", async 
   failing.clear();
   await sleep(5_000);
   assert.equal(await read(), [[], ["+ann", "-ann"]]);
+  assert.is(warnings.length, 1);
 });
 
 test("advanceTime lets a user leave", async () => {

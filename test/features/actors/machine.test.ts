@@ -125,7 +125,7 @@ test("a save that is sent twice takes effect once, also after later saves and af
   assert.is(machine.command("save", first), 1);
   assert.throws(() => machine.command("save", { ...first, saveId: 2 }), /LOST/, "another save with the same revision");
   assert.is(machine.command("save", saveRequest(machine, { revision: 1, actor: null })), 2);
-  assert.equal(machine.query("load", { name: "room/lobby" }), { actor: null, revision: 2 });
+  assert.equal(machine.query("load", { name: "room/lobby" }), { actor: null, revision: 2, joinCount: 0 });
   assert.throws(() => machine.command("save", first), /LOST/);
   assert.is(machine.command("save", saveRequest(machine, { revision: 2 })), 3);
 });
