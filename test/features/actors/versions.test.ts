@@ -30,7 +30,7 @@ const oneWay = defineActor({
     plan({ schedule, send, id }: Second): void {
       schedule({ delayMs: 1_000 }, "addTen");
       schedule({ delayMs: 1_001 }, "add");
-      send({ name: "cart", methods: { add: () => {} } } as unknown as typeof first, id).add();
+      send(first, id).add();
     },
     addTen({ state }: Second) {
       state.cents += 1_000;
