@@ -5,6 +5,7 @@ import { type ActorContext, createSecret, defineActor } from "../../src/index.ts
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { connectTo } from "../support/pages.ts";
+import { SECRET, secretFor } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
 import { collectWarningsStartingWith } from "../support/warnings.ts";
@@ -190,6 +191,46 @@ test("a hook that throws is repeated, and the list does not wait for it", async 
   await sleep(5_000);
   assert.equal(await read(), [[], ["+ann", "-ann"]]);
   assert.is(warnings.length, 1);
+});
+
+test("a type that has lost its hooks deletes its saved joins", async () => {
+  const { room, runs } = createRoom(true);
+  await using site = await startSite([room]);
+  await (await enter(site, "ann")).room.events();
+  for (const gateway of site.gateways) gateway.close();
+  const { onJoin: _, onLeave: __, ...withoutHooks } = room;
+  await site.cluster.restart("n1", { actors: [withoutHooks] });
+  await site.client.actor(room, "1").events();
+  await sleep(2 * LEAVE_MS);
+  await site.cluster.restart("n1", { actors: [room] });
+  await sleep(2 * LEAVE_MS);
+  assert.equal(runs, ["+ann"]);
+});
+
+test("a gateway whose secret has a subject serves its pages, but can't name users", async () => {
+  const warnings = collectWarningsStartingWith("Actors do not know some users");
+  const { room } = createRoom(false);
+  await using cluster = await testCluster({ nodes: 1, actors: [room], secret: SECRET });
+  const client = await cluster.connect({ secret: secretFor({ subject: "ann", right: "write" }) });
+  const accessToken = client.accessToken({ subject: "ann", allow: { actors: ["room/"] }, expiresInMs: 60_000 });
+  const one = (await connectTo(new PageGateway(client), { accessToken })).actor<Room>("room", "1");
+  await one.subscribe(() => {});
+  assert.equal([await one.users(), warnings.length], [[], 1]);
+});
+
+test("a user can wake only a limited number of actors by subscribing, and delays no other user", async () => {
+  const { room, runs } = createRoom(false);
+  await using site = await startSite([room]);
+  const { page } = await site.open(() => site.tokenOf({ subject: "eve" }));
+  for (let i = 0; i < 500; i++)
+    page
+      .actor("room", `${i}`)
+      .subscribe(() => {})
+      .catch(() => {});
+  await sleep(100);
+  await enter(site, "ann");
+  await sleep(100);
+  assert.ok(runs.includes("+ann") && runs.length < 300, `${runs.length} joins`);
 });
 
 test("advanceTime lets a user leave", async () => {
