@@ -172,6 +172,18 @@ for (const isSaving of [true, false]) {
   });
 }
 
+test("a process with users closes soon, even if the cluster can't save their joins", async () => {
+  const { room } = createRoom(false);
+  await using site = await startSite([room]);
+  await site.cluster.restart("n1", { actors: [] });
+  const server = await site.cluster.connect({ actors: [room] });
+  await (await enter(site, "ann", 1)).room.users();
+  site.cluster.kill("n1");
+  const startMs = site.cluster.now();
+  await server.close();
+  assert.ok(site.cluster.now() - startMs < 5_000, "its lease lasts for 10 s");
+});
+
 test("a hook that throws is repeated, and the list does not wait for it", async () => {
   const warnings = collectWarningsStartingWith("The hook room.onJoin has failed");
   const failing = new Set(["+ann", "-ann"]);

@@ -244,13 +244,12 @@ export class ActorStore {
     return true;
   }
 
-  /** Starts a save with as many of these joins as fit. Returns false if all are saved, or if the previous save has failed. */
-  saveJoins(users: readonly string[]): boolean {
-    if (this.phase !== "ready") return false;
+  /** Saves as many of these joins as fit into one save. Returns null if all are saved, or if the previous save has failed. */
+  saveJoins(users: readonly string[]): Promise<void> | null {
+    if (this.phase !== "ready") return null;
     for (const user of users) if (!this.isFull) this.addJoin(user, true);
-    if (!this.#hasChanged) return false;
-    this.answer({ call: null, answer: MOVED, broadcasts: [], resolve: () => {} });
-    return true;
+    if (this.#hasChanged) this.answer({ call: null, answer: MOVED, broadcasts: [], resolve: () => {} });
+    return this.saving;
   }
 
   #commitRows({ rowChanges, isDestroyed }: CallEffects): void {

@@ -3,6 +3,7 @@
  * other. Its `ActorStore` saves their changes.
  */
 
+import { waitAtMost } from "../../../client/lease.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { sizeOf } from "../../../machine/size.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
@@ -71,6 +72,8 @@ type QueuedCall = (QueuedMessage | QueuedDue) & {
 };
 
 const MAX_WAITING = 10_000;
+/** A move waits this long for a save of joins, so that the last process of a cluster does not wait for its lease to end. */
+const MAX_SAVING_JOINS_MS = 2_000;
 /** Limits `lastError`, because an error may quote large arguments, and a status lists the errors of many actors. */
 const MAX_ERROR_LENGTH = 1_000;
 
@@ -237,7 +240,7 @@ export class AwakeActor {
 
   /** Called when a user has come or gone. */
   updateUser(user: string): void {
-    this.#idleTimer.restart();
+    if (this.#hooks !== null) this.#idleTimer.restart();
     this.#hooks?.update(user);
   }
 
@@ -271,7 +274,7 @@ export class AwakeActor {
    * @param isClosing true if this process closes, see `Phase`
    */
   drain(isClosing: boolean): Promise<void> {
-    if (!this.#hasWork && !this.#saveJoins()) this.stop();
+    if (!this.#hasWork && this.#hooks === null) this.stop();
     const phase = this.#phase;
     if (phase.type === "stopped") return Promise.resolve();
     if (phase.type === "closing") return phase.stopped;
@@ -282,18 +285,21 @@ export class AwakeActor {
   }
 
   async #drain(): Promise<void> {
-    while (this.#phase.type !== "stopped" && (this.#hasWork || this.#saveJoins())) {
+    while (this.#phase.type !== "stopped" && this.#hasWork) {
       await (this.#working ?? this.#store.saving ?? new Promise<void>((end) => (this.#onInterleavedEnd = end)));
     }
+    if (this.#hooks !== null) await this.#saveJoins(this.#hooks);
     this.stop();
   }
 
-  /** Starts to save the joins, so that the next process continues with the same users. Returns false if none is left. */
-  #saveJoins(): boolean {
-    const hooks = this.#hooks;
-    return (
-      hooks !== null && !this.#isLost && this.#store.saveJoins(hooks.users.filter((user) => hooks.hasJoined(user)))
-    );
+  /** Saves the joins, so that the next process continues with the same users. */
+  async #saveJoins(hooks: UserHooks): Promise<void> {
+    const users = hooks.users.filter((user) => hooks.hasJoined(user));
+    while (!this.#isLost && this.#store.saving === null) {
+      const saving = this.#store.saveJoins(users);
+      if (saving === null) return;
+      await waitAtMost(this.#options.environment, MAX_SAVING_JOINS_MS, saving);
+    }
   }
 
   /**
