@@ -197,7 +197,7 @@ const NOT_OPTIONS = [
   // Other packages call these functions, or define them.
   /^(RateLimitStore\.init|rateLimitStore\(\)|NestModule|OpenTelemetryApi|Span\.|recordSpans)/,
   // Implementations of interfaces, results of other functions.
-  /\((client|database|root|job|task|definition|machine|failing|socket)\)$/,
+  /\((client|database|root|job|task|definition|machine|failing|socket|type|request|response)\)$/,
 ];
 
 function assertInvalid(name: string, error: unknown, message: RegExp): void {
