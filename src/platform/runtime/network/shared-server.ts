@@ -199,5 +199,6 @@ const H2C_IS_REJECTED =
 
 const UPGRADE_IS_TAKEN =
   'Another listener for the event "upgrade" of the server answers or closes them. Let that listener ignore this path. ' +
-  "With the package ws, use `noServer: true` and `handleUpgrade`. If the listener belongs to a framework, let the " +
-  "framework upgrade this path, and pass its sockets to `createGateway`, or pass a second server as `server`.";
+  "With the package ws, use `noServer: true` and `handleUpgrade`. With Next.js, pass a second server as its option " +
+  '`httpServer`, as the guide "use-pages-with-your-stack" shows. With another framework, let the framework upgrade ' +
+  "this path, and pass its sockets to `createGateway`, or pass a second server as `server`.";
