@@ -16,7 +16,7 @@ import { freePorts } from "../../scripts/bench/ports.ts";
 import { connect as connectPage } from "../../src/browser.ts";
 import { createSecret, defineActor, join } from "../../src/index.ts";
 import type { TlsFiles } from "../../src/platform/security/encryption.ts";
-import { type Command, POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
+import { POLL_MS, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { PostgresServer } from "../support/postgres.ts";
 import { suite } from "../support/suite.ts";
@@ -82,12 +82,8 @@ const BROWSER_GUIDE = "src/guides/how-to/connect-a-browser.md";
 /** The first line of a block that continues the script of a guide's page. */
 const IN_PAGE = "// In the page\n";
 
-/** The command that runs each program with `createGateway`, by the name of the program. */
-const GATEWAYS: Readonly<Record<string, Command>> = {
-  "ws-gateway.mjs": [process.execPath, []],
-  "deno-gateway.mjs": [path.join(PROJECT, "node_modules/.bin/deno"), ["run", "--allow-all"]],
-  "bun-gateway.mjs": [path.join(PROJECT, "node_modules/.bin/bun"), []],
-};
+/** The program with `createGateway`. test/deployments/stacks.test.ts runs those for Deno and Bun. */
+const GATEWAY = "ws-gateway.mjs";
 
 /** The program around the changed lines in a guide. */
 const CLIENT = `
@@ -260,7 +256,7 @@ test("every JavaScript program in a guide is tested", () => {
       NAMED_FILE.test(code) ||
       ENDING_PROGRAM.test(code) ||
       code.startsWith(IN_PAGE) ||
-      Object.keys(GATEWAYS).some((name) => code.startsWith(`// ${name}\n`)) ||
+      code.startsWith(`// ${GATEWAY}\n`) ||
       code.includes("createRedisBackend") || // See test/adapters/bullmq/switch.test.ts.
       all.some((other) => other.includes(`"./${/^\/\/ (\S+)\n/.exec(code)?.[1]}"`)) || // Another program loads it.
       (PROGRAMS[guide] ?? []).some(({ begin }) => code.startsWith(begin));
@@ -321,17 +317,15 @@ if (SKIP_REASON === null) {
     }
   }
 
-  for (const [name, command] of Object.entries(GATEWAYS)) {
-    test.slow(
-      `${name} serves a page without a node of its own, and is ready only while it reaches the cluster`,
-      () => useGateway(name, command),
-      { timeoutMs: 600_000 },
-    );
-  }
+  test.slow(
+    `${GATEWAY} serves a page without a node of its own, and is ready only while it reaches the cluster`,
+    useGateway,
+    { timeoutMs: 600_000 },
+  );
 } else test.skip("the JavaScript programs of the guides run", SKIP_REASON);
 
-async function useGateway(name: string, [runtime, args]: Command): Promise<void> {
-  const code = programsOf(BROWSER_GUIDE).find((block) => block.startsWith(`// ${name}\n`));
+async function useGateway(): Promise<void> {
+  const code = programsOf(BROWSER_GUIDE).find((block) => block.startsWith(`// ${GATEWAY}\n`));
   assert.ok(code, "the guide has this program");
   const cwd = mkdtempSync(path.join(await build(), "..", "program-"));
   const [port, nodePort] = await freePorts(2);
@@ -349,8 +343,8 @@ async function useGateway(name: string, [runtime, args]: Command): Promise<void>
     actors: [echo],
     thread: false,
   });
-  writeFileSync(path.join(cwd, name), code.replace("ws://10.0.0.1:7101", nodeUrl).replace("3000", `${port}`));
-  const running = new Running(runtime, [...args, name], { CONCLAVE_SECRET: secret }, cwd);
+  writeFileSync(path.join(cwd, GATEWAY), code.replace("ws://10.0.0.1:7101", nodeUrl).replace("3000", `${port}`));
+  const running = new Running(process.execPath, [GATEWAY], { CONCLAVE_SECRET: secret }, cwd);
   const untilStatus = async (expected: number): Promise<void> => {
     const readStatus = () =>
       fetch(`http://127.0.0.1:${port}/readyz`).then(

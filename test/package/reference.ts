@@ -26,13 +26,16 @@ export interface PublicName {
   readonly examples: readonly Example[];
 }
 
-/** The TypeScript blocks of a Markdown file as one program. Every line keeps its number. */
+/**
+ * The TypeScript blocks of a Markdown file as one program. Every line keeps its number. Leaves out the blocks that begin
+ * with the name of their file, such as `// room.ts`, because the tests in test/deployments run those.
+ */
 export function readGuide(file: string): Example {
   let isCode = false;
   const lines = readFileSync(path.join(PROJECT, file), "utf8")
     .split("\n")
-    .map((line) => {
-      if (line.startsWith("```")) isCode = line === "```ts";
+    .map((line, index, all) => {
+      if (line.startsWith("```")) isCode = line === "```ts" && !/^\/\/ \S+\.ts$/.test(all[index + 1] ?? "");
       else if (isCode) return line;
       return "";
     });
