@@ -3,7 +3,7 @@
 import { inspect } from "node:util";
 import * as assert from "uvu/assert";
 import { createActorProxy } from "../../../src/features/actors/by-name.ts";
-import { defineActor, Rejection } from "../../../src/index.ts";
+import { defineActor } from "../../../src/index.ts";
 import { startSite } from "../../pages/site.ts";
 import { codeOf } from "../../platform/runtime/code-of.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -19,7 +19,6 @@ const counter = defineActor({
       return state.count;
     },
     async *list({ state }) {
-      if (state.count === 0) throw new Rejection("EMPTY");
       yield state.count;
     },
   },
@@ -37,11 +36,12 @@ test("a page and a program call and stream by name, also with destructured metho
 
 test("a stream that fails before a program reads it causes no unhandled rejection", async () => {
   await using site = await startSite([counter]);
-  const one = site.client.actor<typeof counter>("counter", "a");
-  const streams = [one.list(), site.client.actor(counter, "a").list()];
-  await one.add(1);
+  const options = { signal: AbortSignal.abort() };
+  const streams = [counter, "counter" as const].map((type) =>
+    site.client.actor<typeof counter>(type, "a", options).list(),
+  );
   await site.cluster.advanceTime(1_000);
-  for (const stream of streams) assert.is(await codeOf(Array.fromAsync(stream)), "EMPTY");
+  for (const stream of streams) assert.is(await codeOf(Array.fromAsync(stream)), "ABORTED");
 });
 
 test("awaiting, printing or inspecting an actor calls no method", async () => {
