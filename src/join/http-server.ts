@@ -7,7 +7,6 @@
 export interface HttpServer {
   readonly listening: boolean;
   address(): string | { readonly address: string; readonly port: number } | null;
-  setTimeout(ms?: number): unknown;
 }
 
 /** A request of `node:http` or `node:http2`. */
