@@ -49,8 +49,9 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   {
     name: "late-attempt-runs-again",
     rule: "An attempt that arrives after the next call of its caller does not take effect again.",
-    profile: "faulty",
+    profile: "calm",
     features: ["actors"],
+    faultKinds: ["directory-crash"], // The actor has to stay on its executor until the late attempt arrives.
     caughtBy: ["actors-exact"],
     edits: [
       {

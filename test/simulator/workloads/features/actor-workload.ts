@@ -62,6 +62,9 @@ const MAX_LATE_MS = 2_500;
  */
 const VERY_LATE_SHARE = 0.1;
 const MAX_VERY_LATE_MS = 600_000;
+/** Some of the late calls seem to be lost, so that their callers repeat them before they arrive. */
+const REPEATED_CALL_SHARE = 0.5;
+const MAX_REPEATED_LATE_MS = 1_000;
 /** Some of the late broadcasts never arrive, as if their leader had failed. */
 const LOST_BROADCAST_SHARE = 0.5;
 /** The share of runs that list the actors at their end, which takes a query for each slot. */
@@ -500,6 +503,12 @@ function createLateMessenger({ client, prng, sleep }: Worker, lateShare: number)
     send: async (route, message) => {
       if (prng.chance(lateShare)) {
         if (route.type === "broadcast" && prng.chance(LOST_BROADCAST_SHARE)) throw unknownOutcome("it is lost", null);
+        if (route.type === "call" && prng.chance(REPEATED_CALL_SHARE)) {
+          sleep(prng.between(0, MAX_REPEATED_LATE_MS))
+            .then(() => client.messenger.send(route, message))
+            .catch(() => {});
+          throw unknownOutcome("it is late", null);
+        }
         // Broadcasts are never very late, because followers have to receive each broadcast before the run ends.
         const isVeryLate = route.type !== "broadcast" && prng.chance(VERY_LATE_SHARE);
         await sleep(prng.between(0, isVeryLate ? MAX_VERY_LATE_MS : MAX_LATE_MS));
