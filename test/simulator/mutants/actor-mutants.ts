@@ -93,8 +93,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/actor-store.ts",
-        find: "    this.#pendingAnswers.push(ended);\n",
-        replace: "    this.#pendingAnswers.push(ended);\n    ended.resolve(ended.answer);\n",
+        find: "this.#pendingAnswers.push(",
+        replace: "resolve(answer);\n    this.#pendingAnswers.push(",
       },
     ],
   },
@@ -276,8 +276,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/awake-actor.ts",
-        find: "else await this.#run(next.call,",
-        replace: "else void this.#run(next.call,",
+        find: "return this.#run(next.call,",
+        replace: "void this.#run(next.call,",
       },
     ],
   },

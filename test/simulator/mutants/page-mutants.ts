@@ -168,7 +168,9 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     rule: "A subscription gets `onGap` after a new connection.",
     ...PAGES,
     caughtBy: ["topics-exact"],
-    edits: [{ file: "pages/client/client.ts", find: "if (isActive) callListener(onGap, undefined);", replace: "" }],
+    edits: [
+      { file: "pages/client/subscription.ts", find: "if (isActive) callListener(onGap, undefined);", replace: "" },
+    ],
   },
   {
     name: "gateway-hides-gap",

@@ -46,8 +46,8 @@ export const ROW_MUTANTS: readonly Mutant[] = [
     "unsaved-rows-count-as-saved",
     "Rows that change during a save belong to the next save.",
     STORE,
-    "this.savedRows = rows;\n        this.#stored",
-    "this.savedRows = this.rows;\n        this.#stored",
+    "this.savedRows = rows;\n        this.savedSequence",
+    "this.savedRows = this.rows;\n        this.savedSequence",
   ),
   mutantOf(
     "replacing-save-keeps-rows",
