@@ -81,6 +81,9 @@ export const NO_COVERAGE = {
   /** Times that a page has connected to a web server, and times that it was told that it has missed messages. */
   pageConnections: 0,
   pageGaps: 0,
+  /** Runs of `onJoin` and `onLeave` whose changes were saved. */
+  joinsSaved: 0,
+  leavesSaved: 0,
   /** Times that faults were postponed, because an election or a call was late. */
   livenessWaits: 0,
   /** Runs that ended early, because the faults had left no majority that could continue. */

@@ -153,6 +153,12 @@ export const INVARIANTS = {
     "A page gets no value that was replaced before it asked, and its watches reach the current values after any gap.",
   "pages-served":
     "After the faults, each page connects by itself, even in a hidden tab. It gets what its token allows.",
+  "users-exact":
+    "After the faults, the users of an actor are those of its subscribed pages. Without faults, a reload, a new token or a deployment is no leave.",
+  "hooks-paired":
+    "A join whose hook has saved a change is not repeated, and gets exactly one saved leave, even if nothing calls the actor.",
+  "loads-exact":
+    "A subscription with `load` gets no broadcast that its data already contains, and ends with the data of the actor.",
   "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",
   "floods-contained": "While one user floods, other users are served. While all users flood, the program is served.",
   "secrets-kept":

@@ -33,6 +33,7 @@ import { SLOW_LINK_MUTANTS } from "./slow-link-mutants.ts";
 import { SNAPSHOT_MUTANTS } from "./snapshot-mutants.ts";
 import { STORAGE_MUTANTS } from "./storage-mutants.ts";
 import { TRANSACTION_MUTANTS } from "./transaction-mutants.ts";
+import { USER_MUTANTS } from "./user-mutants.ts";
 import { WAIT_MUTANTS } from "./wait-mutants.ts";
 import { WATCH_MUTANTS } from "./watch-mutants.ts";
 
@@ -70,6 +71,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...ACCESS_MUTANTS,
   ...GATEWAY_MUTANTS,
   ...PAGE_MUTANTS,
+  ...USER_MUTANTS,
   ...SLOW_LINK_MUTANTS,
 ];
 

@@ -54,6 +54,7 @@ import { createRowsWorkload } from "./features/rows-workload.ts";
 import { createSettingsWorkload } from "./features/settings-workload.ts";
 import { createTopicWorkload } from "./features/topic-workload.ts";
 import { keyValueWorkload } from "./key-value/workload.ts";
+import { createUserWorkload } from "./pages/users/workload.ts";
 import { createPageWorkload } from "./pages/workload.ts";
 
 const KEY_VALUE = "key-value";
@@ -68,6 +69,7 @@ export const EXCLUSIVE: readonly string[] = [
   "adversary",
   "backups",
   "full-queues",
+  "page-users",
   "pages",
   "queue-backlogs",
   "quota",
@@ -92,6 +94,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
   queues: { weight: 1, create: createQueueWorkload },
   pages: { weight: 3, create: createPageWorkload },
+  "page-users": { weight: 2, create: createUserWorkload },
 };
 
 /** The workloads of all other features but the key-value store, by name. */

@@ -29,23 +29,36 @@ export interface Session {
   revokedMs: number;
 }
 
+export interface LoginOptions {
+  readonly subjects?: readonly string[];
+  /** Returns the name of a room's actor. By default, it is a journal. */
+  readonly getActorName?: (room: string) => string;
+  /** The user and the rooms of the first tokens. By default, they are random. */
+  readonly first?: Pick<Session, "subject" | "rooms"> | undefined;
+}
+
 export class Login {
   /** While this is true, the route returns its last token again, as a cache would. */
   isStuck = false;
   readonly #name: string;
   readonly #context: FeatureContext;
   readonly #prng: Prng;
+  readonly #subjects: readonly string[];
+  readonly #getActorName: (room: string) => string;
   #lifeMs: number;
   readonly #sessions: Session[] = [];
   #current: Session;
   #lastToken: string | null = null;
 
-  constructor(name: string, context: FeatureContext, prng: Prng) {
+  constructor(name: string, context: FeatureContext, prng: Prng, options: LoginOptions = {}) {
+    const { subjects = SUBJECTS, getActorName = nameOf, first } = options;
+    this.#subjects = subjects;
+    this.#getActorName = getActorName;
     this.#name = name;
     this.#context = context;
     this.#prng = prng;
     this.#lifeMs = prng.pick(LIVES_MS);
-    this.#current = this.#addSession(prng.pick(SUBJECTS));
+    this.#current = this.#addSession(first?.subject ?? prng.pick(subjects), first?.rooms);
   }
 
   get current(): Session {
@@ -56,7 +69,9 @@ export class Login {
   change(lifeMs = this.#lifeMs): Session {
     const prng = this.#prng;
     this.#lifeMs = lifeMs;
-    this.#current = this.#addSession(prng.chance(SUBJECT_CHANGE_CHANCE) ? prng.pick(SUBJECTS) : this.#current.subject);
+    this.#current = this.#addSession(
+      prng.chance(SUBJECT_CHANGE_CHANCE) ? prng.pick(this.#subjects) : this.#current.subject,
+    );
     return this.#current;
   }
 
@@ -74,7 +89,11 @@ export class Login {
     const { id, subject, rooms } = this.#current;
     const nowMs = this.#context.nowMs();
     this.#current.expiredMs = nowMs + 2 * this.#lifeMs;
-    const allow = { keys: [id, ...rooms.map((room) => `${room}/`)], topics: rooms, actors: rooms.map(nameOf) };
+    const allow = {
+      keys: [id, ...rooms.map((room) => `${room}/`)],
+      topics: rooms,
+      actors: rooms.map(this.#getActorName),
+    };
     const expiresAt = getVirtualClock({ nowMs }).timeMs() + this.#lifeMs;
     this.#lastToken = createToken({ id, subject, allow, expiresAt });
     return this.#lastToken;

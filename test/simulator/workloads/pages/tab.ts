@@ -8,7 +8,7 @@ import { Bottleneck } from "../../engine/connection.ts";
 import type { Prng } from "../../engine/prng.ts";
 import type { Process } from "../../engine/process.ts";
 import { type FeatureContext, isExpected } from "../features/feature.ts";
-import { Login } from "./login.ts";
+import { Login, type LoginOptions } from "./login.ts";
 import type { WebServer, WebServers } from "./servers.ts";
 
 /** A hidden tab runs its timers only this often. */
@@ -38,12 +38,12 @@ export class Tab {
   /** The timers that wait for the next tick. Null while the tab is visible. */
   #heldTimers: (() => void)[] | null = null;
 
-  constructor(name: string, context: FeatureContext, servers: WebServers, prng: Prng) {
+  constructor(name: string, context: FeatureContext, servers: WebServers, prng: Prng, login?: LoginOptions) {
     this.name = name;
     this.prng = prng;
     this.#context = context;
     this.process = context.startProcess(name, prng.fork());
-    this.login = new Login(name, context, prng.fork());
+    this.login = new Login(name, context, prng.fork(), login);
     const createLink = (): Bottleneck => new Bottleneck(prng.pick(SLOW_BYTES_PER_MS), 0);
     const delayMs = prng.between(0, MAX_SLOW_DELAY_MS);
     this.#links = prng.chance(SLOW_CHANCE) ? { up: createLink(), down: createLink(), delayMs } : null;

@@ -1,0 +1,145 @@
+/** The actors of the rooms. The type `hall` has hooks, and the type `lobby` has none. */
+
+import { type ActorContext, defineActor } from "../../../../../src/features/actors/definition.ts";
+import type { Prng } from "../../../engine/prng.ts";
+import type { Worker } from "../../../workload.ts";
+import type { FeatureContext } from "../../features/feature.ts";
+import { ROOMS } from "../login.ts";
+import { type HookChecker, type HookRun, markerOf } from "./hooks.ts";
+
+const LEAVE_AFTER_MS = [0, 0, 500, 5_000, 5_000, 10_000];
+const IDLE_AFTER_MS = [100, 2_000, 60_000];
+const CHANGE_SHARES = [1, 1, 0.5, 0];
+const THROW_SHARES = [0, 0, 0.3];
+const ASYNC_SHARES = [0, 0.5];
+const MAX_HOOK_MS = 2_000;
+const DESTROY_CHANCE = 0.3;
+const SCHEDULED_MS = 100;
+/** The id of the actor that the hooks call. */
+const ARCHIVE = "archive";
+
+interface RoomState {
+  lines: string[];
+  markers: string[];
+  padding: string;
+}
+
+export interface RoomData {
+  readonly lines: readonly string[];
+  readonly users: readonly string[];
+}
+
+export type RoomMessage =
+  | { readonly type: "line"; readonly line: string }
+  | { readonly type: "users"; readonly users: readonly string[] }
+  | { readonly type: "destroyed" };
+
+type Context = ActorContext<RoomState>;
+
+/** The behaviour of the hooks of one room, for a whole run. */
+interface Plan {
+  readonly changeShare: number;
+  readonly throwShare: number;
+  readonly asyncShare: number;
+  readonly isDestroyed: boolean;
+}
+
+export const hasHooks = (room: string): boolean => room !== ROOMS.at(-1);
+export const typeOf = (room: string): string => (hasHooks(room) ? "hall" : "lobby");
+export const getActorName = (room: string): string => `${typeOf(room)}/${room}`;
+
+const createState = (): RoomState => ({ lines: [], markers: [], padding: "" });
+
+const METHODS = {
+  read: ({ state, users }: Context): RoomData => ({ lines: state.lines, users }),
+  say({ state, broadcast }: Context, line: string): void {
+    state.lines.push(line);
+    broadcast({ type: "line", line } satisfies RoomMessage);
+  },
+  pad({ state }: Context, bytes: number): void {
+    state.padding = "x".repeat(bytes);
+  },
+  ignore(_: Context, _markers: readonly string[]): void {},
+  destroy,
+};
+
+/** Sends the markers away, because a hook can share its save with this call, and the save has to show that hook. */
+function destroy(context: Context): void {
+  context.send(lobby, ARCHIVE).ignore(context.state.markers);
+  context.broadcast({ type: "destroyed" } satisfies RoomMessage);
+  context.destroy();
+}
+
+/** The definition for callers. Both types have the same methods. */
+const lobby = defineActor({ name: "lobby" as string, state: createState, methods: METHODS });
+
+export type Room = typeof lobby;
+
+/** Each way to change an actor. A room that is destroyed uses only the first two, which `destroy` does not hide. */
+const CHANGES: readonly ((context: Context, marker: string) => unknown)[] = [
+  ({ state }, marker) => state.markers.push(marker),
+  ({ send }, marker) => send(lobby, ARCHIVE).ignore([marker]),
+  ({ rows }, marker) => rows.set(marker, marker),
+  ({ schedule }, marker) => schedule({ delayMs: SCHEDULED_MS }, "ignore", [marker]),
+];
+
+export class Rooms {
+  readonly leaveAfterMs: number;
+  /** While this is false, no hook throws. */
+  hasFaults = true;
+  readonly #context: FeatureContext;
+  readonly #hooks: HookChecker;
+  readonly #idleAfterMs: number;
+  readonly #plans: ReadonlyMap<string, Plan>;
+
+  constructor(context: FeatureContext, hooks: HookChecker) {
+    const { prng } = context;
+    this.#context = context;
+    this.#hooks = hooks;
+    this.leaveAfterMs = prng.pick(LEAVE_AFTER_MS);
+    this.#idleAfterMs = prng.pick(IDLE_AFTER_MS);
+    this.#plans = new Map(ROOMS.map((room) => [room, pickPlan(prng)]));
+  }
+
+  getPlan(room: string): Plan {
+    return this.#plans.get(room) as Plan;
+  }
+
+  /** Returns both types for the process of a server. */
+  define(worker: Worker) {
+    const options = { ...lobby, leaveAfterMs: this.leaveAfterMs, idleAfterMs: this.#idleAfterMs };
+    const onJoin = (context: Context, user: string) => this.#runHook(worker, context, "onJoin", user);
+    const onLeave = (context: Context, user: string) => this.#runHook(worker, context, "onLeave", user);
+    return [defineActor(options), defineActor({ ...options, name: "hall", onJoin, onLeave })];
+  }
+
+  #runHook({ prng, sleep }: Worker, context: Context, hook: HookRun["hook"], user: string): void | Promise<void> {
+    const { id, users, caller } = context;
+    const name = getActorName(id);
+    if (users.includes(user) !== (hook === "onJoin") || new Set(users).size < users.length || caller !== null)
+      this.#context.report(
+        "users-exact",
+        `${hook} of ${name} for ${user} has the users ${users}, and caller ${caller}`,
+      );
+    const { changeShare, throwShare, asyncShare, isDestroyed } = this.getPlan(id);
+    const run = this.#hooks.start({ hook, name, user });
+    const finish = (): void => {
+      const isChanging = prng.chance(changeShare);
+      if (isChanging) prng.pick(isDestroyed ? CHANGES.slice(0, 2) : CHANGES)(context, markerOf(run));
+      context.broadcast({ type: "users", users: context.users } satisfies RoomMessage);
+      if (this.hasFaults && prng.chance(throwShare)) throw new Error("The hook fails on purpose.");
+      if (!isChanging) this.#hooks.endUnchanged(run);
+      else if (isDestroyed && hook === "onLeave" && users.length === 0) destroy(context);
+    };
+    if (!prng.chance(asyncShare)) return finish();
+    const waiting = prng.chance(0.7) ? sleep(prng.skewed(0, MAX_HOOK_MS)) : context.actor(lobby, ARCHIVE).ignore([]);
+    return waiting.then(finish);
+  }
+}
+
+const pickPlan = (prng: Prng): Plan => ({
+  changeShare: prng.pick(CHANGE_SHARES),
+  throwShare: prng.pick(THROW_SHARES),
+  asyncShare: prng.pick(ASYNC_SHARES),
+  isDestroyed: prng.chance(DESTROY_CHANCE),
+});
