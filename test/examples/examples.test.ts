@@ -5,14 +5,15 @@
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
-import { isDeepStrictEqual, stripVTControlCharacters } from "node:util";
+import { fileURLToPath } from "node:url";
+import { stripVTControlCharacters } from "node:util";
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { freePorts } from "../../scripts/bench/ports.ts";
 import { connect as connectPage } from "../../src/browser.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
-import { connect, createSecret, defineActor } from "../../src/index.ts";
+import { type Client, connect, createSecret, defineActor } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { command, PROJECT, Running } from "../end-to-end/cluster.ts";
 import { build, removeAll, SKIP_REASON } from "../package/packed.ts";
@@ -20,6 +21,7 @@ import { type InProcessCluster, withNodes } from "../server/in-process.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 import { SLOW_START } from "../support/warnings.ts";
+import { logIn, readLines, seeUsers, signUp, submit } from "./chat-page.ts";
 
 const test = suite("examples");
 
@@ -59,8 +61,10 @@ const withCluster = (body: (cluster: InProcessCluster) => Promise<void>): Promis
 
 const urlsOf = (cluster: InProcessCluster): string[] => cluster.members.map(({ url }) => url);
 
-test("each file in scripts/examples has fewer than 80 lines", () => {
-  const files = readdirSync(FOLDER, { recursive: true, encoding: "utf8" }).filter((file) => path.extname(file) !== "");
+test("each file in scripts/examples, except for style sheets, has fewer than 80 lines", () => {
+  const files = readdirSync(FOLDER, { recursive: true, encoding: "utf8" }).filter(
+    (file) => !["", ".css"].includes(path.extname(file)),
+  );
   assert.ok(files.length >= 3);
   for (const file of files) {
     const lines = readFileSync(path.join(FOLDER, file), "utf8").split("\n").length - 1;
@@ -142,50 +146,6 @@ test.slow("rate limiter: two processes share the limit of a user", () =>
   ),
 );
 
-/** Enters a room of the example. `received` resolves with the next message that has this field. */
-function enterRoom(port: number, name: string) {
-  const socket = new WebSocket(`ws://127.0.0.1:${port}/lobby?${name}`);
-  const messages: Record<string, unknown>[] = [];
-  let wake = (): void => {};
-  socket.onmessage = ({ data }) => {
-    messages.push(JSON.parse(data));
-    wake();
-  };
-  const until = async (expected: object): Promise<void> => {
-    while (!messages.some((message) => isDeepStrictEqual(message, expected))) {
-      await new Promise<void>((resolve) => {
-        wake = resolve;
-      });
-    }
-  };
-  return { socket, until };
-}
-
-test.slow("rooms: processes share their rooms, and the members of a killed process leave", () =>
-  withCluster((cluster) =>
-    withExamples(async (run) => {
-      const [port = 0, otherPort = 0] = await freePorts(2);
-      const NODES = urlsOf(cluster).join(",");
-      const [one, other] = [port, otherPort].map((PORT) => run("rooms.mjs", [], { NODES, PORT: String(PORT) }));
-      for (const server of [one, other]) await server?.text(/listening/);
-      const ann = enterRoom(port, "ann");
-      await ann.until({ members: ["ann"] });
-      const bob = enterRoom(otherPort, "bob");
-      await ann.until({ members: ["ann", "bob"] });
-      bob.socket.send("hello");
-      for (const member of [ann, bob]) await member.until({ name: "bob", text: "hello" });
-      const cat = enterRoom(port, "cat");
-      await ann.until({ members: ["ann", "bob", "cat"] });
-      await other?.kill("SIGKILL");
-      await ann.until({ members: ["ann", "cat"] });
-      cat.socket.close();
-      ann.socket.close();
-      await one?.kill("SIGTERM");
-      assert.is((await one?.exited)?.code, 0, one?.errors);
-    }),
-  ),
-);
-
 test.slow("cart: each process answers for all carts, also when another one stops", () =>
   withCluster((cluster) =>
     withExamples(async (run) => {
@@ -223,12 +183,15 @@ test.slow("game: a race continues after a process was killed", () =>
 );
 
 const CHAT = "chat: users log in and talk in a private room, which the token of another user does not reach";
+const CHAT_PAGE =
+  "chat: the page is accessible, shows who is here and who is typing, and keeps a line that it can't send";
 const DOCUMENT = "document: pages that write at the same time show the same text, also after a server was killed";
 const skipReason = SKIP_REASON ?? NO_BROWSER;
 if (skipReason !== null) {
   test.skip(CHAT, skipReason);
 } else {
   test(CHAT, () => withBrowser(chat), { timeoutMs: 240_000 });
+  test.full(CHAT_PAGE, () => withBrowser(checkChatPage));
   test.slow(DOCUMENT, () => withBrowser(editDocument), { timeoutMs: 240_000 });
   test.after(removeAll);
 }
@@ -238,22 +201,29 @@ async function builtExamples(): Promise<string> {
   return path.join(await build(), "..", "scripts", "examples");
 }
 
-async function chat(browser: Browser): Promise<void> {
+interface Chat {
+  readonly origin: string;
+  readonly server: Running;
+  /** Has the secret of the cluster. */
+  readonly client: Client;
+}
+
+async function withChat(body: (chat: Chat) => Promise<void>): Promise<void> {
   const folder = await builtExamples();
   const [port = 0] = await freePorts(1);
-  const origin = `http://127.0.0.1:${port}`;
   const secret = createSecret();
   await withExamples(async (run) => {
     const server = run("chat/server.mjs", [], { PORT: String(port), CONCLAVE_SECRET: secret });
     await server.text(/http:/);
-    const signUp = async (name: string): Promise<Page> => {
-      const page = await browser.newPage(); // Each has its own cookies.
-      await page.goto(origin);
-      await logIn(page, "Sign up", name, `password of ${name}`);
-      await page.getByRole("link", { name: "lobby" }).waitFor();
-      return page;
-    };
-    const [ann, bob, eve] = await Promise.all([signUp("ann"), signUp("bob"), signUp("eve")]);
+    await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/conclave`], secret });
+    await body({ origin: `http://127.0.0.1:${port}`, server, client });
+  }, folder);
+}
+
+const chat = (browser: Browser): Promise<void> =>
+  withChat(async ({ origin, server, client }) => {
+    const enter = async (name: string) => signUp(await browser.newPage(), origin, name); // Each has its own cookies.
+    const [ann, bob, eve] = await Promise.all([enter("ann"), enter("bob"), enter("eve")]);
     const [cookie] = await ann.context().cookies();
     assert.equal([cookie?.httpOnly, cookie?.sameSite], [true, "Strict"]);
     const fetchToken = async (from: string): Promise<number> => {
@@ -272,18 +242,29 @@ async function chat(browser: Browser): Promise<void> {
     assert.is(await fetchToken(origin), 401);
     await logIn(ann, "Log in", "ann", "password of ann");
 
+    await seeUsers(ann, "ann bob eve");
+    let loads = 0;
+    for (const page of [ann, bob]) page.on("load", () => loads++);
     await submit(ann, "create", "plans");
-    await ann.getByRole("heading", { name: "ann:plans" }).waitFor();
+    await ann.getByRole("heading", { name: "plans by ann" }).waitFor();
+    await seeUsers(ann, "ann");
     await submit(ann, "say", "a secret");
     await submit(ann, "invite", "dan");
-    await seeError(ann, "NO_SUCH_USER");
+    await seeError(ann, "No user has the name dan");
     await submit(ann, "invite", "bob");
-    await bob.getByRole("button", { name: "Join ann:plans" }).click();
-    assert.equal(await readMessages(bob, 1), ["ann: a secret"]);
+    await bob.getByRole("button", { name: "Join plans by ann" }).click();
+    assert.equal(await readLines(bob, 1), ["ann: a secret"]);
+    await seeUsers(ann, "ann bob");
 
     await eve.evaluate(CHAT_CONSOLE);
     const attempt = (code: string) => eve.evaluate(`${code}.then(() => "done", (error) => error.code)`);
-    for (const call of ['say("hi", "ann")', "history()", "subscribe(() => {})", 'invite("eve")']) {
+    for (const call of [
+      'say({ id: "1", text: "hi", author: "ann" })',
+      "read()",
+      "type()",
+      "subscribe(() => {})",
+      'invite("eve")',
+    ]) {
       assert.is(await attempt(`room("lobby").${call}`), "done", call);
       assert.is(await attempt(`room("ann:plans").${call}`), "FORBIDDEN", call);
     }
@@ -294,20 +275,86 @@ async function chat(browser: Browser): Promise<void> {
       'user("eve").accept("ann:plans")': "NOT_INVITED",
       'user("eve").create("own")': "done",
       'user("eve").create("own/")': "INVALID_ARGUMENT",
-      'room("lobby").say({ author: "ann", text: "hi" })': "INVALID_ARGUMENT",
+      'room("lobby").say({ id: "2", text: ["hi"] })': "INVALID_ARGUMENT",
       'client.list("")': "FORBIDDEN",
       'client.get("passwords/ann")': "FORBIDDEN",
     };
     for (const [code, outcome] of Object.entries(outcomes)) assert.is(await attempt(code), outcome, code);
-    assert.equal(await readMessages(eve, 1), ["eve: hi"]);
-    assert.equal(await listRooms(port, secret), ["ann:plans", "lobby"]);
+    assert.equal(await readLines(eve, 1), ["eve: hi"]);
+    assert.equal(await listRooms(client), ["ann:plans", "lobby"]);
 
     const markup = '<img src="x" onerror="document.body.remove()">';
     await submit(bob, "say", markup);
-    for (const page of [ann, bob]) assert.equal(await readMessages(page, 2), ["ann: a secret", `bob: ${markup}`]);
+    for (const page of [ann, bob]) assert.equal(await readLines(page, 2), ["ann: a secret", `bob: ${markup}`]);
+    await bob.getByRole("link", { name: "lobby" }).click();
+    await bob.getByRole("heading", { name: "lobby" }).waitFor();
+    assert.equal([await readLines(bob, 1), loads], [["eve: hi"], 0]);
+    await client.close();
     await server.kill("SIGTERM");
     assert.equal([(await server.exited).code, server.errors.replace(SLOW_START, "")], [0, ""]);
-  }, folder);
+  });
+
+const checkChatPage = (browser: Browser): Promise<void> =>
+  withChat(async ({ origin, server, client }) => {
+    const ann = await browser.newPage();
+    await ann.clock.install();
+    await ann.goto(origin);
+    await ann.getByLabel("Name").waitFor();
+    await checkAccessibility(ann);
+    await signUp(ann, origin, "ann");
+    // The server prints this address for a second user in the same browser.
+    const guest = await browser.newPage();
+    await guest.goto(origin.replace("127.0.0.1", "localhost"));
+    await guest.getByRole("button", { name: "guest" }).click();
+    const name = await guest.locator("#me b").textContent();
+    await seeUsers(ann, `ann ${name}`);
+
+    const readLastIndex = async (): Promise<number> => {
+      const [status] = await client.cluster.status();
+      assert.ok(status !== undefined && "lastIndex" in status);
+      return status.lastIndex;
+    };
+    await guest.getByLabel("Message", { exact: true }).fill("hello");
+    await ann.getByText(`${name} is typing`).waitFor();
+    await ann.getByText(`${name} is typing`).waitFor({ state: "detached" });
+    await guest.evaluate(CHAT_CONSOLE);
+    const lastIndex = await readLastIndex();
+    for (let i = 0; i < 100; i++) await guest.evaluate('room("lobby").type()');
+    const entries = (await readLastIndex()) - lastIndex; // The renewals of leases are entries too.
+    assert.ok(entries < 50, `100 calls of type() have written ${entries} entries`);
+    await guest.evaluate("client.close()");
+
+    await submit(guest, "say", "long".repeat(100));
+    await submit(guest, "create", "plans");
+    await guest.getByRole("heading", { name: "plans" }).waitFor();
+    await submit(guest, "invite", "ann");
+    await ann.getByRole("button", { name: "Join plans" }).waitFor();
+    await checkAccessibility(guest);
+    await seeUsers(ann, "ann");
+
+    await server.kill("SIGKILL");
+    await ann.getByText("You are offline").waitFor();
+    await submit(ann, "say", "too late");
+    await ann.getByText("Sending…").waitFor();
+    await ann.clock.fastForward("11:00");
+    await ann.getByText("Not sent").waitFor();
+    assert.is((await readLines(ann, 1))[1], "ann: too late");
+    await checkAccessibility(ann);
+  });
+
+/** Checks the page with axe, in light and dark, on a laptop and on a phone. */
+async function checkAccessibility(page: Page): Promise<void> {
+  await page.evaluate(readFileSync(fileURLToPath(import.meta.resolve("axe-core/axe.min.js")), "utf8"));
+  for (const colorScheme of ["light", "dark"] as const) {
+    for (const width of [320, 1280]) {
+      await page.emulateMedia({ colorScheme });
+      await page.setViewportSize({ width, height: 720 });
+      const violations = await page.evaluate(`axe.run({ preload: false }).then(({ violations }) =>
+        violations.map(({ id, nodes }) => [id, ...nodes.map(({ html }) => html)]))`);
+      const overflow = await page.evaluate("document.documentElement.scrollWidth - innerWidth");
+      assert.equal({ violations, overflow }, { violations: [], overflow: 0 }, `${colorScheme}, ${width} pixels`);
+    }
+  }
 }
 
 /** Connects with the token of the page's user, as that user can in the console of the browser. */
@@ -319,32 +366,14 @@ const CHAT_CONSOLE = `(async () => {
   globalThis.user = (id) => client.actor("user", id);
 })()`;
 
-async function listRooms(port: number, secret: string): Promise<string[]> {
-  await using client = await connect({ nodes: [`ws://127.0.0.1:${port}/conclave`], secret });
+async function listRooms(client: Client): Promise<string[]> {
   const ids: string[] = [];
   for await (const id of client.actors.list(defineActor({ name: "room", state: () => ({}), methods: {} })))
     ids.push(id);
   return ids.sort();
 }
 
-async function logIn(page: Page, button: string, name: string, password: string): Promise<void> {
-  await page.fill("#login [name=name]", name);
-  await page.fill("#login [name=password]", password);
-  await page.getByRole("button", { name: button }).click();
-}
-
-async function submit(page: Page, form: string, text: string): Promise<void> {
-  await page.fill(`#${form} input`, text);
-  await page.press(`#${form} input`, "Enter");
-}
-
-const seeError = (page: Page, hasText: string): Promise<void> => page.locator("output", { hasText }).waitFor();
-
-/** Waits for this number of messages, and returns all. */
-async function readMessages(page: Page, count: number): Promise<string[]> {
-  await page.locator(`li:nth-child(${count})`).waitFor();
-  return page.locator("li").allInnerTexts();
-}
+const seeError = (page: Page, hasText: string): Promise<void> => page.locator("#error span", { hasText }).waitFor();
 
 async function editDocument(browser: Browser): Promise<void> {
   const folder = await builtExamples();

@@ -3,7 +3,7 @@
 import { createHash, randomBytes, scrypt, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
 import * as v from "valibot";
-import { nameSchema } from "./actors.mjs";
+import { nameSchema } from "./user.mjs";
 
 const DAY_MS = 86_400_000;
 

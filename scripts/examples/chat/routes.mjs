@@ -1,18 +1,24 @@
 /** The HTTP requests of the chat: the files of the page, logins, and tokens. */
 
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { json } from "node:stream/consumers";
 import * as v from "valibot";
-import { user } from "./actors.mjs";
 import { credentialsSchema, findUser, logIn, logOut, signUp } from "./logins.mjs";
+import { user } from "./user.mjs";
 
-const read = (file) => readFileSync(new URL(file, import.meta.url));
+const TYPES = { html: "text/html", css: "text/css", mjs: "text/javascript", js: "text/javascript" };
+const POLICY = "default-src 'self'; img-src data:; base-uri 'none'; frame-ancestors 'none'";
+
+function serve(file) {
+  const headers = { "content-type": TYPES[file.split(".").at(-1)], "content-security-policy": POLICY };
+  return [200, readFileSync(new URL(file, import.meta.url)), headers];
+}
+
 const FILES = new Map([
-  ["/", ["text/html", read("page.html")]],
-  ["/page.mjs", ["text/javascript", read("page.mjs")]],
-  ["/conclave.js", ["text/javascript", read("../../../dist/browser.js")]], // In your program: "conclave/browser".
+  ["/", serve("page/index.html")],
+  ["/conclave.js", serve("../../../dist/browser.js")], // In your program: import.meta.resolve("conclave/browser").
+  ...readdirSync(new URL("page", import.meta.url)).map((name) => [`/${name}`, serve(`page/${name}`)]),
 ]);
-const POLICY = "default-src 'self'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'";
 
 /** Creates a token for the user's own actor and rooms only. The token works until it expires, even after a logout. */
 async function createToken(client, name) {
@@ -32,9 +38,7 @@ function findVisitor({ headers, socket }, proxies) {
 /** Returns the status, the body and the headers of the response. `proxies` has the addresses that decrypt TLS. */
 export async function answer(request, client, proxies) {
   const { method, url, headers } = request;
-  const [type, content] = FILES.get(url.split("?")[0]) ?? [];
-  if (content !== undefined) return [200, content, { "content-type": type, "content-security-policy": POLICY }];
-  if (method !== "POST") return [404, "Not found."];
+  if (method !== "POST") return FILES.get(url.split("?")[0]) ?? [404, "Not found."];
   const { address, origin } = findVisitor(request, proxies);
   if (headers.origin !== origin) return [403, "The request is from another site."];
   const cookie = /(?:^|; )login=(\w+)/.exec(headers.cookie ?? "")?.[1] ?? "";

@@ -1,7 +1,9 @@
 /**
- * A chat with logins and private rooms, on port 7301: `npm run build && node scripts/examples/chat/server.mjs`
- * The server checks passwords and creates access tokens. With a token, a page calls the actors in actors.mjs directly.
+ * A chat with logins and private rooms, on port 7301: `npm run chat`
  * Start it again with another PORT, and both servers show the same rooms. The data is in .conclave.
+ *
+ * The server checks passwords and creates access tokens, in routes.mjs. With a token, a page calls the actors in room.mjs
+ * and user.mjs directly. Read room.mjs first, and then page/room.mjs.
  *
  * Behind a proxy with TLS, set PROXIES to the IP address of the proxy, and HOST to an address that the proxy can reach.
  * For several hosts, replace only the option `oneHost`: see src/guides/how-to/run-behind-a-load-balancer.md.
@@ -9,8 +11,9 @@
 
 import { createServer } from "node:http";
 import { join } from "../../../src/index.ts"; // In your program: "conclave".
-import { room, user } from "./actors.mjs";
+import { room } from "./room.mjs";
 import { answer } from "./routes.mjs";
+import { user } from "./user.mjs";
 
 const { PORT = "7301", HOST = "127.0.0.1", PROXIES } = process.env;
 const proxies = PROXIES?.split(",") ?? [];
@@ -25,7 +28,10 @@ server.on("request", async (request, response) => {
   });
   response.writeHead(status, { "content-type": "text/plain", ...headers }).end(body);
 });
-server.listen(Number(PORT), HOST, () => console.log(`http://${HOST}:${PORT}`));
+server.listen(Number(PORT), HOST, () => {
+  // A browser has separate cookies for the two names.
+  console.log(`Open http://127.0.0.1:${PORT} as one user, and http://localhost:${PORT} as another user.`);
+});
 
 process.once("SIGTERM", () => {
   // The server closes first, because its requests in progress need the node.
