@@ -84,6 +84,11 @@ function ip(namespace: string | null, commands: readonly string[]): void {
   execFileSync("ip", [...options, "-batch", "-"], { input: commands.join("\n") });
 }
 
+function limitRate(options: readonly string[], device: string, mbit: number): void {
+  const bucket = ["tbf", "rate", `${mbit}mbit`, "burst", "8kb", "latency", "400ms"];
+  execFileSync("tc", [...options, "qdisc", "replace", "dev", device, "root", ...bucket]);
+}
+
 const hosts: Host[] = [];
 let lastAddress = 0;
 
@@ -140,8 +145,12 @@ export class Host implements Card {
 
   /** Limits the uplink of the host with a token bucket, as a router does. It drops the packets that wait for 400 ms. */
   limitUplink(mbit: number): void {
-    const bucket = ["tbf", "rate", `${mbit}mbit`, "burst", "8kb", "latency", "400ms"];
-    execFileSync("tc", ["-n", this.namespace, "qdisc", "replace", "dev", this.device, "root", ...bucket]);
+    limitRate(["-n", this.namespace], this.device, mbit);
+  }
+
+  /** Limits the other direction in the same way. */
+  limitDownlink(mbit: number): void {
+    limitRate([], this.namespace, mbit);
   }
 
   /** Returns a command that runs in the network of the host, and shares the process ids of the test. */

@@ -8,16 +8,30 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { connect } from "../../src/index.ts";
+import { type Client, connect } from "../../src/index.ts";
 import { MAX_START_MS } from "../end-to-end/cluster.ts";
+import { signUp } from "../examples/chat-page.ts";
 import { build, removeAll, SKIP_REASON } from "../package/packed.ts";
 import { NO_BROWSER } from "../support/browser.ts";
 import { PostgresServer } from "../support/postgres.ts";
-import { type Deployment, DISCOVER_NAME, Servers } from "./chat/servers.ts";
+import { Conversation } from "./chat/conversation.ts";
+import { whileFrozen, whileHidden } from "./chat/ordinary-browser.ts";
+import { type Deployment, DISCOVER_NAME, Servers, SLOTS } from "./chat/servers.ts";
 import { type Balancing, type Nginx, NO_NGINX, ORIGIN, PUBLIC_URL, post, Site, startNginx } from "./chat/site.ts";
-import { Conversation, findFailure, signUp, type User, withUser } from "./chat/users.ts";
-import { hostSuite, TEST_HOST } from "./hosts.ts";
+import {
+  checkNoLeave,
+  checkNoMistake,
+  findFailure,
+  startRecording,
+  takeLists,
+  type User,
+  untilListed,
+  withOrdinaryUser,
+  withUser,
+} from "./chat/users.ts";
+import { cut, heal, hostSuite, TEST_HOST } from "./hosts.ts";
 import { serveName } from "./name-server.ts";
 
 const test = hostSuite("hosts: load balancer", async () => {
@@ -37,18 +51,64 @@ const DEPLOYMENTS: Readonly<Record<string, Deployment>> = {
 /** The only combination in the slow tier. On one host, the actors of a killed process move without waiting for a lease. */
 const SHORT = "one host, round-robin";
 
+const OFFLINE_MS = 60_000;
+/** A gateway notices a silent page within 75 s, and its user leaves 10 s later. The rest is for a busy host. */
+const MAX_LEAVE_MS = 120_000;
+
+function addTest(title: string, behaviour: string, body: () => Promise<void>): void {
+  if (!new RegExp(process.env["CHAT"] ?? "").test(title)) return;
+  const skipReason = SKIP_REASON ?? NO_BROWSER ?? NO_NGINX;
+  if (skipReason !== null) test.skip(`${title}: ${behaviour}`, skipReason);
+  else (title === SHORT ? test.slow : test.full)(`${title}: ${behaviour}`, body, { timeoutMs: 900_000 });
+}
+
 for (const [name, deployment] of Object.entries(DEPLOYMENTS)) {
   for (const balancing of ["round-robin", "sticky"] as const) {
     const title = `${name}, ${balancing}`;
-    if (!new RegExp(process.env["CHAT"] ?? "").test(title)) continue;
-    const fullName = `${title}: each message arrives once, during a rolling deployment and after a kill of the leader`;
-    const skipReason = SKIP_REASON ?? NO_BROWSER ?? NO_NGINX;
-    if (skipReason !== null) test.skip(fullName, skipReason);
-    else (title === SHORT ? test.slow : test.full)(fullName, () => runChat(title, deployment, balancing));
+    addTest(title, "each message arrives once, during a rolling deployment and after a kill of the leader", () =>
+      withChat(deployment, balancing, async (chat) => {
+        const { site, folder, servers, nginx } = chat;
+        await checkLogins();
+        await withUser(site.addVisitor("ann"), folder, (ann) =>
+          withUser(site.addVisitor("bob"), folder, async (bob) => {
+            // One after the other, or one browser could take all turns of a server in the round-robin.
+            for (const user of [ann, bob]) await enter(user, servers, nginx, balancing);
+            test.note([title, ...(await talkThroughFailures([ann, bob], chat))]);
+          }),
+        );
+        await servers.checkCommandLine(site.addVisitor("operator"), nginx);
+      }),
+    );
   }
 }
 
-async function runChat(title: string, deployment: Deployment, balancing: Balancing): Promise<void> {
+addTest(
+  "three users",
+  "each line shows once and the list of users ends right, with killed servers, a deployment, a hidden tab, a slow link and a minute offline",
+  () =>
+    withChat({ layout: "hosts" }, "round-robin", (chat) =>
+      withUser(chat.site.addVisitor("ann"), chat.folder, (ann) =>
+        withUser(chat.site.addVisitor("bob"), chat.folder, (bob) =>
+          withOrdinaryUser(chat.site.addVisitor("cat"), chat.folder, async (cat) =>
+            test.note(["three users", ...(await talkWithBadClients(ann, bob, cat, chat))]),
+          ),
+        ),
+      ),
+    ),
+);
+
+interface Chat {
+  readonly site: Site;
+  readonly folder: string;
+  readonly servers: Servers;
+  readonly nginx: Nginx;
+}
+
+async function withChat(
+  deployment: Deployment,
+  balancing: Balancing,
+  body: (chat: Chat) => Promise<void>,
+): Promise<void> {
   const folder = mkdtempSync(path.join(os.tmpdir(), "chat-"));
   const site = new Site();
   await serveName(DISCOVER_NAME, () => site.servers.map(({ address }) => address));
@@ -57,16 +117,7 @@ async function runChat(title: string, deployment: Deployment, balancing: Balanci
   const servers = new Servers(site, deployment, folder, process.env["CONCLAVE_TEST_PACKAGE"] ?? "", databaseUrl);
   try {
     await servers.startAll();
-    const nginx = await startNginx(site, folder, servers.addresses, balancing);
-    await checkLogins();
-    await withUser(site.addVisitor("ann"), folder, (ann) =>
-      withUser(site.addVisitor("bob"), folder, async (bob) => {
-        // One after the other, or one browser could take all turns of a server in the round-robin.
-        for (const user of [ann, bob]) await enter(user, servers, nginx, balancing);
-        test.note([title, ...(await talkThroughFailures([ann, bob], servers, nginx))]);
-      }),
-    );
-    await servers.checkCommandLine(site.addVisitor("operator"), nginx);
+    await body({ site, folder, servers, nginx: await startNginx(site, folder, servers.addresses, balancing) });
     assert.is(servers.errors, "");
   } catch (error) {
     console.error(`The servers have printed:\n${servers.errors}`);
@@ -97,37 +148,113 @@ async function checkLogins(): Promise<void> {
 async function enter(user: User, { addresses }: Servers, nginx: Nginx, balancing: Balancing): Promise<void> {
   for (const address of addresses)
     assert.match(await findFailure(user, `http://${address}/`), "ERR_ADDRESS_UNREACHABLE");
-  await signUp(user);
+  await signUp(user.page, ORIGIN, user.host.name);
   const [cookie] = await user.page.context().cookies();
   assert.equal([cookie?.secure, cookie?.httpOnly], [true, true]);
   assert.is(nginx.listServersOf(user.host).length, balancing === "sticky" ? 1 : addresses.length);
 }
 
-/** @returns the measurements */
-async function talkThroughFailures(users: readonly [User, User], servers: Servers, nginx: Nginx): Promise<string[]> {
-  const tls = { ca: nginx.certificateFile };
-  await using client = await connect({ nodes: [PUBLIC_URL], secret: servers.secret, tls, timeoutMs: MAX_START_MS });
-  const conversation = new Conversation(users, client);
-  const untilBothHeard = (): Promise<void> => conversation.untilBothHeard();
-  const calm = await conversation.during(untilBothHeard);
-  const deployed = await conversation.during(() => servers.deploy(untilBothHeard));
-  const killed = await conversation.during(async () => {
-    await untilBothHeard();
-    const slot = await servers.killLeader();
-    await untilBothHeard();
-    await servers.start(slot);
-    await untilBothHeard();
-  });
-  for (const { dials, requests, errors } of users) {
-    assert.equal([...new Set(dials)], [PUBLIC_URL]);
-    assert.is(
-      requests.filter((url) => url === `${ORIGIN}/`).length,
-      2,
-      "the page has loaded only before and at the login",
-    );
-    assert.equal(errors, []);
+const connectThroughNginx = ({ servers: { secret }, nginx }: Chat): Promise<Client> =>
+  connect({ nodes: [PUBLIC_URL], secret, tls: { ca: nginx.certificateFile }, timeoutMs: MAX_START_MS });
+
+async function checkPages(users: readonly User[]): Promise<void> {
+  for (const user of users) {
+    assert.equal([...new Set(user.dials)], [PUBLIC_URL]);
+    const loads = user.requests.filter((url) => url === `${ORIGIN}/`);
+    assert.is(loads.length, 2, "the page has loaded only before and at the login");
+    await checkNoMistake(user);
   }
+}
+
+/** @returns the measurements */
+async function talkThroughFailures(users: readonly User[], chat: Chat): Promise<string[]> {
+  const { servers } = chat;
+  await using client = await connectThroughNginx(chat);
+  const conversation = new Conversation(client);
+  await startRecording(users);
+  const calm = await conversation.during(users, (untilHeard) => untilHeard());
+  const deployed = await conversation.during(users, (untilHeard) => servers.deploy(untilHeard));
+  await checkNoLeave(users);
+  const killed = await conversation.during(users, async (untilHeard) =>
+    servers.crash(await servers.findLeader(), untilHeard),
+  );
+  await untilListed(users);
+  await checkPages(users);
   return [`  no failure: ${calm}`, `  rolling deployment: ${deployed}`, `  killed leader: ${killed}`];
+}
+
+/** Ann has no trouble of her own. Bob has a slow link, which also fails. Cat hides her tab. @returns the measurements */
+async function talkWithBadClients(ann: User, bob: User, cat: User, chat: Chat): Promise<string[]> {
+  const { servers, site } = chat;
+  const users = [ann, bob, cat];
+  const notes: string[] = [];
+  const noteLists = async (title: string): Promise<void> => {
+    await untilListed(users);
+    const [lists] = await Promise.all(users.map(takeLists));
+    notes.push(`  ${title}; ann has listed: ${lists?.join(", ")}`);
+  };
+  bob.host.limitUplink(0.4);
+  bob.host.limitDownlink(0.4);
+  for (const { page, host } of users) await signUp(page, ORIGIN, host.name);
+  await using client = await connectThroughNginx(chat);
+  // With long lines, the history takes two seconds on the slow link.
+  const conversation = new Conversation(client, " and so on".repeat(95));
+  await startRecording(users);
+
+  // Each server in turn, to hit the leader, the room, and the gateway of each user.
+  const killed = await conversation.during(users, async (untilHeard) => {
+    for (const slot of SLOTS) await servers.crash(slot, untilHeard);
+  });
+  await noteLists(`killed servers: ${killed}`);
+
+  await whileHidden(cat.page, async (readPauseMs) => {
+    const deployed = await conversation.during([ann, bob], (untilHeard) => servers.deploy(untilHeard), [cat]);
+    notes.push(`  rolling deployment: ${deployed}`);
+
+    cut([bob.host], [site.proxy]);
+    const minute = sleep(OFFLINE_MS);
+    const early = await conversation.type(bob); // The page still trusts its connection.
+    await bob.page.getByText("You are offline").waitFor();
+    // The banner takes 12 s, so a leave that the deployment has caused would show by now.
+    await checkNoLeave(users);
+    const late = await conversation.type(bob);
+    await conversation.say(ann, [ann, cat]);
+    await minute;
+    await conversation.say(ann, [ann, cat]);
+    assert.equal(await bob.page.locator("#outbox small").allInnerTexts(), ["Sending…", "Sending…"]);
+    const healedMs = performance.now();
+    heal();
+    await conversation.untilShown([early, late], users);
+    const backMs = Math.round(performance.now() - healedMs);
+    await bob.page.getByText("You are offline").waitFor({ state: "detached" });
+    await untilListed(users);
+    const lists = await takeLists(ann);
+    assert.ok(
+      lists.every((list) => /^ann .*cat$/.test(list)),
+      `the hidden tab has stayed: ${lists}`,
+    );
+    notes.push(`  a minute offline: the lines came ${backMs} ms later; ann has listed: ${lists.join(", ")}`);
+
+    const pauseMs = await readPauseMs();
+    assert.ok(pauseMs > 25_000, `Chromium has paused the timers of the hidden tab for only ${pauseMs} ms`);
+    notes.push(`  hidden tab: its timers have paused for up to ${pauseMs} ms`);
+    await whileFrozen(cat.page, async () => {
+      await untilListed([ann, bob], MAX_LEAVE_MS);
+      await conversation.say(bob, [ann, bob]);
+    });
+  });
+  await conversation.say(ann, users);
+  await conversation.say(cat, users);
+  await noteLists("frozen tab");
+  await checkPages(users);
+
+  const unpluggedMs = performance.now();
+  cat.host.unplug();
+  await untilListed([ann, bob], MAX_LEAVE_MS);
+  await conversation.say(bob, [ann, bob]);
+  await conversation.checkHistory();
+  await checkPages([ann, bob]);
+  return [...notes, `  closed laptop: cat has left after ${Math.round(performance.now() - unpluggedMs)} ms`];
 }
 
 test.run();

@@ -22,7 +22,7 @@ export interface Deployment {
 export const DISCOVER_NAME = "app.internal";
 const DISCOVER = `discover: "${DISCOVER_NAME}:7101"`;
 const COMMAND_LINE = "node_modules/conclave/dist/cli/main.js";
-const SLOTS = [0, 1, 2];
+export const SLOTS = [0, 1, 2];
 
 /** Makes a server print its status after each change. */
 const PRINT_STATUS = `
@@ -81,7 +81,8 @@ export class Servers {
     const server = read("server.mjs").replace("oneHost: true", this.#findOptions());
     writeFiles(folder, {
       "server.mjs": `import { postgres } from "conclave/postgres";\n${server}${PRINT_STATUS}`,
-      "actors.mjs": read("actors.mjs"),
+      "room.mjs": read("room.mjs"),
+      "user.mjs": read("user.mjs"),
       "routes.mjs": read("routes.mjs"),
       "primary.mjs": PRIMARY,
     });
@@ -112,23 +113,25 @@ export class Servers {
     for (const slot of SLOTS) {
       assert.is(await this.#stop(slot, "SIGTERM"), 0, "the exit code after SIGTERM");
       if (this.#areReplicas) rmSync(this.#cwdOf(slot), { recursive: true });
-      await this.start(slot);
+      await this.#start(slot);
       // The guide waits 15 s for this.
       if (this.#areReplicas) await this.#find(({ isLeader, proven }) => isLeader === true && proven === SLOTS.length);
       await afterEach();
     }
   }
 
-  /** Kills the leader, or the process that runs the shared node. @returns its slot */
-  async killLeader(): Promise<number> {
-    const slot = await this.#find(({ isLeader }) => isLeader === true);
-    await this.#stop(slot, "SIGKILL");
-    return slot;
+  /** Returns the slot of the leader, or of the process that runs the shared node. */
+  findLeader(): Promise<number> {
+    return this.#find(({ isLeader }) => isLeader === true);
   }
 
-  async start(slot: number): Promise<void> {
-    await this.#launch(slot);
-    await this.#untilReady(slot);
+  /** Kills a server, and starts it again. Calls `between` before, between and after these steps. */
+  async crash(slot: number, between: () => Promise<void>): Promise<void> {
+    await between();
+    await this.#stop(slot, "SIGKILL");
+    await between();
+    await this.#start(slot);
+    await between();
   }
 
   /** Runs the guide's command with the public URL, and on the host of a server, where a forwarded port ends. */
@@ -198,6 +201,11 @@ export class Servers {
     const running = start(...host.enter(command(path.join(this.#folder, file), ...args)), cwd, env);
     this.#outputs.push(running);
     return running;
+  }
+
+  async #start(slot: number): Promise<void> {
+    await this.#launch(slot);
+    await this.#untilReady(slot);
   }
 
   async #launch(slot: number): Promise<void> {

@@ -4,10 +4,10 @@ import { writeFileSync } from "node:fs";
 import * as path from "node:path";
 import type { Page } from "playwright-core";
 import * as assert from "uvu/assert";
-import { type Client, defineActor } from "../../../src/index.ts";
-import { BROWSER_FILE, PAGE_TIMEOUT_MS, withBrowser } from "../../support/browser.ts";
+import { READ_LINES, READ_USERS, seeUsers } from "../../examples/chat-page.ts";
+import { BROWSER_FILE, withBrowser } from "../../support/browser.ts";
 import type { Host } from "../hosts.ts";
-import { ORIGIN } from "./site.ts";
+import { withOrdinaryTab } from "./ordinary-browser.ts";
 
 export interface User {
   readonly host: Host;
@@ -20,8 +20,8 @@ export interface User {
   readonly errors: string[];
 }
 
-/** Starts a browser on a host, and closes it after the test. The user has the name of the host. */
-export function withUser(host: Host, folder: string, body: (user: User) => Promise<void>): Promise<void> {
+/** Returns the path of a script that starts a browser on a host. */
+function writeBrowserScript(host: Host, folder: string): string {
   const script = path.join(folder, `browser-of-${host.name}`);
   writeFileSync(
     script,
@@ -31,15 +31,29 @@ export function withUser(host: Host, folder: string, body: (user: User) => Promi
       .join(" ")}`,
     { mode: 0o755 },
   );
-  return withBrowser(async (browser) => {
-    const page = await browser.newPage({ ignoreHTTPSErrors: true });
-    const user: User = { host, page, dials: [], requests: [], errors: [] };
-    page.on("websocket", (socket) => user.dials.push(socket.url()));
-    page.on("request", (request) => user.requests.push(request.url()));
-    page.on("pageerror", (error) => user.errors.push(String(error)));
-    await body(user);
-  }, script);
+  return script;
 }
+
+function createUser(host: Host, page: Page): User {
+  const user: User = { host, page, dials: [], requests: [], errors: [] };
+  page.on("websocket", (socket) => user.dials.push(socket.url()));
+  page.on("request", (request) => user.requests.push(request.url()));
+  page.on("pageerror", (error) => user.errors.push(String(error)));
+  return user;
+}
+
+/** Starts a browser on a host, and closes it after the test. The user has the name of the host. */
+export const withUser = (host: Host, folder: string, body: (user: User) => Promise<void>): Promise<void> =>
+  withBrowser(
+    async (browser) => body(createUser(host, await browser.newPage({ ignoreHTTPSErrors: true }))),
+    writeBrowserScript(host, folder),
+  );
+
+/** Like `withUser`, but the tab can be hidden. */
+export const withOrdinaryUser: typeof withUser = (host, folder, body) =>
+  withOrdinaryTab(writeBrowserScript(host, folder), path.join(folder, `profile-of-${host.name}`), (page) =>
+    body(createUser(host, page)),
+  );
 
 /** Returns the reason why the browser can't load a URL. */
 export async function findFailure({ page }: User, url: string): Promise<string> {
@@ -49,104 +63,41 @@ export async function findFailure({ page }: User, url: string): Promise<string> 
   return failure;
 }
 
-export async function signUp({ host, page }: User): Promise<void> {
-  await page.goto(ORIGIN);
-  await page.fill("#login [name=name]", host.name);
-  await page.fill("#login [name=password]", "a long password");
-  await page.getByRole("button", { name: "Sign up" }).click();
-  await page.getByRole("link", { name: "lobby" }).waitFor();
+/** Code for a page, which records each change of its users, each error, and each line that it shows twice at a time. */
+const RECORD = `{
+  globalThis.recorded = { lists: [], mistakes: new Set() };
+  const record = () => {
+    const [lines, users, error] = [${READ_LINES}, ${READ_USERS}, document.querySelector("#error").textContent];
+    if (users !== recorded.lists.at(-1)) recorded.lists.push(users);
+    if (error !== "") recorded.mistakes.add(error);
+    for (const [i, line] of lines.entries()) if (lines.indexOf(line) < i) recorded.mistakes.add("twice: " + line);
+  };
+  new MutationObserver(record).observe(document.body, { childList: true, subtree: true });
+  record();
+}`;
+
+/** Waits until each page lists all users, and then starts to record what the pages show. */
+export async function startRecording(users: readonly User[]): Promise<void> {
+  await untilListed(users);
+  for (const { page } of users) await page.evaluate(RECORD);
 }
 
-interface Message {
-  readonly number: number;
-  readonly author: string;
-  readonly text: string;
+const namesOf = (users: readonly User[]): string => users.map(({ host }) => host.name).join(" ");
+
+/** Waits until the page of each of these users lists exactly these users. */
+export async function untilListed(users: readonly User[], timeoutMs?: number): Promise<void> {
+  for (const { page } of users) await seeUsers(page, namesOf(users), timeoutMs);
 }
 
-const room = defineActor({ name: "room", state: () => ({}), methods: { history: (): Message[] => [] } });
-/** A room and a page keep this number of messages. */
-const KEPT = 100;
+/** Returns each list of users that a page has shown since the last call, including the list that it showed then. */
+export const takeLists = ({ page }: User): Promise<string[]> =>
+  page.evaluate("recorded.lists.splice(0, Infinity, recorded.lists.at(-1))");
 
-/** Returns code for a page. It does not poll as Playwright does, because that would distort the measured times. */
-const readMessagesWith = (expected: readonly string[]): string => `new Promise((resolve) => {
-  const list = document.querySelector("ul");
-  const read = () => Array.from(list.children, (item) => item.textContent);
-  const end = () => (observer.disconnect(), clearTimeout(timer), resolve(read()));
-  const check = () => ${JSON.stringify(expected)}.every((text) => read().includes(text)) && end();
-  const observer = new MutationObserver(check);
-  const timer = setTimeout(end, ${PAGE_TIMEOUT_MS});
-  observer.observe(list, { childList: true });
-  check();
-})`;
+/** Checks that each page has listed all users at every moment since the last check. */
+export async function checkNoLeave(users: readonly User[]): Promise<void> {
+  for (const user of users) assert.equal(await takeLists(user), [namesOf(users)], `the lists of ${user.host.name}`);
+}
 
-/** Two users who take turns. Each sends the next message as soon as the page shows the message of the other user. */
-export class Conversation {
-  readonly #users: readonly [User, User];
-  readonly #client: Client;
-  readonly #sent: string[] = [];
-  /** The messages that the history of the room has had, in the order of their numbers. */
-  readonly #history: string[] = [];
-  readonly #waiting: (() => void)[] = [];
-
-  /** @param client reads the history */
-  constructor(users: readonly [User, User], client: Client) {
-    this.#users = users;
-    this.#client = client;
-  }
-
-  /** Resolves when each user has sent a new message, and the other user has got it. */
-  async untilBothHeard(): Promise<void> {
-    // The first message might have been sent before this call.
-    for (let i = 0; i < 3; i++) await new Promise<void>((resolve) => this.#waiting.push(resolve));
-  }
-
-  /** Talks during `action`, and checks that each message exists once. @returns a summary of the outages */
-  async during(action: () => Promise<void>): Promise<string> {
-    const [messages, dials, tokens] = this.#count();
-    let isOver = false;
-    let longestMs = 0;
-    const talk = async (): Promise<void> => {
-      while (!isOver) {
-        const startMs = performance.now();
-        await this.#sendNext();
-        longestMs = Math.max(longestMs, performance.now() - startMs);
-        if (this.#sent.length % (KEPT - 10) === 0) await this.#checkHistory();
-        for (const resolve of this.#waiting.splice(0)) resolve();
-      }
-    };
-    const acting = action().finally(() => {
-      isOver = true;
-    });
-    await Promise.all([acting, talk()]);
-    await this.#checkHistory();
-    const [allMessages, allDials, allTokens] = this.#count();
-    const costs = `${allDials - dials} dials, ${allTokens - tokens} tokens`;
-    return `${allMessages - messages} messages, the slowest in ${Math.round(longestMs)} ms, ${costs}`;
-  }
-
-  #count(): [messages: number, dials: number, tokens: number] {
-    const tokens = this.#users.flatMap(({ requests }) => requests).filter((url) => url.endsWith("/token"));
-    return [this.#sent.length, this.#users.flatMap(({ dials }) => dials).length, tokens.length];
-  }
-
-  async #sendNext(): Promise<void> {
-    const [first, second] = this.#users;
-    const [from, to] = this.#sent.length % 2 === 0 ? [first, second] : [second, first];
-    const text = `message ${this.#sent.length + 1}`;
-    this.#sent.push(`${from.host.name}: ${text}`);
-    await from.page.evaluate(`say.elements.text.value = "${text}"; say.requestSubmit()`);
-    await this.#checkPage(to);
-  }
-
-  /** Waits until a page shows all messages. After a gap, the newest message can arrive before the history. */
-  async #checkPage({ page }: User): Promise<void> {
-    const expected = this.#sent.slice(-KEPT);
-    assert.equal(await page.evaluate(readMessagesWith(expected)), expected);
-  }
-
-  async #checkHistory(): Promise<void> {
-    for (const { number, author, text } of await this.#client.actor(room, "lobby").history())
-      this.#history[number - 1] = `${author}: ${text}`;
-    assert.equal(this.#history, this.#sent);
-  }
+export async function checkNoMistake({ page, errors }: User): Promise<void> {
+  assert.equal([...errors, ...(await page.evaluate<string[]>("[...recorded.mistakes]"))], []);
 }
