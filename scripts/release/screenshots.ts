@@ -1,4 +1,4 @@
-/** `npm run screenshots [election | tutorial | overview]`: takes the pictures of the guides. */
+/** `npm run screenshots [election | chat | tutorial | overview]`: takes the pictures of the guides. */
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import * as os from "node:os";
@@ -9,15 +9,20 @@ import { chromium, type Page } from "playwright-core";
 import { join } from "../../src/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { serveLivePage } from "../../src/tools/cli/page/server.ts";
+import { command, Running } from "../../test/end-to-end/cluster.ts";
 import { closeTerminals } from "../../test/end-to-end/terminal.ts";
 import { followTutorial } from "../../test/end-to-end/tutorial.ts";
+import { readLines, signUp, submit } from "../../test/examples/chat-page.ts";
+import { build, removeAll } from "../../test/package/packed.ts";
 import { RecordedRun } from "../../test/simulator/command/recorded-run.ts";
 import { serveReplay } from "../../test/simulator/command/replay-page.ts";
 import { simulate } from "../../test/simulator/simulate.ts";
+import { freePorts } from "../bench/ports.ts";
 import { encodePalettePng } from "./palette-png.ts";
 
 const FOLDER = path.join(import.meta.dirname, "..", "..", "src", "guides", "images");
 const SIZE = { width: 1280, height: 860 };
+const CHAT_SIZE = { width: 1120, height: 560 };
 const TUTORIAL_SIZE = { width: 1280, height: 634 };
 const OVERVIEW_SIZE = { width: 1280, height: 750 };
 const OVERVIEW_SECONDS = 265;
@@ -59,7 +64,7 @@ async function save(page: Page, file: string, size: { width: number; height: num
   console.log(file);
 }
 
-/** The picture of the front page shows a simulated cluster. */
+/** The first picture of the front page shows a simulated cluster. */
 async function takeElection(): Promise<void> {
   const { replay, atMs } = await findElection();
   const page = await browser.newPage({ viewport: SIZE, timezoneId: "UTC" });
@@ -67,6 +72,52 @@ async function takeElection(): Promise<void> {
   await page.goto(`${url}#cluster@${atMs}`);
   await page.getByText(/^At the end:/).waitFor();
   await save(page, "election.png", SIZE);
+}
+
+/** The second picture of the front page shows the example chat. Install its font first: `apt-get install fonts-inter`. */
+async function takeChat(): Promise<void> {
+  const copy = path.dirname(await build());
+  const [port] = await freePorts(1);
+  const server = new Running(...command("scripts/examples/chat/server.mjs"), { PORT: String(port) }, copy);
+  try {
+    await server.text(/http:/);
+    const enter = async (name: string) =>
+      signUp(await browser.newPage({ viewport: CHAT_SIZE, timezoneId: "UTC" }), `http://127.0.0.1:${port}`, name);
+    const [ann, bob, mei, omar] = await Promise.all([enter("ann"), enter("bob"), enter("mei"), enter("omar")]);
+    const createRoom = async (page: Page, title: string, guests: readonly string[]): Promise<void> => {
+      await submit(page, "create", title);
+      await page.getByRole("heading", { name: title }).waitFor();
+      for (const guest of guests) {
+        await submit(page, "invite", guest);
+        await page.locator("#invite input:placeholder-shown").waitFor();
+      }
+    };
+    await createRoom(ann, "design", []);
+    await createRoom(omar, "lunch", ["ann"]);
+    await createRoom(mei, "release", ["ann", "bob", "omar"]);
+    for (const page of [ann, bob, omar]) {
+      await page.getByRole("button", { name: "Join release" }).click();
+      await page.getByRole("heading", { name: "release" }).waitFor();
+    }
+    const lines = [
+      [mei, "Version 2.4 is ready. Shall I deploy it now, or wait until the evening?"],
+      [ann, "Now is fine. The servers restart one at a time, so we can keep talking."],
+      [mei, "Done. All three servers run 2.4."],
+      [omar, "Already? I was on the train, and my page has not even reloaded."],
+      [bob, "I also pulled the plug of one server, to be sure. Every line is still here."],
+      [ann, "Good. Then lunch is on Bob."],
+    ] as const;
+    for (const [i, [page, text]] of lines.entries()) {
+      await submit(page, "say", text);
+      await readLines(ann, i + 1);
+    }
+    await bob.fill("#say input", "Wait");
+    await ann.getByText("bob is typing").waitFor();
+    await save(ann, "chat.png", CHAT_SIZE);
+  } finally {
+    await server.kill("SIGKILL");
+    removeAll();
+  }
 }
 
 /** The pictures of the tutorial show the real demo. Copy the printed output into the tutorial, so that both agree. */
@@ -123,6 +174,7 @@ const [, , only] = process.argv;
 try {
   for (const [name, take] of Object.entries({
     election: takeElection,
+    chat: takeChat,
     tutorial: takeTutorial,
     overview: takeOverview,
   })) {
