@@ -123,6 +123,16 @@ test("a user's onJoin runs before that user's calls, even if the page does not w
   assert.equal(events, [true, true, true, true]);
 });
 
+test("the onJoin of a user who returns during onLeave runs before that user's calls", async () => {
+  const { room } = createRoom(true, () => sleep(100));
+  await using site = await startSite([room]);
+  const ann = await enter(site, "ann");
+  await ann.subscription.close();
+  await sleep(LEAVE_MS + 50);
+  void ann.room.subscribe(() => {});
+  assert.equal(await ann.room.events(), ["+ann", "-ann", "+ann"]);
+});
+
 for (const kind of ["a hook", "a call"]) {
   test(`a join that ${kind} has saved gets one leave after all processes have crashed, although nothing calls the actor`, async () => {
     const { room, runs } = createRoom(kind === "a hook");

@@ -380,7 +380,9 @@ export class AwakeActor {
       if (this.#isMovingFor(false)) return this.#rejectWaiting();
       const next = this.#chooseNext(wasHook);
       const isCall = typeof next !== "string" && "call" in next;
-      const delay = isCall ? this.#waitToStart(next.call) : this.#options.turns.wait("due");
+      const delay = isCall
+        ? (this.#waitForLeave(next.call) ?? this.#waitToStart(next.call))
+        : this.#options.turns.wait("due");
       if (delay !== null) {
         await delay;
         continue;
@@ -401,6 +403,11 @@ export class AwakeActor {
     const user = call !== undefined && "call" in call ? call.call.user : null;
     if (user !== null && this.#hooks?.isDue(user) === true) return user;
     return (wasHook ? (call ?? this.#hooks?.firstDue) : (this.#hooks?.firstDue ?? call)) as QueuedCall | string;
+  }
+
+  /** Returns the save of a returning user's `onLeave`, which has to precede the user's `onJoin`, and so the call. */
+  #waitForLeave({ user }: ActorCall): Promise<void> | null {
+    return user !== null && this.#hooks?.isReturning(user) === true ? this.#store.saving : null;
   }
 
   #runQueued(next: QueuedCall): Promise<void> | void {

@@ -85,6 +85,12 @@ export class UserHooks {
     return this.#due.has(this.#states.get(user) as UserState);
   }
 
+  /** Whether a user has returned, but the `onJoin` can't begin, because the previous `onLeave` has not ended. */
+  isReturning(user: string): boolean {
+    const state = this.#states.get(user);
+    return state?.isRunning === true && !state.isListed && this.#isHere(state);
+  }
+
   /** Whether `onJoin` has returned for a user, and `onLeave` has not begun. Must not be called while a hook runs. */
   hasJoined(user: string): boolean {
     const state = this.#states.get(user);
