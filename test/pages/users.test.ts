@@ -215,6 +215,22 @@ test("a hook that throws is repeated, and the list does not wait for it", async 
   assert.is(warnings.length, 1);
 });
 
+test("a page that has loaded a user whose onJoin never succeeds loads again when that user has gone", async () => {
+  collectWarningsStartingWith("The hook");
+  const { room } = createRoom(false, (event) => assert.is.not(event, "+joe"));
+  await using site = await startSite([{ ...room, name: "hall" }]);
+  const open = async (subject: string) => (await site.open(() => site.tokenOf({ subject }))).page.actor("hall", "1");
+  const joe = await (await open("joe")).subscribe(() => {});
+  let shown: string[] = [];
+  const show = (users: string[]) => (shown = users);
+  await sleep(100);
+  await (await open("ann")).subscribe(show, { load: "users", onLoad: show });
+  assert.equal(shown, ["joe", "ann"]);
+  await joe.close();
+  await sleep(2 * LEAVE_MS);
+  assert.equal(shown, ["ann"]);
+});
+
 test("a type that has lost its hooks deletes its saved joins", async () => {
   const { room, runs } = createRoom(true);
   await using site = await startSite([room]);

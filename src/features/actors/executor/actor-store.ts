@@ -28,6 +28,7 @@ import {
   type ActorCall,
   attemptOf,
   failed,
+  type GAP,
   InvalidCall,
   MOVED,
   OMITTED_RESULT,
@@ -44,7 +45,7 @@ export interface ActorStoreOptions extends LoadOptions {
   /** The fencing token of the actor's slot, see `machine.ts`. */
   readonly token: number;
   /** Sends a message to the subscribers. */
-  broadcast(message: Positioned): void;
+  broadcast(message: Positioned | typeof GAP): void;
   /** Returns a number that is larger than all that it has returned before. */
   nextSequence(): number;
 }

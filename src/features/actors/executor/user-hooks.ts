@@ -12,6 +12,7 @@ import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
+import { GAP } from "../messages.ts";
 import type { PresentUsers } from "./present-users.ts";
 
 export type Hook = "onJoin" | "onLeave";
@@ -20,6 +21,7 @@ export interface UserHooksOptions {
   readonly environment: ClientEnvironment;
   readonly id: string;
   readonly presentUsers: PresentUsers;
+  broadcast(message: typeof GAP): void;
 }
 
 interface UserState {
@@ -119,9 +121,12 @@ export class UserHooks {
     this.#due.delete(state);
     // A method might have told pages of a listed user, so that user gets both hooks even after leaving.
     const isOwedJoin = state.isListed && !state.hasJoined && !this.#failed.has(state);
+    const wasListed = state.isListed;
     state.isListed = isOwedJoin || this.#isHere(state);
     state.isRunning = state.isListed !== state.hasJoined;
     if (state.isRunning) return state.isListed ? "onJoin" : "onLeave";
+    // A failed hook no longer applies. Pages might have loaded its change of the list, and no hook will correct that.
+    if (state.isListed !== wasListed) this.#options.broadcast(GAP);
     this.#settle(state);
     return null;
   }
