@@ -3,7 +3,7 @@
 // @full-tier @node-only @alone
 
 import { once } from "node:events";
-import { rmSync } from "node:fs";
+import { readFileSync, rmSync } from "node:fs";
 import { connect } from "node:net";
 import * as path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -45,6 +45,11 @@ const ENV = { NEXT_TELEMETRY_DISABLED: "1", DENO_NO_UPDATE_CHECK: "1" };
 const LONG = { timeoutMs: 600_000 };
 /** Longer than the limit of a server for one message. */
 const LONG_TEXT = "x".repeat(20_000);
+const HONO_APP = `
+  import { serveStatic } from "@hono/node-server/serve-static";
+  import { Hono } from "hono";
+  const app = new Hono().use(serveStatic({ root: "dist" }));
+`;
 
 const test = suite("deployments: the common stacks");
 test.after(removeAll);
@@ -203,7 +208,7 @@ test.slow(
   LONG,
 );
 
-const DENO_ARGUMENTS = quote("deno run ", "\n", GUIDE).split(" ").slice(1);
+const DENO_ARGUMENTS = quote("deno run --allow-net", "\n", GUIDE).split(" ").slice(1);
 
 for (const [title, command, args] of [
   ["Hono on Node", process.execPath, ["hono-server.ts"]],
@@ -218,6 +223,21 @@ for (const [title, command, args] of [
     const users = await Users.meet(browser, `http://localhost:${project.port}/`);
     await users.changeRoom();
     await users.stop(server);
+  });
+}
+
+for (const [title, command, args, files, replacement] of [
+  ["Deno.serve", DENO, DENO_ARGUMENTS, /const \[file.*\n.*\n.*/, "return app.fetch(request);"],
+  ["Bun.serve", BUN, ["bun-server.ts"], '{ dir: "dist" }', "(request) => app.fetch(request)"],
+] as const) {
+  testInBrowser(`two users chat if an application of Hono answers within ${title}`, async (browser) => {
+    const name = args.at(-1) ?? "";
+    const project = await buildWithVite(name);
+    const code = readFileSync(path.join(project.folder, name), "utf8");
+    assert.match(code, files);
+    writeFiles(project.folder, { [name]: HONO_APP + code.replace(files, replacement) });
+    const server = await serve(project, command, args);
+    await (await Users.meet(browser, `http://localhost:${project.port}/`)).stop(server);
   });
 }
 
