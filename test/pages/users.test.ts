@@ -1,9 +1,13 @@
 /** An actor knows the users whose pages are subscribed to it, and runs hooks when they come and go. */
 
 import * as assert from "uvu/assert";
+import { actors } from "../../src/features/actors/machine/machine.ts";
+import { decodeSlots, SLOTS } from "../../src/features/actors/machine/state.ts";
+import { Client } from "../../src/features/client.ts";
 import { type ActorContext, createSecret, defineActor } from "../../src/index.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
+import { withObservedExecutor } from "../features/actors/observed-executor.ts";
 import { connectTo } from "../support/pages.ts";
 import { SECRET, secretFor } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";
@@ -181,6 +185,23 @@ for (const isSaving of [true, false]) {
     assert.equal(runs, ["+ann", "+bob", "+cy"]);
   });
 }
+
+test("actors whose joins are saved slowly move with their slots, and get no slots of their own", async () => {
+  const { room } = createRoom(false);
+  const slotCounts: number[] = [];
+  await withObservedExecutor(room, async (executor) => {
+    const one = (await executor.connectUser("ann")).actor<Room>("room", "1");
+    await one.subscribe(() => {});
+    await one.users();
+    executor.beforeSave = async () => {
+      await sleep(500);
+      slotCounts.push(decodeSlots(await executor.program.machine(actors).placement({ name: "room/" })).length);
+    };
+    Client.runActors(executor.program, [room]);
+    await sleep(100);
+  });
+  assert.equal(slotCounts, [SLOTS]);
+});
 
 test("a process with users closes soon, even if the cluster can't save their joins", async () => {
   const { room } = createRoom(false);

@@ -120,6 +120,8 @@ export class AwakeActor {
   #createdStreams: ActorStreams | null = null;
   #deadlocks: DeadlockDetector | null = null;
   #hooks: UserHooks | null = null;
+  /** True if the actor moves, and stops within seconds, because only the save of its joins is left. */
+  isSavingJoins = false;
 
   constructor(options: AwakeActorOptions) {
     this.#options = options;
@@ -294,6 +296,7 @@ export class AwakeActor {
 
   /** Saves the joins, so that the next process continues with the same users. */
   async #saveJoins(hooks: UserHooks): Promise<void> {
+    this.isSavingJoins = true;
     const users = hooks.users.filter((user) => hooks.hasJoined(user));
     while (!this.#isLost && this.#store.saving === null) {
       const saving = this.#store.saveJoins(users);

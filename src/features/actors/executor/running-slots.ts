@@ -142,8 +142,9 @@ export class RunningSlots {
 
   async #move(slot: RunningSlot): Promise<void> {
     const drained = drain(slot);
+    // Thousands of actors can save their joins at once, and each kept actor would cost a log entry and a new placement.
     do await waitAtMost(this.#options.environment, SHORT_CALL_MS, drained);
-    while (slot.actors.size > MAX_KEPT);
+    while (slot.actors.size > MAX_KEPT || [...slot.actors.values()].some(({ isSavingJoins }) => isSavingJoins));
     const kept = this.#keepActors(slot);
     await this.#waitForReplies([slot]);
     await this.#release([{ ...slot, kept: [...kept.keys()] }]);
