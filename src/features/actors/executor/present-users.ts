@@ -54,7 +54,7 @@ export class PresentUsers {
 
   /** The ids of the actors that have users. */
   get ids(): string[] {
-    return keysOf(this.#stays);
+    return Array.from(this.#stays, ([id]) => id);
   }
 
   /** Follows the reports until the signal is aborted. Resolves when all current reports are known. */
@@ -67,7 +67,9 @@ export class PresentUsers {
   }
 
   usersOf(id: string): string[] {
-    return keysOf(this.#stays.get(id) ?? []);
+    const users: string[] = [];
+    for (const { user } of this.#stays.get(id)?.values() ?? []) users.push(user);
+    return users;
   }
 
   has(id: string, user: string): boolean {
@@ -129,5 +131,3 @@ export class PresentUsers {
     this.#options.onChange(id, user);
   }
 }
-
-const keysOf = (map: Iterable<[string, unknown]>): string[] => Array.from(map, ([key]) => key);
