@@ -51,6 +51,17 @@ export class Placement {
     return (slots.size > SLOTS ? slots.get(keptSlotOf(id)) : undefined) ?? slots.get(slotOf(id)) ?? null;
   }
 
+  /** Returns a `find` for one actor. It hashes the id only once, because thousands of them can run after each change. */
+  createFinder(name: string): () => SlotOwner | null {
+    const [type, id] = splitName(name);
+    const [slots, slot] = [this.slotsOf(type), slotOf(id)];
+    let kept: string | undefined;
+    return () => {
+      if (slots.size > SLOTS) kept ??= keptSlotOf(id);
+      return slots.get(kept ?? slot) ?? slots.get(slot) ?? null;
+    };
+  }
+
   /** Returns the owners of the slots of a type. */
   slotsOf(type: string): ReadonlyMap<SlotId, SlotOwner> {
     const known = this.#types.get(type);
