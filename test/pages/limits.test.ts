@@ -12,6 +12,7 @@ import {
   REQUEST_WINDOW,
   TO_PAGE_CODEC,
 } from "../../src/pages/protocol.ts";
+import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import { adoptSocket, type PageSocket } from "../../src/platform/runtime/network/adopt-socket.ts";
 import { TOKEN_LIMITS } from "../../src/platform/security/token-limits.ts";
 import { eventually } from "../support/network.ts";
@@ -411,6 +412,37 @@ test(
     await sleep(1_500);
     assert.ok(closed.isBroken);
   }),
+);
+
+const table = defineActor({
+  name: "table",
+  state: () => ({}),
+  interleave: ["follow"],
+  methods: {
+    add: ({ rows }) => rows.set("a", 1),
+    async *follow({ rows }) {
+      await sleep(100);
+      yield rows.size;
+    },
+  },
+});
+
+test(
+  "a stream that a page marks as a load keeps no old version of the rows",
+  withGateway(
+    async ({ server, open }) => {
+      const eve = await open(EVE);
+      eve.start({ ...callOf("table/1", "follow"), isLoad: true } as RawRequest);
+      await sleep(50);
+      await server.actor(table, "1").add();
+      await sleep(100);
+      assert.equal(
+        eve.received.flatMap((message) => (message.type === "item" ? [decodeValue(message.value)] : [])),
+        [1],
+      );
+    },
+    { actors: [table] },
+  ),
 );
 
 test.run();

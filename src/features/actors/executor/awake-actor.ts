@@ -543,14 +543,17 @@ export class AwakeActor {
       if (!this.#admit(call)) return MOVED;
       const { savedBytes: saved, savedSequence } = this.#store;
       // Only a load keeps its version of the rows, because a stream would keep that memory for as long as it is open.
-      const loadedRows = call.isLoad === true ? this.#store.savedRows : null;
+      let loadedRows = call.isLoad === true ? this.#store.savedRows : null;
       const context = this.#contextOf(from, {
         state: decodeState(saved) as object,
         getRows: () => loadedRows ?? this.#store.savedRows,
         timers: null,
       });
       call.usage?.addMemory(sizeOf(context.state));
-      const produce = (items: AsyncIterable<unknown>) => this.#streams.produceBeside(items, { from, context, resolve });
+      const produce = (items: AsyncIterable<unknown>) => {
+        loadedRows = null; // A page can mark any call as a load.
+        return this.#streams.produceBeside(items, { from, context, resolve });
+      };
       const { result, state, effects } = await callMethod(this.#options, from, context, produce);
       if (this.#isLost) return MOVED;
       if (!this.#store.isEqual(state, saved)) {
