@@ -3,6 +3,7 @@
 import { EventEmitter } from "node:events";
 import * as assert from "uvu/assert";
 import { defineActor } from "../../src/index.ts";
+import { Feeds } from "../../src/pages/gateway/feeds.ts";
 import {
   FROM_PAGE_CODEC,
   Inbox,
@@ -411,6 +412,18 @@ test(
     assert.not(closed.isBroken);
     await sleep(1_500);
     assert.ok(closed.isBroken);
+  }),
+);
+
+test.slow(
+  "all users together can wake only a limited number of actors in a minute by subscribing",
+  withGateway(async ({ gateway }) => {
+    const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
+    const follower = { prefix: "", onValue: () => {}, onActive: () => {}, onError: () => {} };
+    const visit = async (i: number) => feeds.follow("actor", `sink/${i}`, follower)();
+    assert.equal(await exhaust((i) => outcomeOf(visit(i))), [64_000, "BUSY"]);
+    await sleep(60_000);
+    await visit(0);
   }),
 );
 

@@ -12,6 +12,7 @@ import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
+import { TOKEN_LIMITS } from "../../platform/security/token-limits.ts";
 import { compact } from "../protocol.ts";
 import type { ClusterView } from "./cluster-view.ts";
 
@@ -46,6 +47,8 @@ interface Feed {
  */
 const MAX_FEEDS = { subscriptions: 7_500, watches: 4_096 };
 
+const MINUTE_MS = 60_000;
+
 /** A list after this key has the revision of the store, and no values. */
 const LAST_KEY = "\u{10ffff}";
 
@@ -53,6 +56,7 @@ export class Feeds {
   readonly #context: GatewayContext;
   readonly #cluster: ClusterView;
   readonly #feeds = { subscriptions: new SeededMap<Feed>(), watches: new SeededMap<Feed>() };
+  #newActors = { endMs: Number.NEGATIVE_INFINITY, count: 0 };
 
   constructor(context: GatewayContext, cluster: ClusterView) {
     this.#context = context;
@@ -69,6 +73,7 @@ export class Feeds {
     if (known === undefined && feeds.size >= MAX_FEEDS[group]) {
       throw new ConclaveError("BUSY", `The pages of this server have too many different ${group}. Add a server.`);
     }
+    if (known === undefined && kind === "actor") this.#countActor();
     const feed = known ?? { followers: new Set(), ending: new AbortController(), isActive: false };
     feeds.set(key, feed);
     feed.followers.add(follower);
@@ -83,6 +88,14 @@ export class Feeds {
       feeds.delete(key);
       feed.ending.abort();
     };
+  }
+
+  /** A subscription can wake an actor, which then stays in memory after the subscription has ended. */
+  #countActor(): void {
+    const nowMs = this.#context.environment.clock.nowMs();
+    if (nowMs >= this.#newActors.endMs) this.#newActors = { endMs: nowMs + MINUTE_MS, count: 0 };
+    if (++this.#newActors.count <= TOKEN_LIMITS.actors.all) return;
+    throw new ConclaveError("BUSY", "The pages of this server have subscribed to too many actors in this minute.");
   }
 
   async #subscribe(kind: FeedKind, name: string, feed: Feed): Promise<void> {
