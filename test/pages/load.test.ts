@@ -81,6 +81,15 @@ test("a page that subscribes while offline, or loses the result of a load, gets 
   assert.equal(copy, { count: 3, loads: 2, wrong: [] });
 });
 
+test("a page loads again when a new token has changed its user", async () => {
+  await using site = await startSite([list]);
+  const subjects = ["ann"];
+  const { page } = await site.open(() => site.tokenOf({ subject: subjects.pop() ?? "bob", expiresInMs: 20_000 }));
+  const { copy } = follow(page);
+  await sleep(60_000);
+  assert.is(copy.loads, 2);
+});
+
 test("a load that fails for good ends the subscription", async () => {
   await using site = await startSite([list]);
   const { tab, page } = await site.open();

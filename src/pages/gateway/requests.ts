@@ -175,9 +175,11 @@ export class Following implements OpenRequest, Follower {
     page.setJoining(this, true);
   }
 
-  /** Called when a new token has given the page another user. */
+  /** Called when a new token has given the page another user. The page gets a gap, so that it loads that user's data. */
   changeUser(): void {
-    if (this.#withdraw !== null) this.#report();
+    if (this.#withdraw === null) return;
+    this.#report();
+    this.onActive();
   }
 
   /** The page's calls wait for the report, so that the actor's `onJoin` runs before them. */
