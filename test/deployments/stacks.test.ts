@@ -31,7 +31,7 @@ const VERSIONS: Readonly<Record<string, string>> = {
   next: "16.5.3",
   react: "19.3.1",
   "react-dom": "19.3.1",
-  typescript: "5.9.3",
+  typescript: "7.1.2",
   vite: "8.4.6",
 };
 
@@ -201,7 +201,7 @@ test.slow(
     const code = files.map((name) => programOf(name, NAME).replaceAll(/\/\/ (?!@ts).*/g, "")).join("");
     assert.equal(code.match(/(?<!\[\]) as |\bany\b|@ts-/g), null);
     // Separately, because the types of Bun and Next.js change global types. `next build` checks the files of Next.js.
-    await runTool(await createProject([...VITE, "hono-server.ts"]), "tsc", "--types", "node");
+    await runTool(await createProject([...VITE, "hono-server.ts"]), "tsc");
     await runTool(await createProject(["bun-server.ts"]), "tsc");
     await run(DENO, ["check", "deno-server.ts"], (await createProject(["deno-server.ts"])).folder);
   },
