@@ -106,6 +106,13 @@ export const USER_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
+    name: "failed-hook-leaves-ghost",
+    rule: "Pages get a gap if the users change without a hook, because a failed hook no longer applies.",
+    ...USERS,
+    caughtBy: ["loads-exact"],
+    edits: [{ file: USER_HOOKS, find: "state.isListed !== wasListed", replace: "false" }],
+  },
+  {
     name: "load-doubles-broadcasts",
     rule: "A page skips the broadcasts that the result of its load already contains.",
     ...USERS,

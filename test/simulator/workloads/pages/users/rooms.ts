@@ -13,6 +13,7 @@ const CHANGE_SHARES = [1, 1, 0.5, 0];
 const THROW_SHARES = [0, 0, 0.3];
 const ASYNC_SHARES = [0, 0.5];
 const MAX_HOOK_MS = 2_000;
+const MAX_PEEK_MS = 300;
 const DESTROY_CHANCE = 0.3;
 const SCHEDULED_MS = 100;
 /** The id of the actor that the hooks call. */
@@ -50,14 +51,19 @@ export const getActorName = (room: string): string => `${typeOf(room)}/${room}`;
 
 const createState = (): RoomState => ({ lines: [], markers: [], padding: "" });
 
+const read = ({ state, users }: Context): RoomData => ({ lines: state.lines, users });
+
 const METHODS = {
-  read: ({ state, users }: Context): RoomData => ({ lines: state.lines, users }),
+  read,
+  /** In a server, this method interleaves and takes time, so that broadcasts overtake its result. */
+  peek: async (context: Context): Promise<RoomData> => read(context),
   say({ state, broadcast }: Context, line: string): void {
     state.lines.push(line);
     broadcast({ type: "line", line } satisfies RoomMessage);
   },
-  pad({ state }: Context, bytes: number): void {
-    state.padding = "x".repeat(bytes);
+  pad(context: Context, bytes: number): void {
+    if (bytes === 0) context.destroy();
+    else context.state.padding = "x".repeat(bytes);
   },
   ignore(_: Context, _markers: readonly string[]): void {},
   destroy,
@@ -107,7 +113,14 @@ export class Rooms {
 
   /** Returns both types for the process of a server. */
   define(worker: Worker) {
-    const options = { ...lobby, leaveAfterMs: this.leaveAfterMs, idleAfterMs: this.#idleAfterMs };
+    const peek = (context: Context) => worker.sleep(worker.prng.between(0, MAX_PEEK_MS)).then(() => read(context));
+    const options = {
+      ...lobby,
+      methods: { ...METHODS, peek },
+      interleave: ["peek" as const],
+      leaveAfterMs: this.leaveAfterMs,
+      idleAfterMs: this.#idleAfterMs,
+    };
     const onJoin = (context: Context, user: string) => this.#runHook(worker, context, "onJoin", user);
     const onLeave = (context: Context, user: string) => this.#runHook(worker, context, "onLeave", user);
     return [defineActor(options), defineActor({ ...options, name: "hall", onJoin, onLeave })];

@@ -5,6 +5,8 @@ import type { FeatureContext } from "../../features/feature.ts";
 import type { Tab } from "../tab.ts";
 import { type Room, type RoomData, type RoomMessage, typeOf } from "./rooms.ts";
 
+const LOADS = ["read", "peek"] as const;
+
 interface View {
   readonly tab: Tab;
   readonly room: string;
@@ -52,7 +54,7 @@ export class Views {
       const options = { onError: reject, signal };
       try {
         await (hasLoad
-          ? getRoom(tab, room).subscribe(onMessage, { ...options, load: "read", onLoad })
+          ? getRoom(tab, room).subscribe(onMessage, { ...options, load: tab.prng.pick(LOADS), onLoad })
           : getRoom(tab, room).subscribe(onMessage, { ...options, timeoutMs: Number.POSITIVE_INFINITY }));
         if (hasLoad && view.data === null) this.#report(view, "is subscribed before its first onLoad");
         view.isActive = true;

@@ -32,9 +32,10 @@ const LINES = { count: 6, maxDistanceMs: 20 };
 /** The share of runs in which pages end without closing their connections. Waiting for those takes many events. */
 const SILENCE_CHANCE = 0.3;
 const FULL_CHANCE = 0.2;
-const QUOTA_BYTES = 200 * 1024;
+/** The slots of the two types take about 150 kB. */
+const QUOTA_BYTES = 300 * 1024;
 /** The small actors use up the space that the large actors leave. */
-const PADDINGS_BYTES = [20_000, 2_000, 0];
+const PADDINGS_BYTES = [30_000, 5_000, 700, 1];
 const LAST_STEPS = 3;
 /** A gateway with a slow clock needs 125 s to notice a silent page. A page or a failed hook can also wait to retry. */
 const MAX_SETTLE_MS = 240_000;
@@ -96,7 +97,7 @@ class UserWorkload implements FeatureWorkload {
     const picked = [...requests, ...faults.filter(() => prng.chance(0.6))];
     if (prng.chance(FULL_CHANCE)) {
       this.quotaOf = () => QUOTA_BYTES;
-      picked.push([3, (worker) => this.#fill(worker)], [1, (worker) => this.#removeFiller(worker)]);
+      picked.push([3, (worker) => this.#fill(worker)], [1, (worker) => this.#removeFillers(worker, 1)]);
     }
     this.#operations = picked.flatMap(([weight, operation]) => Array<Operation>(weight).fill(operation));
   }
@@ -130,7 +131,7 @@ class UserWorkload implements FeatureWorkload {
     // Replaces the servers that might know no address that is still in use.
     for (const server of this.#servers.running) if (server.client.leader === null) this.#endServer(server, false);
     this.#addServers(worker, false);
-    while (this.#fillers.length > 0) await this.#removeFiller(worker);
+    await this.#removeFillers(worker, this.#fillers.length);
     await this.#checkRooms(worker);
     const steps: ((tab: Tab) => unknown)[] = [
       (tab) => this.#checkNoLeave(worker, () => this.#reload(tab)),
@@ -290,7 +291,7 @@ class UserWorkload implements FeatureWorkload {
         for (;;) {
           const id = `filler ${++this.#created}`;
           this.#fillers.push(id);
-          await client.actor<Room>("hall", id).pad(bytes + 1);
+          await client.actor<Room>("hall", id).pad(bytes);
         }
       } catch (error) {
         this.#ignoreFullQuota(error);
@@ -298,11 +299,9 @@ class UserWorkload implements FeatureWorkload {
     }
   }
 
-  async #removeFiller({ client }: Worker): Promise<void> {
-    const [id] = this.#fillers;
-    if (id === undefined) return;
-    await client.actor<Room>("hall", id, { timeoutMs: MAX_SETTLE_MS }).pad(0);
-    if (this.#fillers[0] === id) this.#fillers.shift();
+  /** Keeps the ids, because the call that fills an actor might still be on its way. */
+  async #removeFillers({ client }: Worker, count: number): Promise<void> {
+    for (const id of this.#fillers.slice(0, count)) await client.actor<Room>("hall", id).pad(0);
   }
 
   #ignoreFullQuota(error: unknown): void {
@@ -342,11 +341,9 @@ class UserWorkload implements FeatureWorkload {
         const [actual, expected] = [(await read()).users.toSorted(), views.getUsers(room)];
         return `${actual}` === `${expected}` ? null : `room ${room} has the users [${actual}], not [${expected}]`;
       });
-      // Pages learn of users from the broadcasts of hooks, and a hook that has failed is not repeated if its cause is gone.
-      const hasUsers = hasHooks(room) && this.#rooms.getPlan(room).throwShare === 0 && this.quotaOf === undefined;
       await this.#waitFor(worker, "loads-exact", async () => {
         const { lines, users } = await read();
-        return views.findOutdated(room, hasUsers ? { lines, users } : { lines });
+        return views.findOutdated(room, hasHooks(room) ? { lines, users } : { lines });
       });
     }
   }
