@@ -108,7 +108,7 @@ class Users {
   readonly #lines: string[] = [];
 
   /** Opens both pages. The second user gets the first line with the room's data, and the next line as a broadcast. */
-  static async meet(browser: Browser, url: string): Promise<Users> {
+  static async join(browser: Browser, url: string): Promise<Users> {
     const users = new Users();
     const ann = await users.#open(browser, `${url}?user=ann`);
     await users.see("In the lobby: ann");
@@ -220,7 +220,7 @@ for (const [title, command, args] of [
   testInBrowser(`two users chat in the page that Vite has built, served by ${title}`, async (browser) => {
     const project = await buildWithVite(args.at(-1) ?? "");
     const server = await serve(project, command, args);
-    const users = await Users.meet(browser, `http://localhost:${project.port}/`);
+    const users = await Users.join(browser, `http://localhost:${project.port}/`);
     await users.changeRoom();
     await users.stop(server);
   });
@@ -237,7 +237,7 @@ for (const [title, command, args, files, replacement] of [
     assert.match(code, files);
     writeFiles(project.folder, { [name]: HONO_APP + code.replace(files, replacement) });
     const server = await serve(project, command, args);
-    await (await Users.meet(browser, `http://localhost:${project.port}/`)).stop(server);
+    await (await Users.join(browser, `http://localhost:${project.port}/`)).stop(server);
   });
 }
 
@@ -246,7 +246,7 @@ testInBrowser("under Vite's dev server, each line shows once in StrictMode and a
   const server = await serve(project, process.execPath, ["hono-server.ts"]);
   const [port = 0] = await freePorts(1);
   const vite = await serve({ ...project, port }, process.execPath, [binOf(project.folder, "vite"), `--port=${port}`]);
-  const users = await Users.meet(browser, `http://localhost:${port}/`);
+  const users = await Users.join(browser, `http://localhost:${port}/`);
   await users.changeRoom();
   await users.reloadHook(project);
   assert.is(vite.errors, "");
@@ -258,7 +258,7 @@ testInBrowser(
   async (browser) => {
     const project = await createProject(NEXT);
     const server = await serve(project, process.execPath, ["next-server.ts"]);
-    const users = await Users.meet(browser, `http://localhost:${project.port}/en`);
+    const users = await Users.join(browser, `http://localhost:${project.port}/en`);
     await users.changeRoom();
     await users.reloadHook(project);
     await users.stop(server, null); // In development, the signal ends the process.
@@ -270,7 +270,7 @@ testInBrowser("with Next.js in production, pages connect below app/[locale]", as
   const build = start(process.execPath, [binOf(project.folder, "next"), "build"], project.folder, ENV);
   assert.equal([(await build.exited).code, build.errors], [0, ""], build.output + build.errors);
   const server = await serve(project, process.execPath, ["next-server.ts"], { NODE_ENV: "production" });
-  const users = await Users.meet(browser, `http://localhost:${project.port}/en`);
+  const users = await Users.join(browser, `http://localhost:${project.port}/en`);
   await users.changeRoom();
   await users.stop(server);
 });
