@@ -7,7 +7,7 @@ import { MAX_CHUNK_BYTES } from "../../src/pages/protocol.ts";
 import { standardClock, standardRandom } from "../../src/platform/runtime/clock.ts";
 import type { Clock, Network } from "../../src/platform/runtime/environment.ts";
 import { connectInMemory } from "../../src/platform/runtime/network/memory-network.ts";
-import { testCluster } from "../../src/tools/testing/index.ts";
+import { type TestClusterOptions, testCluster } from "../../src/tools/testing/index.ts";
 
 const HIDDEN_TIMER_MS = 60_000;
 
@@ -66,8 +66,8 @@ class Tab {
   };
 }
 
-export async function startSite(actors: readonly AnyActor[] = []) {
-  const cluster = await testCluster({ nodes: 1, actors, secret: createSecret() });
+export async function startSite(actors: readonly AnyActor[] = [], options: Pick<TestClusterOptions, "config"> = {}) {
+  const cluster = await testCluster({ nodes: 1, actors, secret: createSecret(), ...options });
   const clients = [cluster.client, await cluster.connect()];
   const gateways = clients.map((client) => new PageGateway(client));
   const pages: PageClient[] = [];

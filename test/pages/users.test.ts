@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { actors } from "../../src/features/actors/machine/machine.ts";
 import { decodeSlots, SLOTS } from "../../src/features/actors/machine/state.ts";
 import { Client } from "../../src/features/client.ts";
-import { type ActorContext, createSecret, defineActor } from "../../src/index.ts";
+import { type ActorContext, createSecret, defineActor, hasCode } from "../../src/index.ts";
 import { PageGateway } from "../../src/pages/gateway/gateway.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { withObservedExecutor } from "../features/actors/observed-executor.ts";
@@ -36,7 +36,7 @@ function createRoom(isSaving: boolean, before = (_event: string): unknown => nul
     methods: {
       users: ({ users }) => users,
       events: ({ state }) => state.events,
-      note: ({ state, caller }) => void state.events.push(`${caller} notes`),
+      note: ({ state }, text = "") => void state.events.push(text),
       clear: ({ destroy }) => destroy(),
     },
   });
@@ -88,7 +88,7 @@ test("hooks that change nothing see one change each, and cost no log entry", asy
   assert.ok((await lastIndex()) - before < 10, "only leases are renewed");
 });
 
-test("a reload, a new connection, a new token and a long silence of the actor are no leave", async () => {
+test("a reload, a new connection, a new token and a long silence of the actor do not make a user leave", async () => {
   const { room, runs } = createRoom(false);
   await using site = await startSite([room]);
   await (await enter(site, "ann")).page.close();
@@ -250,6 +250,26 @@ test("a page that has loaded a user whose onJoin never succeeds loads again when
   await joe.close();
   await sleep(2 * LEAVE_MS);
   assert.equal(shown, ["ann"]);
+});
+
+test("a page can still read while a full quota rejects the joins of other users", async () => {
+  collectWarningsStartingWith("");
+  const { room } = createRoom(true);
+  await using site = await startSite([room], { config: { quotaBytes: 4 * 1024 * 1024 } });
+  const ann = await enter(site, "ann");
+  const fill = async (bytes: number, i = 0): Promise<void> => {
+    const error = await site.client
+      .actor(room, `${bytes} ${i}`)
+      .note("x".repeat(bytes))
+      .catch((thrown) => thrown);
+    if (!hasCode(error, "QUOTA_EXCEEDED")) await fill(bytes, i + 1);
+  };
+  for (const bytes of [100_000, 1_000, 1]) await fill(bytes);
+  const joining = Array.from({ length: 20 }, (_, i) => enter(site, `${i}`));
+  // A read that shares a rejected save fails with it.
+  await Promise.allSettled(Array.from({ length: 50 }, (_, i) => sleep(i).then(() => ann.room.events())));
+  await Promise.all(joining);
+  assert.ok((await ann.room.events()).length < 20, "the quota has rejected joins");
 });
 
 test("a type that has lost its hooks deletes its saved joins", async () => {

@@ -437,9 +437,9 @@ export const actors = defineMachine({
   ],
 });
 
-/** A call that a user with an access token has caused is new work, so that the last room stays with the program. */
+/** A user's call can end when new work is already rejected, but the last free memory stays with the program. */
 function kindOfCall(_: State, { call }: CallRequest): WorkKind {
-  return isCausedByUser(call) ? "new" : "accepted";
+  return isCausedByUser(call) ? "follow-up" : "accepted";
 }
 
 /** A save is new work if a user has caused it, or if it adds more than the results of its calls. */
