@@ -297,6 +297,7 @@ export class AwakeActor {
   /** Saves the joins, so that the next process continues with the same users. */
   async #saveJoins(hooks: UserHooks): Promise<void> {
     this.isSavingJoins = true;
+    if (this.#store.phase === "rejected") this.#store.rollBack();
     const users = hooks.users.filter((user) => hooks.hasJoined(user));
     while (!this.#isLost && this.#store.saving === null) {
       const saving = this.#store.saveJoins(users);
