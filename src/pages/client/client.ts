@@ -215,14 +215,14 @@ export class PageClient {
     }
     const load = (signal: AbortSignal) =>
       this.#calls.call({ name, method, isLoad: true }, [], this.#optionsOf({ ...options, signal }, CALL_TIMEOUT_MS));
-    const patient = {
+    const waiting = {
       timeoutMs: timeoutMs ?? Number.POSITIVE_INFINITY,
       hasDefaultTimeout: timeoutMs === undefined,
       signal,
     };
     return subscribe({ ...source, loading: { environment: this.#environment, load, onLoad } }, onMessage, {
       ...options,
-      ...patient,
+      ...waiting,
     });
   }
 }
