@@ -10,7 +10,7 @@ import { INACCURATE_CLOCKS } from "../../../engine/process.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { Worker } from "../../../workload.ts";
 import type { CreateFeatureWorkload, FeatureContext, FeatureWorkload } from "../../features/feature.ts";
-import { ROOMS, type Session } from "../login.ts";
+import { type LoginOptions, ROOMS, type Session } from "../login.ts";
 import { type WebServer, WebServers } from "../servers.ts";
 import { Tab } from "../tab.ts";
 import { HookChecker, type HookRun } from "./hooks.ts";
@@ -137,8 +137,8 @@ class UserWorkload implements FeatureWorkload {
       (tab) => this.#checkNoLeave(worker, () => this.#reload(tab)),
       (tab) => this.#checkNoLeave(worker, () => this.#replaceBySecondTab(worker, tab)),
       () => this.#checkNoLeave(worker, () => this.#deploy(worker)),
-      (tab) => this.#checkJoinOrder(worker, tab),
-      (tab) => this.#subscribeDuringLines(worker, tab, prng.pick(ROOMS)),
+      () => this.#checkJoinOrder(worker),
+      (tab) => Promise.all(ROOMS.map((room) => this.#subscribeDuringLines(worker, tab, room))),
       (tab) => tab.login.change(),
       (tab) => this.#closeTab(tab),
       () => this.#crashDuringLines(worker),
@@ -207,7 +207,7 @@ class UserWorkload implements FeatureWorkload {
     for (const server of old) await this.#servers.stop(server);
   }
 
-  #openTab(first?: Session, rooms?: readonly string[]): Tab {
+  #openTab(first?: LoginOptions["first"], rooms?: readonly string[]): Tab {
     const { prng, count } = this.#context;
     const login = { subjects: SUBJECTS, getActorName, first };
     const tab = new Tab(`page${++this.#created}`, this.#context, this.#servers, prng.fork(), login);
@@ -260,8 +260,16 @@ class UserWorkload implements FeatureWorkload {
     void this.#views.subscribe(tab, room, prng.chance(LOAD_CHANCE), ending.signal);
   }
 
+  /** Lets a page load a room while the room changes. Often the connection breaks during that load. */
   async #subscribeDuringLines(worker: Worker, tab: Tab, room: string): Promise<void> {
-    void tab.sleep(tab.prng.between(0, 2 * LINES.maxDistanceMs)).then(() => this.#subscribe(tab, room));
+    const { prng, name } = tab;
+    const pause = (): Promise<void> => tab.sleep(prng.between(0, 2 * LINES.maxDistanceMs));
+    void pause().then(async () => {
+      this.#subscribe(tab, room);
+      await pause();
+      const host = tab.server?.worker.process.name;
+      if (host !== undefined && prng.chance(0.5)) this.#context.network.reset(name, host, true);
+    });
     await this.#sayLines(worker, room);
   }
 
@@ -365,11 +373,12 @@ class UserWorkload implements FeatureWorkload {
     report("users-exact", `${leave.user} leaves ${leave.name} after at most ${absentMs} ms without a page`);
   }
 
-  /** Checks that a page is among the users in a call that it makes right after `subscribe`. */
-  async #checkJoinOrder({ prng }: Worker, tab: Tab): Promise<void> {
-    const { subject, rooms } = tab.login.current;
-    if (rooms.length === 0) return;
-    const [room, term] = [prng.pick(rooms), this.#servers.term];
+  /** Checks that a new user is among the users in a call that it makes right after `subscribe`. */
+  async #checkJoinOrder(worker: Worker): Promise<void> {
+    const subject = `guest ${++this.#created}`;
+    const tab = this.#openTab({ subject, rooms: ROOMS }, []);
+    await this.#settleTabs(worker);
+    const [room, term] = [worker.prng.pick(ROOMS), this.#servers.term];
     this.#subscribe(tab, room);
     const { users } = await getRoom(tab, room).read();
     if (users.includes(subject) || term !== this.#servers.term) return;
