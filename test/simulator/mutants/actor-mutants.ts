@@ -407,8 +407,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/awake-actor.ts",
-        find: "this.#store.rollBack();",
-        replace: "this.#store.phase = 'ready';",
+        find: "this.#store.rollBack();\n      wasHook",
+        replace: "this.#store.phase = 'ready';\n      wasHook",
       },
     ],
   },
