@@ -162,6 +162,7 @@ function callActor(log: ScriptedLog, prng: Prng, number: number): void {
     const parts: Partial<SaveRequest> = {
       ...some(prng, { rows, results: [[attempt(), BYTES]] }, 0.6),
       ...some(prng, { overtaken: [[attempt(), BYTES]], sent: [[`room/${prng.pick(IDS)}`, "m", BYTES]] }),
+      ...some(prng, { joins: times(2, () => [prng.pick(["ann", "bob"]), prng.chance(0.6)] as const) }),
       ...some(prng, { actor: null, token: 0, revision: 1, secretIds: ["revoked"] }, 0.04),
     };
     const request = save(id, parts, some(prng, { state, timers }, 0.5));
