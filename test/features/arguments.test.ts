@@ -216,6 +216,7 @@ const OPTIONAL = [
   "save.sent",
   ...["jobs.name", "jobs.isBrief"],
   "save.receipts",
+  "save.joins",
   ...["waitForChildren.descendants", "waitForChildren.child", "log.keep", "log.token"],
   ...["push.isFromBullmq", "changePriority.isFirst", "releaseDeduplication.job"],
   ...["retry.resume", "retry.resume.isFirst", "children.serial", "children.limit"],
