@@ -101,6 +101,24 @@ test("a reload, a new connection, a new token and a long silence of the actor do
   assert.equal([runs, await site.client.actor(room, "1").users()], [["+ann"], ["ann"]]);
 });
 
+test("a user whose page can't return while the cluster has no leader gets the whole time again", async () => {
+  const { room, runs } = createRoom(false);
+  await using site = await startSite([room]);
+  await site.cluster.restart("n1", { actors: [] });
+  await site.cluster.connect({ actors: [room], ttlMs: 30_000 });
+  const ann = await enter(site, "ann", 1);
+  await ann.room.users();
+  await ann.page.close();
+  await sleep(100);
+  site.cluster.kill("n1");
+  await sleep(6_000);
+  await site.cluster.restart("n1", { actors: [] });
+  await sleep(6_000);
+  await enter(site, "ann", 1);
+  await sleep(2 * LEAVE_MS);
+  assert.equal(runs, ["+ann"]);
+});
+
 test("a page that falls silent, and a token for another user, are a leave", async () => {
   const { room, runs } = createRoom(false);
   await using site = await startSite([room]);

@@ -231,7 +231,10 @@ class ExecutorRegistration {
     const { environment, definitions, messenger, placement } = this.#options;
     const { signal } = this.#lease;
     const receive = (forwarded: Forwarded): void => void this.#receive(forwarded);
-    const subscribe = () => messenger.listen({ kind: "call", topic: this.id }, receive, { signal });
+    const onGap = (): void => {
+      for (const { presentUsers } of this.#types.values()) presentUsers.restartTimers();
+    };
+    const subscribe = () => messenger.listen({ kind: "call", topic: this.id }, receive, { signal, onGap });
     const update = (): void => {
       this.#slots.update();
       this.#userWaker.wakeAll();

@@ -46,7 +46,8 @@ export class PresentUsers {
   readonly #stays = new SeededMap<SeededMap<Stay>>();
   /** The stays of each report, by the id of its member. */
   readonly #reports = new Map<string, readonly Stay[]>();
-  readonly #timers = new Set<Timer>();
+  /** The timers that end stays, with these stays. */
+  readonly #timers = new Map<Timer, readonly Stay[]>();
 
   constructor(options: PresentUsersOptions) {
     this.#options = options;
@@ -81,8 +82,16 @@ export class PresentUsers {
     this.#release(users.map((user) => this.#hold(id, user)));
   }
 
+  /** Gives the users who have gone their whole time again, because they could not return while the leader was missing. */
+  restartTimers(): void {
+    const unlisted = [...this.#timers].flatMap(([timer, stays]) => stays.filter((stay) => stay.timer === timer));
+    this.stop();
+    this.#endLater(unlisted);
+  }
+
   stop(): void {
-    for (const timer of this.#timers) timer.cancel();
+    for (const timer of this.#timers.keys()) timer.cancel();
+    this.#timers.clear();
   }
 
   #handle({ type, id: member, value }: PresenceChange): void {
@@ -110,8 +119,11 @@ export class PresentUsers {
   }
 
   #release(stays: readonly Stay[]): void {
+    this.#endLater(stays.filter((stay) => --stay.reports === 0));
+  }
+
+  #endLater(unlisted: readonly Stay[]): void {
     const { environment, definition } = this.#options;
-    const unlisted = stays.filter((stay) => --stay.reports === 0);
     if (unlisted.length === 0) return;
     const timer = (environment.clock.test ?? environment.clock).setTimer(
       definition.leaveAfterMs ?? LEAVE_AFTER_MS,
@@ -120,7 +132,7 @@ export class PresentUsers {
         for (const stay of unlisted) if (stay.timer === timer) this.#end(stay);
       },
     );
-    this.#timers.add(timer);
+    this.#timers.set(timer, unlisted);
     for (const stay of unlisted) stay.timer = timer;
   }
 
