@@ -375,7 +375,7 @@ class UserWorkload implements FeatureWorkload {
 
   /** Checks that a new user is among the users in a call that it makes right after `subscribe`. */
   async #checkJoinOrder(worker: Worker): Promise<void> {
-    const subject = `guest ${++this.#created}`;
+    const subject = `visitor ${++this.#created}`;
     const tab = this.#openTab({ subject, rooms: ROOMS }, []);
     await this.#settleTabs(worker);
     const [room, term] = [worker.prng.pick(ROOMS), this.#servers.term];
