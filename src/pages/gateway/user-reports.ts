@@ -23,14 +23,14 @@ interface Batch {
   bytes: number;
   /** Is called when the next report has reached the leader, or has failed. */
   readonly listeners: (() => void)[];
-  hasChanged: boolean;
-  isSending: boolean;
   /** Removes the member that has the most recent report. */
   leave: (() => void) | null;
 }
 
 /** A batch of this size gets no further entries. The largest entry still fits into `MAX_REPORT_BYTES`. */
 const FULL_BYTES = 2 * 1024;
+/** The pause between two rounds of reports. A round costs each executor of the type about as much as a new connection. */
+const PAUSE_MS = 50;
 
 /** Returns about the size of a subscription in a report. */
 export const reportBytesOf = (name: string, user: string): number => textBytes(name) + textBytes(user) + 4;
@@ -39,6 +39,8 @@ export class UserReports {
   readonly #context: GatewayContext;
   /** The batches that are not full, by the type of their actors. */
   readonly #open = new Map<string, Set<Batch>>();
+  readonly #changed = new Set<Batch>();
+  #isSending = false;
 
   constructor(context: GatewayContext) {
     this.#context = context;
@@ -63,9 +65,9 @@ export class UserReports {
 
   #update(batch: Batch, addedBytes: number): void {
     batch.bytes += addedBytes;
-    batch.hasChanged = true;
+    this.#changed.add(batch);
     this.#setOpen(batch, batch.bytes < FULL_BYTES);
-    if (!batch.isSending) void this.#send(batch);
+    if (!this.#isSending) void this.#sendChanged();
   }
 
   #setOpen(batch: Batch, isOpen: boolean): void {
@@ -76,32 +78,39 @@ export class UserReports {
     else this.#open.delete(batch.type);
   }
 
-  /** Sends one report of a batch at a time, so that the changes during a round trip share the next report. */
-  async #send(batch: Batch): Promise<void> {
-    const { environment, announce, closed: signal } = this.#context;
+  async #sendChanged(): Promise<void> {
+    const { environment, closed: signal } = this.#context;
     const backoff = new Backoff(environment);
-    batch.isSending = true;
-    await Promise.resolve(); // The pages that come or go in this turn share the report.
-    while (batch.hasChanged) {
-      const { leave, entries } = batch;
-      const listeners = batch.listeners.splice(0);
-      Object.assign(batch, { hasChanged: false, leave: null });
-      try {
-        if (entries.size > 0) {
-          batch.leave = await announce(USERS_PREFIX + batch.type, [...entries], { signal });
-        }
-      } catch (error) {
-        this.#warn(error);
-        batch.hasChanged ||= isRetryable(error);
-        backoff.fail(error);
-      }
-      // The old member leaves even after a failure, because it might list users who have gone.
-      leave?.();
-      for (const listener of listeners) listener();
-      if (backoff.remainingMs > 0) await sleep(environment.clock, backoff.remainingMs, signal);
+    this.#isSending = true;
+    await Promise.resolve(); // The pages that come or go in this turn share a round.
+    while (this.#changed.size > 0) {
+      const batches = [...this.#changed];
+      this.#changed.clear();
+      await Promise.all(batches.map((batch) => this.#send(batch, backoff)));
+      // A test cluster makes no pause, so that `advanceTime(leaveAfterMs)` is enough for a leave.
+      const pauseMs = Math.max(backoff.remainingMs, environment.clock.test === undefined ? PAUSE_MS : 0);
+      if (pauseMs > 0) await sleep(environment.clock, pauseMs, signal);
     }
-    batch.isSending = false;
-    if (batch.entries.size === 0) this.#setOpen(batch, false);
+    this.#isSending = false;
+  }
+
+  /** Never rejects. */
+  async #send(batch: Batch, backoff: Backoff): Promise<void> {
+    const { announce, closed: signal } = this.#context;
+    const { leave, entries, type } = batch;
+    const listeners = batch.listeners.splice(0);
+    batch.leave = null;
+    try {
+      if (entries.size === 0) this.#setOpen(batch, false);
+      else batch.leave = await announce(USERS_PREFIX + type, [...entries], { signal });
+    } catch (error) {
+      this.#warn(error);
+      if (isRetryable(error)) this.#changed.add(batch);
+      backoff.fail(error);
+    }
+    // The old member leaves even after a failure, because it might list users who have gone.
+    leave?.();
+    for (const listener of listeners) listener();
   }
 
   #warn(error: unknown): void {
@@ -116,7 +125,5 @@ const createBatch = (type: string): Batch => ({
   entries: new Set(),
   bytes: 0,
   listeners: [],
-  hasChanged: false,
-  isSending: false,
   leave: null,
 });

@@ -13,7 +13,7 @@ export const USER_MUTANTS: readonly Mutant[] = [
     rule: "A gateway withdraws the report that a newer report replaces.",
     ...USERS,
     caughtBy: ["users-exact", "hooks-paired"],
-    edits: [{ file: "pages/gateway/user-reports.ts", find: "      leave?.();\n", replace: "" }],
+    edits: [{ file: "pages/gateway/user-reports.ts", find: "    leave?.();\n", replace: "" }],
   },
   {
     name: "reports-not-restored",
