@@ -124,7 +124,10 @@ export class MemberLists {
       this.#remove(list, participant);
     };
     try {
-      await this.#askOneLeader(options, (ask) => Promise.all([own && this.#join(own, ask), this.#load(topic, ask)]));
+      await this.#askOneLeader(options, async (ask) => {
+        if (own !== null) await this.#join(own, ask);
+        await this.#load(topic, ask);
+      });
       if (signal?.aborted === true) throw abortedError(signal);
     } catch (error) {
       await close();
