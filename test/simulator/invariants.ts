@@ -154,7 +154,7 @@ export const INVARIANTS = {
   "pages-served":
     "After the faults, each page connects by itself, even in a hidden tab. It gets what its token allows.",
   "users-exact":
-    "After the faults, an actor lists exactly the users of its subscribed pages. Without faults, a reload, a new token or a deployment is no leave.",
+    "After the faults, an actor lists exactly the users of its subscribed pages. Without faults, a reload, a new token or a deployment causes no leave.",
   "hooks-paired":
     "A join whose hook has saved a change is not repeated, and gets exactly one saved leave, even if nothing calls the actor.",
   "loads-exact":
