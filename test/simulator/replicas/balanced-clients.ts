@@ -55,7 +55,7 @@ export function startBalancedClients({
     for (;;) {
       const startMs = scheduler.nowMs;
       try {
-        await tally.add(() => client.counter("calls").add());
+        await tally.add(() => client.counter("calls of clients").add());
       } catch (error) {
         if (!isExpected(error)) report("no-unexpected-error", `a call of ${name} failed: ${error}`);
         else if (startMs >= programs.excusedUntilMs) report("calls-succeed", `a call of ${name} failed: ${error}`);
