@@ -59,7 +59,7 @@ test(
         const page = await open(tokenFor(`${part} ${i}`, ALLOWS[part](listed), { right }));
         const rules = Object.values(RULES).flat();
         const sent = rules.flatMap((rule) => NAMES.map((name) => ({ rule, name, id: page.start(rule[2](name)) })));
-        await sleep(20);
+        await sleep(200); // A call waits for the report of a subscription to its actor.
         for (const { rule, name, id } of sent) {
           const [needed, neededPart, toRequest] = rule;
           const isCovered =
