@@ -175,6 +175,18 @@ test.slow(
 );
 
 test(
+  "a token for all actors can make up only a few types, and can still use the types that a process runs",
+  withGateway(async ({ server, open }) => {
+    const eve = await open(EVE);
+    const subscribe = (name: string) => eve.ask({ type: "subscribe", name, isActor: true });
+    await server.actor(sink, "1").count({});
+    assert.is(await subscribe(`${"x".repeat(1_000)}/1`), "INVALID_ARGUMENT");
+    assert.equal(await exhaust((i) => subscribe(`type${i}/1`)), [64, "BUSY"]);
+    assert.equal([await eve.ask(callOf("other/1", "count")), await subscribe("sink/1")], ["BUSY", "done"]);
+  }, WITH_SINK),
+);
+
+test(
   "a user who floods a gateway with heartbeats loses the connection, and gets one again later",
   withGateway(async ({ open, greet }) => {
     const outbox = new Outbox(FROM_PAGE_CODEC);

@@ -150,4 +150,18 @@ test("a page that leaves a stream while it waits at a new gateway can still call
   assert.is(await one.add(), 1);
 });
 
+test("with a token for all actors, a subscription and a call wait until a process runs their type", async () => {
+  await using site = await startSite();
+  const { page } = await site.open(() => site.tokenOf({ allow: { actors: [""] } }));
+  const one = page.actor<typeof till>("till", "1");
+  const loaded: number[] = [];
+  const outcomes = Promise.all([
+    one.subscribe(() => {}, { load: "read", onLoad: (left) => loaded.push(left) }),
+    one.read(),
+  ]);
+  await Promise.race([outcomes, sleep(2_000)]);
+  await site.cluster.connect({ actors: [till] });
+  assert.equal([(await outcomes)[1], loaded], [0, [0]]);
+});
+
 test.run();

@@ -42,6 +42,8 @@ const BEAT_PRECISION_MS = 250;
 const MAX_UNAUTHENTICATED = 1_000;
 /** The buffers of all pages together, without those up to `SMALL_BYTES`. See `updateBuffers`. */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024;
+/** This many types of actors need no process that runs them, because pages can be back before the executors have started. */
+const MAX_UNCHECKED_TYPES = 64;
 const MAX_EVENTS_PER_MINUTE = 100;
 const MINUTE_MS = 60_000;
 
@@ -59,7 +61,7 @@ export class PageGateway implements Shared {
   readonly receiving: TokenRate;
   readonly sending: TokenRate;
   readonly joining: TokenRate;
-  readonly actorTypes = new Set<string>();
+  readonly #actorTypes = new Set<string>();
   readonly #onEvent: PageGatewayOptions["onEvent"];
   readonly #closing = new AbortController();
   /** All pages, in the order of their next heartbeats. */
@@ -176,11 +178,16 @@ export class PageGateway implements Shared {
     }
   }
 
+  admitActorType(type: string): boolean {
+    if (this.#actorTypes.size < MAX_UNCHECKED_TYPES) this.#actorTypes.add(type);
+    return this.#actorTypes.has(type);
+  }
+
   async readActorTypes(): Promise<void> {
     const { environment, machine, closed: signal } = this.context;
     const read = () => machine().executors(undefined, { signal });
     const executors = await retryUntilAvailable(environment, read, signal).catch(() => []);
-    for (const { name } of executors.flatMap(({ types }) => types)) this.actorTypes.add(name);
+    for (const { name } of executors.flatMap(({ types }) => types)) this.#actorTypes.add(name);
   }
 
   report(event: ActorEvent): void {

@@ -5,7 +5,7 @@
  */
 
 import { splitName } from "../../features/actors/machine/state.ts";
-import { ConclaveError, hasCode, invalidArgument, messageOf, shorten } from "../../platform/errors.ts";
+import { ConclaveError, hasCode, messageOf, shorten } from "../../platform/errors.ts";
 import type { AcceptedSocket } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { HANDLED_BYTES_PER_MS, type TokenLimit, type TokenRate } from "../../platform/security/token-limits.ts";
@@ -27,6 +27,7 @@ import {
   accessOf,
   encodeFailure,
   Following,
+  isActorName,
   type OpenRequest,
   PageCall,
   type PageRequest,
@@ -69,9 +70,9 @@ export interface Shared extends Services {
   readonly sending: TokenRate;
   /** The rate of subscriptions to actors. Only a user's own rate counts, because all pages return at once after a restart. */
   readonly joining: TokenRate;
-  /** The types of actors that processes have run, as far as `readActorTypes` has seen. */
-  readonly actorTypes: ReadonlySet<string>;
-  /** Never rejects. */
+  /** Returns true if a token for all actors can use this type. Those are the first few, and those that processes run. */
+  admitActorType(type: string): boolean;
+  /** Reads which types of actors the processes run. Never rejects. */
   readActorTypes(): Promise<void>;
   /** Calls `work` of the page soon. */
   wake(page: Page): void;
@@ -312,7 +313,8 @@ export class Page implements Requester {
     const user = this.#user;
     if (request === undefined || user === null || !this.#canStart(request)) return false;
     const actorType = request.type === "token" ? null : findUnnamedType(user, request);
-    if (actorType !== null && !this.shared.actorTypes.has(actorType) && this.#checked !== request) {
+    const unknownType = actorType === null || this.shared.admitActorType(actorType) ? null : actorType;
+    if (unknownType !== null && this.#checked !== request) {
       this.#checked = request;
       this.addBytes(0);
       void this.#check(this.shared.readActorTypes());
@@ -327,7 +329,7 @@ export class Page implements Requester {
       // because all pages renew at about the same time after a restart, and the requests of all users would wait.
       this.shared.receiving.add(user.subject, COST_MS.connection + this.#open.size * COST_MS.message);
       void this.#check(this.#acceptToken(request.token));
-    } else this.#start(user, request, actorType);
+    } else this.#start(user, request, unknownType);
     return true;
   }
 
@@ -348,7 +350,7 @@ export class Page implements Requester {
   }
 
   /** @throws RangeError if the page breaks the protocol */
-  #start(user: User, request: PageRequest, actorType: string | null): void {
+  #start(user: User, request: PageRequest, unknownType: string | null): void {
     const { id } = request;
     if (id === 0 || this.#open.has(id)) throw new RangeError("a request has the id of another");
     const reason = findDenial(user, ...accessOf(request));
@@ -371,9 +373,7 @@ export class Page implements Requester {
     const isFollowing = request.type === "subscribe" || request.type === "watch";
     if (request.type === "subscribe" && request.isActor) joining.add(user.subject, JOINING_MS);
     try {
-      if (actorType !== null && !this.shared.actorTypes.has(actorType)) {
-        throw invalidArgument(`The server runs no actors of the type ${JSON.stringify(shorten(actorType, 64))}.`);
-      }
+      if (unknownType !== null) throw new ConclaveError("BUSY", `No server runs actors of the type "${unknownType}".`);
       if (isFollowing && !(limits.subscriptions.hasRoom(user.subject) && limits.reportBytes.hasRoom(user.subject))) {
         throw new ConclaveError("BUSY", "This user, or all users together, have too many subscriptions and watches.");
       }
@@ -466,11 +466,10 @@ function sizeOf(request: Waiting): number {
 
 /**
  * Returns the type of the request's actor if the token allows that actor only by the name "". The client of this process
- * watches each type for good, so such a token must not make up types.
+ * watches each type for good, so such a token must not make up many types.
  */
 function findUnnamedType({ names }: User, request: PageRequest): string | null {
   const [action, name] = accessOf(request);
-  return (action === "callActor" || action === "subscribeToActor") && names[action].includes("")
-    ? splitName(name)[0]
-    : null;
+  if (action !== "callActor" && action !== "subscribeToActor") return null;
+  return names[action].includes("") && isActorName(name) ? splitName(name)[0] : null;
 }

@@ -68,8 +68,10 @@ export function accessOf(request: PageRequest): Access {
   return [request.isActor ? "subscribeToActor" : "subscribeToTopic", request.name];
 }
 
-/** Matches `TYPE/ID`. The processes of a program use other names among themselves. */
-const ACTOR_NAME = /^[A-Za-z][\w-]{0,62}\/./s;
+/** Returns true for `TYPE/ID`. The processes of a program use other names among themselves. */
+export const isActorName = (name: string): boolean =>
+  /^[A-Za-z][\w-]{0,62}\/./s.test(name) && name.length <= MAX_TOPIC_LENGTH;
+
 const MAX_CONVERSATION_LENGTH = 64;
 /** No limit counts the memory of the prefix that a watch and its feed keep. */
 const MAX_PREFIX_LENGTH = 1_024;
@@ -83,7 +85,7 @@ export function startRequest(page: Requester, user: User, request: PageRequest):
   const { client } = page.shared.context;
   const access = accessOf(request);
   const [action, name] = access;
-  if (action.endsWith("Actor") && !(ACTOR_NAME.test(name) && name.length <= MAX_TOPIC_LENGTH)) {
+  if (action.endsWith("Actor") && !isActorName(name)) {
     throw invalidArgument(`An actor needs a type and an id, with at most ${MAX_TOPIC_LENGTH} characters together.`);
   }
   if (request.type === "watch" && name.length > MAX_PREFIX_LENGTH) {
