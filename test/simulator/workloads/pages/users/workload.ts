@@ -373,16 +373,21 @@ class UserWorkload implements FeatureWorkload {
     report("users-exact", `${leave.user} leaves ${leave.name} after at most ${absentMs} ms without a page`);
   }
 
-  /** Checks that a new user is among the users in a call that it makes right after `subscribe`. */
+  /**
+   * Checks that a new user is among the users in a call that it makes right after `subscribe`. The user visits several
+   * rooms, because a call is most likely to overtake a report that waits for the pause after the previous report.
+   */
   async #checkJoinOrder(worker: Worker): Promise<void> {
     const subject = `visitor ${++this.#created}`;
     const tab = this.#openTab({ subject, rooms: ROOMS }, []);
     await this.#settleTabs(worker);
-    const [room, term] = [worker.prng.pick(ROOMS), this.#servers.term];
-    this.#subscribe(tab, room);
-    const { users } = await getRoom(tab, room).read();
-    if (users.includes(subject) || term !== this.#servers.term) return;
-    this.#context.report("users-exact", `a call of ${tab.name} to room ${room} runs before the join of ${subject}`);
+    for (const room of ROOMS) {
+      const { term } = this.#servers;
+      this.#subscribe(tab, room);
+      const { users } = await getRoom(tab, room).read();
+      if (users.includes(subject) || term !== this.#servers.term) continue;
+      this.#context.report("users-exact", `a call of ${tab.name} to room ${room} runs before the join of ${subject}`);
+    }
   }
 
   async #waitFor(
