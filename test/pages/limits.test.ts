@@ -102,7 +102,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "the different watches of all users are limited, and leave room for reads and for the program",
   withGateway(async ({ server, open }) => {
     const outcomes: (string | null)[] = [];
@@ -161,7 +161,7 @@ test(
   }, WITH_SINK),
 );
 
-test.slow(
+test.virtual.slow(
   "the pages of one user that together exceed its rate all get their turn",
   withGateway(async ({ connectPage }) => {
     const pages = await Promise.all(numbers(20).map(() => connectPage(EVE)));
@@ -224,7 +224,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "the incomplete messages of all users together are limited",
   withGateway(async ({ open }) => {
     const pages = await Promise.all(numbers(80).map((i) => open(tokenFor(`${i}`, {}))));
@@ -238,7 +238,7 @@ test.slow(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a page that does not read has to wait, and the largest buffers are dropped if all users buffer too much",
   withGateway(async ({ server, open }) => {
     await server.put("a", new Uint8Array(MiB / 2));
@@ -317,7 +317,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "a user who fills the buffers with many connections loses those, and not the larger buffer of another user",
   withGateway(async ({ open }) => {
     const upload = async (token: string, chunks: number): Promise<RawPage> => {
@@ -388,7 +388,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "the calls that an executor has no capacity for are repeated at the rate of their user",
   withGateway(async ({ server, open }) => {
     const eve = await open(EVE);
@@ -427,7 +427,7 @@ test(
   }),
 );
 
-test.slow(
+test.virtual.slow(
   "all users together can wake only a limited number of actors in a minute by subscribing",
   withGateway(async ({ gateway }) => {
     const feeds = new Feeds({ ...gateway.context, listen: () => new Promise(() => {}) }, gateway.cluster);
