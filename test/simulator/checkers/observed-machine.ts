@@ -40,7 +40,7 @@ export interface StateObserver {
   needsState(index: number): boolean;
   /** Receives the digest of the current state. */
   checkState(digest: number): void;
-  /** Called after each command and timer, and after `trim` has dropped old changes or cached keys. */
+  /** Called after each command and timer, after `ageHistory`, and after `trim` has dropped old changes or cached keys. */
   applied(index: number, command: Uint8Array, result: Uint8Array): void;
   /** Called after a command has added payloads. @param growth that of all payloads, minus the freed memory */
   payloadsAdded(index: number, bytes: number, growth: number): void;
@@ -61,7 +61,14 @@ export interface StateObserver {
  * small state is transferred in several parts.
  */
 export function observeState(machine: RawMachine, observer: StateObserver): RawMachine {
+  let hasAged = false;
+  /** `ageHistory` gets no index, so the next timer or the `trim` of the same entry reports it. */
+  const reportAging = (index: number): void => {
+    if (hasAged) observer.applied(index, NO_RESULT, NO_RESULT);
+    hasAged = false;
+  };
   const beforeCommand = (index: number): void => {
+    reportAging(index);
     if (observer.needsState(index)) observer.checkState(digestOf(machine));
   };
   const withPayloadCount = (context: ApplyContext): ApplyContext => {
@@ -88,12 +95,17 @@ export function observeState(machine: RawMachine, observer: StateObserver): RawM
     trim: (room, getContext) => {
       const context = getContext("");
       const { index, quota } = context;
+      reportAging(index);
       if (Number.isFinite(quota.bytes)) beforeCommand(index);
       const before = machine.bytes;
       machine.trim(room, () => context);
       const { bytes } = machine;
       if (bytes !== before) observer.applied(index, NO_RESULT, new ByteWriter().u53(bytes).finish());
       if (bytes > quota.bytes) observer.exceeded(`${bytes} bytes, with a quota of ${quota.bytes}`);
+    },
+    ageHistory: () => {
+      machine.ageHistory();
+      hasAged = true;
     },
     apply: (command, context) => {
       beforeCommand(context.index);
