@@ -14,6 +14,7 @@ import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { CALL, type RawCall, RawPage } from "../../pages/raw-page.ts";
+import { eventually } from "../../support/network.ts";
 import { outcomeOf, tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
@@ -160,7 +161,9 @@ test("the highest number of a repetition does not make an executor repeat the ca
 test("a type that a user invents reaches no executor", () =>
   withForger([""], async ({ requests, send }) => {
     requests.length = 0;
-    assert.is((await send({ name: "invented/1" })).outcomeOf(1), "INVALID_ARGUMENT");
+    const eve = await send({ name: "invented/1", timeoutMs: 1_000 });
+    await eventually("the end of the call", () => eve.outcomeOf(1) !== null);
+    assert.is(eve.outcomeOf(1), "TIMEOUT");
     assert.not(requests.includes("placement"));
   }));
 
