@@ -8,7 +8,8 @@ import { tmpdir } from "node:os";
 import * as path from "node:path";
 import { fileURLToPath } from "node:url";
 import { join } from "../../src/index.ts";
-import { createCommand, integer } from "../../src/tools/cli/processes/command.ts";
+import { invalidArgument } from "../../src/platform/errors.ts";
+import { createCommand, fail, integer } from "../../src/tools/cli/processes/command.ts";
 import { judge, nameOf, type Report, type Run } from "./verdict.ts";
 
 /** The files that BullMQ shares between its backends. The others test Redis, its clients, or the SQL of PostgreSQL. */
@@ -23,16 +24,13 @@ const FURTHER = [
   "sandboxed_process", "telemetry_interface",
 ];
 
-const PREPARE = `Prepare it with these commands:
-
-  git clone https://github.com/taskforcesh/bullmq
-  cd bullmq && git checkout 9dfe73cf1e  # The release 6.2.0
-  npm install --ignore-scripts --legacy-peer-deps
-  npm run generate:raw:scripts && npm run transform:commands && npm run tsc:all`;
+const PREPARE =
+  "Check out the release 6.2.0 of https://github.com/taskforcesh/bullmq, install its dependencies, and build it. " +
+  "See BullMQ's own instructions in its contributing.md, and the scripts in its package.json.";
 
 const command = createCommand("npm run test:bullmq --")
-  .description(`Runs the tests of a checkout of BullMQ on one node of Conclave. ${PREPARE}`)
-  .argument("<checkout>", "the folder of the checkout")
+  .description(`Runs the tests of a built checkout of BullMQ on one node of Conclave. ${PREPARE}`)
+  .argument("<checkout>", "the folder of a checkout that is already built")
   .option("--files <name...>", "only these files, such as flow")
   .option("--name <pattern>", "only the tests whose names match")
   .option("--parallel <n>", "the number of files that run at once", integer(1, 16), 2)
@@ -41,8 +39,9 @@ const command = createCommand("npm run test:bullmq --")
 const options = command.opts();
 const checkout = path.resolve(process.env["INIT_CWD"] ?? ".", command.processedArgs[0]);
 const vitest = path.join(checkout, "node_modules/vitest/vitest.mjs");
-if (![vitest, path.join(checkout, "dist/cjs")].every(existsSync)) {
-  command.error(`${checkout} is not a built checkout of BullMQ. ${PREPARE}`);
+const missing = [vitest, path.join(checkout, "dist/cjs")].find((file) => !existsSync(file));
+if (missing !== undefined) {
+  fail(invalidArgument(`${checkout} is not a built checkout of BullMQ, because ${missing} is missing. ${PREPARE}`));
 }
 
 /** `sandboxed_process` keeps its jobs in the backend too, but after each test it deletes keys in a local Redis. */

@@ -1,7 +1,8 @@
-/** The verdict of `npm run test:bullmq`. */
+/** The arguments and the verdict of `npm run test:bullmq`. */
 
 // @node-only
 
+import { spawnSync } from "node:child_process";
 import * as assert from "uvu/assert";
 import { judge, type Run } from "../../scripts/bullmq-tests/verdict.ts";
 import { suite } from "../support/suite.ts";
@@ -41,6 +42,12 @@ test("a run fails for an unlisted failure or error, an unfinished test, a missin
     verdicts.map(({ problems }) => problems.length),
     [1, 1, 1, 1, 1],
   );
+});
+
+test.full("the script rejects a folder that is not a built checkout, and names the missing file", () => {
+  const { status, stderr } = spawnSync(process.execPath, ["scripts/bullmq-tests/run.ts", "src"], { encoding: "utf8" });
+  assert.is(status, 1);
+  assert.match(stderr, /src is not a built checkout of BullMQ, because .*vitest\.mjs is missing.*own instructions/);
 });
 
 test.run();
