@@ -31,7 +31,7 @@ import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
 import type { StateMachineClient } from "./state-machine-client.ts";
 import { Topics } from "./topics.ts";
-import { Waits } from "./waits.ts";
+import { createWaits, type Waits } from "./waits.ts";
 import { Watches, type WatchSource } from "./watches.ts";
 
 /** The values that listeners receive, by the name of the event. */
@@ -144,7 +144,6 @@ export class ClientActor implements StateMachineClient {
       },
       onLost: () => {
         this.#requests.handleLeaderChange(null);
-        this.waits.handleLeaderLost();
         this.topics.leaderLost();
       },
       onChange: (leader) => this.#emit("leader", leader),
@@ -160,7 +159,7 @@ export class ClientActor implements StateMachineClient {
     this.leases = new Leases(environment, clusterLeases(this.#commands, this.#requests), options.ttlMs);
     this.#queries = new Queries(shared);
     this.#watches = new Watches({ ...shared, queries: this.#queries, commands: this.#commands });
-    this.waits = new Waits(shared);
+    this.waits = createWaits(this.#requests, this.#leaderTracker);
     this.cluster = createClusterAdmin(shared);
     const { maxValueBytes = DEFAULT_LIMITS.maxValueBytes } = options;
     this.topics = new Topics({ ...shared, context, system: this.#system, maxValueBytes });

@@ -83,6 +83,8 @@ interface KeptLink {
 
 /** A link that the search does not need is closed when no request has used it for this time. */
 const IDLE_LINK_MS = 10_000;
+/** About three seconds without a leader. */
+const ROUNDS_BEFORE_WARNING = 5;
 const ASK_OPTIONS = { timeoutMs: 2_000 };
 
 export class LeaderTracker {
@@ -302,8 +304,10 @@ export class LeaderTracker {
   /** A client of a shared node is exempt, because it learns the secret only from the process that runs the node. */
   #reportRejection(): void {
     if (this.#leader !== null || this.#options.explainTimeout !== undefined) return;
-    if (isRejectedForGood([...this.#dialedSources.values()], this.#hadLink))
-      this.#options.onRejected(this.timeoutError(0));
+    const isFinal = isRejectedForGood([...this.#dialedSources.values()], this.#hadLink);
+    // Creating the error also warns of a rejection that is not final, which a request without a deadline never reports.
+    if (isFinal) this.#options.onRejected(this.timeoutError(0));
+    else if (this.#search.rounds >= ROUNDS_BEFORE_WARNING) this.timeoutError(0);
   }
 
   #carryOut(effect: SearchEffect): void {

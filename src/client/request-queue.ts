@@ -135,6 +135,8 @@ export interface RouteOptions {
   readonly asksAllNodes?: boolean;
   /** After this many failures, a request ends with the most recent error. */
   readonly maxFailures?: number;
+  /** True if the leader answers only when something happens, so that a long silence does not mean that it hangs. */
+  readonly staysOpen?: boolean;
 }
 
 export interface QueueOptions<R> extends RouteOptions {
@@ -200,6 +202,9 @@ export class RequestQueue<R extends Request> {
 
   /** The time at which the oldest request to the leader has started; infinite if there is none. */
   get openSinceMs(): number {
+    const { leaderTracker, environment } = this.#context;
+    // An open wait never counts as hanging. While it has no leader, it keeps the client from counting as idle.
+    if (this.#options.staysOpen) return leaderTracker.leader ? Number.POSITIVE_INFINITY : environment.clock.nowMs();
     return (this.#options.to === "leader" ? this.#requests.first?.startMs : null) ?? Number.POSITIVE_INFINITY;
   }
 
@@ -404,10 +409,6 @@ export class RequestQueue<R extends Request> {
     this.#backoff.fail(soonest);
     this.schedule();
     if (soonest !== undefined && !errors.some(isRetryable)) this.cancelAll(soonest);
-    // A request without a deadline would never learn that the client's secret is rejected, so checks that here.
-    if (this.#requests.first?.deadlineMs !== Number.POSITIVE_INFINITY) return;
-    const noLeader = this.#context.leaderTracker.timeoutError(0);
-    if (!isRetryable(noLeader)) this.cancelAll(noLeader);
   }
 
   #forgetErrors(): void {

@@ -110,6 +110,8 @@ export class FakeNode {
   readonly polls = new Events<Poll>();
   /** The ids of polls that clients have cancelled. */
   readonly pollsEnded = new Events<number>();
+  /** The consumers whose waits clients have ended. */
+  readonly waitsEnded = new Events<string>();
   readonly kept = new Events<number>();
   readonly opened = new Events<number>();
   readonly subscribed = new Events<string>();
@@ -155,6 +157,7 @@ export class FakeNode {
         const { message, sender, answer } = delivery;
         if (message.type === "keep-session") this.kept.add(message.session);
         if (message.type === "end-poll") this.pollsEnded.add(message.id);
+        if (message.type === "end-wait") this.waitsEnded.add(message.consumer);
         if (message.type === "release-snapshot") this.released.add(message.index);
         if (answer === null) continue;
         switch (message.type) {

@@ -8,6 +8,7 @@ import { realEnvironment } from "../../src/platform/runtime/real-environment.ts"
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
 import { codeOf, Events, eventually } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
+import { sleep } from "../support/virtual-time.ts";
 import { type Fakes, failing, scriptedError, silent, times, withFakes } from "./fakes.ts";
 
 const watch = (client: Client): Events<LeaderInfo | null> => {
@@ -313,6 +314,43 @@ test("a client whose leader hangs asks all nodes for the next one, in case that 
     n1.commandScript = [silent];
     await writer.put("b", "1", { timeoutMs: 5_000 });
     assert.equal(n2.batches.all.at(-1)?.operations, ["put b"]);
+  }));
+
+/** Starts the wait of an idle worker, which the nodes never answer. Returns the ids of the nodes that get the wait. */
+function startWait(client: Client, ...nodes: Fakes["n1"][]): Events<string> {
+  const asked = new Events<string>();
+  for (const node of nodes) {
+    node.otherScript = [
+      () => {
+        asked.add(node.id);
+        return true;
+      },
+    ];
+  }
+  const request = { queue: "q", consumer: "c", count: 1 };
+  client["queueContext"].waits.wait(request, new AbortController().signal).catch(() => {});
+  return asked;
+}
+
+test("the open wait of an idle worker is sent once to each leader, and opens no connection to other nodes", () =>
+  withFakes(async ({ client, directory, n1, n2 }) => {
+    const asked = startWait(await client({ directories: [directory.url], nodes: [n1.url, n2.url] }), n1, n2);
+    await sleep(60_000);
+    assert.equal([asked.all, n2.subscribed.all], [["n1"], []]);
+    directory.push(n2.leading(2));
+    await sleep(20);
+    assert.equal(asked.all, ["n1", "n2"]);
+  }));
+
+test("a wait that is repeated at the same node in its next term is not ended by the earlier attempt", () =>
+  withFakes(async ({ client, n1 }) => {
+    const asked = startWait(await client(), n1);
+    await asked.first(1);
+    n1.push({ term: 2, leader: null });
+    n1.push(n1.leading(2));
+    await asked.first(2);
+    await sleep(1_000);
+    assert.equal(n1.waitsEnded.all, []);
   }));
 
 test("a client that knows only the leader fetches the members from it", () =>

@@ -29,7 +29,7 @@ export interface QueueClientOptions {
   /** Set only if processes share a node. */
   readonly reloads?: Reloads | undefined;
   readonly environment: ClientEnvironment;
-  readonly waits: Pick<Waits, "wait" | "decline">;
+  readonly waits: Waits;
   readonly openJobs: OpenJobs;
   readonly callOrder: CallOrder;
   readonly jobWatches: JobWatches;

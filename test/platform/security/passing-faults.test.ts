@@ -181,6 +181,17 @@ for (const [secret, code, warning] of [
   });
 }
 
+test.virtual("a worker that only waits for jobs warns if its node begins to reject its secret", async () => {
+  const first = await start([SECRET]);
+  // The second address gives the warning a text of its own, because a repeated text is left out.
+  await using client = await connect({ nodes: [PEERS.a, "ws://127.0.0.1:7003"], secret: SECRET });
+  client.queue("mails").work(() => {});
+  await sleep(1_000);
+  await first.close();
+  await using _second = await start([createSecret()]);
+  assert.match(await warningsOf(() => sleep(OUTAGE_MS)), /some addresses reject this client.* keeps trying/);
+});
+
 test.virtual("an error after the signal has fired is a warning, unless the signal has caused it", async () => {
   await using node = await start([SECRET]);
   const client = await connect({ nodes: [PEERS.a], secret: SECRET });

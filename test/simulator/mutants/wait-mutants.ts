@@ -13,6 +13,16 @@ const reportIf = (condition: string): Mutant["edits"] => [
   { file: SETTLE, find: REPORT, replace: `if (${condition}) ${REPORT}` },
 ];
 
+/** Lets a wait hang after an error, and keeps the request queue from taking it back when the leader is lost. */
+const hangAfter = (code: string): Mutant["edits"] => [
+  { file: CLIENT, find: "repeatable: true", replace: "repeatable: false, isWrite: false" },
+  {
+    file: CLIENT,
+    find: "throw error;",
+    replace: `if (hasCode(error, "${code}")) await new Promise(() => {});\nthrow error;`,
+  },
+];
+
 export const WAIT_MUTANTS: readonly Mutant[] = [
   {
     name: "wait-ignores-earlier-jobs",
@@ -69,26 +79,14 @@ export const WAIT_MUTANTS: readonly Mutant[] = [
     rule: "A client repeats its waits after a change of the leader.",
     ...WAITS,
     profile: "faulty",
-    edits: [
-      {
-        file: CLIENT,
-        find: "if (isNodeFault(error))",
-        replace: 'if (hasCode(error, "NOT_LEADER", "ABORTED")) await new Promise(() => {});\nif (isNodeFault(error))',
-      },
-    ],
+    edits: hangAfter("NOT_LEADER"),
   },
   {
     name: "wait-not-repeated-on-next-link",
     rule: "A client repeats its waits after it has lost its connection.",
     ...WAITS,
     profile: "faulty",
-    edits: [
-      {
-        file: CLIENT,
-        find: "if (isNodeFault(error))",
-        replace: 'if (hasCode(error, "UNREACHABLE")) await new Promise(() => {});\nif (isNodeFault(error))',
-      },
-    ],
+    edits: hangAfter("UNREACHABLE"),
   },
   {
     name: "wait-outlives-its-link",
@@ -105,8 +103,6 @@ export const WAIT_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["queues"],
     caughtBy: ["resources-released"],
-    edits: [
-      { file: CLIENT, find: 'leaderTracker.tell(url, { type: "end-wait", consumer: request.consumer });', replace: "" },
-    ],
+    edits: [{ file: CLIENT, find: "if (isOver)", replace: "if (false)" }],
   },
 ];
