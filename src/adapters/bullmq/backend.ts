@@ -17,7 +17,7 @@ import type {
 import { URGENT_COMMAND } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
 import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
-import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
+import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
 import type { Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
 import { payloadDelayOf } from "../../features/queue/unavailable.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";

@@ -6,7 +6,7 @@
 import type { JobJson, RateLimiterOptions } from "bullmq";
 import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
-import type { JobRecordView } from "../../features/queue/machine/inspect.ts";
+import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
 import type { TakeAnswer } from "../../features/queue/machine/take.ts";
 import { type JobRateLimit, needsConfirmation, type OfTakenJob } from "../../features/queue/records.ts";
 import { collect } from "../../features/queue/worker/completions.ts";

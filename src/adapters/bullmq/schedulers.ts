@@ -1,11 +1,11 @@
 /**
- * The layer of the backend for job schedulers. The queue stores them, see `machine/job-schedulers.ts`.
+ * The layer of the backend for job schedulers. The queue stores them, see `machine/bullmq/job-schedulers.ts`.
  * BullMQ computes the times of cron patterns, and leaves those of intervals to its backend.
  */
 
 import type { JobsOptions, RepeatableOptions } from "bullmq";
 import { STARTS } from "../../features/queue/caller/call-order.ts";
-import type { SchedulerJobRequest } from "../../features/queue/machine/job-schedulers.ts";
+import type { SchedulerJobRequest } from "../../features/queue/machine/bullmq/job-schedulers.ts";
 import { isName } from "../../features/shared/checks.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import { CallWindow } from "./call-window.ts";

@@ -197,7 +197,7 @@ export interface StallRisk {
  * - `optional`: the child counts as finished, even if it is retried.
  *
  * A child with one of BullMQ's rules is a *dependency*: the cluster never lets its parent fail, and removing it only
- * detaches it. See `dependencies.ts`.
+ * detaches it. See `machine/bullmq/dependencies.ts`.
  *
  * - `wait`: the parent keeps waiting, until the child is retried and completes, or is removed.
  * - `ignore`: the child counts as finished.

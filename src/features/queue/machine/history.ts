@@ -97,7 +97,7 @@ export class JobHistory {
   readonly evictions = new Map<string, number>();
   /**
    * The failed dependencies that the running command has deleted or renamed, and for which their parents might still
-   * wait. This is not an index either: `dependencies.ts` tells the parents.
+   * wait. This is not an index either: `bullmq/dependencies.ts` tells the parents.
    */
   readonly awaited: (readonly [queue: string, FinishedJob])[] = [];
   /** The jobs in optional lists, and the jobs that count as data. */

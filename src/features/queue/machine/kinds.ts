@@ -2,7 +2,7 @@
 
 import type { CommandKinds } from "../../../machine/typed/definition.ts";
 import type { OfJob } from "../records.ts";
-import type { SchedulerJobRequest } from "./job-schedulers.ts";
+import type { SchedulerJobRequest } from "./bullmq/job-schedulers.ts";
 import type { WaitRequest } from "./late-children.ts";
 import type { OfGroup } from "./manage.ts";
 import type { PushRequest } from "./producers.ts";

@@ -40,13 +40,6 @@ export const logCommands = {
     const count = log?.lines.length ?? 0;
     return { count, isFull: count < Math.min(keep, lines.length + 1) };
   },
-
-  /** Drops all but the `keep` newest lines of a job's log. */
-  trimLog(state: State, request: OfJob & { readonly keep: number }, context: Context): void {
-    const job = state.findJob(request);
-    if (job?.log === undefined) return;
-    amend(openQueue(state, request.queue), { ...job, log: trimmed(job.log, request.keep) }, context);
-  },
 };
 
 export const logQueries = {
@@ -64,7 +57,7 @@ export const logQueries = {
 
 const sizeOfLine = (line: string): number => ENTRY_BYTES + sizeOfText(line);
 
-function trimmed({ lines, bytes }: JobLog, keep: number): JobLog | undefined {
+export function trimmed({ lines, bytes }: JobLog, keep: number): JobLog | undefined {
   let first = 0;
   while (lines.length - first > keep || bytes > MAX_LOG_BYTES) bytes -= sizeOfLine(lines[first++] as string);
   return first === lines.length ? undefined : { lines: first === 0 ? lines : lines.slice(first), bytes };

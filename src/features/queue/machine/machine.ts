@@ -12,16 +12,14 @@ import { QUEUE_MACHINE } from "../../../transport/protocol/machine-calls.ts";
 import type { QueueChange } from "../transitions.ts";
 import { createQueueArgs } from "./arguments.ts";
 import { consumerCommands } from "./attempts.ts";
+import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
+import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import { deduplicationCommands } from "./deduplication.ts";
-import { detach, releaseWaitingParents } from "./dependencies.ts";
-import { inspectQueries } from "./inspect.ts";
-import { jobSchedulerCommands, jobSchedulerQueries } from "./job-schedulers.ts";
 import { createQueueKinds } from "./kinds.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
 import { manageCommands } from "./manage.ts";
 import { metricsOf } from "./metrics.ts";
-import { obliterate } from "./obliterate.ts";
 import { operationCommands } from "./operations.ts";
 import { overview } from "./overview.ts";
 import { producerCommands } from "./producers.ts";
@@ -31,7 +29,6 @@ import { scheduleCommands } from "./schedules.ts";
 import { settling } from "./settle.ts";
 import { type Context, State } from "./state.ts";
 import { take } from "./take.ts";
-import { throttle } from "./throttle.ts";
 import { wake } from "./wake.ts";
 
 /** The state machine of `client.queue`, and of the backend for BullMQ. */
@@ -59,17 +56,14 @@ export const queues = defineMachine({
       ...producerCommands,
       ...outboxCommands,
       take,
-      throttle,
       ...consumerCommands,
       ...manageCommands,
       ...operationCommands,
       ...scheduleCommands,
       ...deduplicationCommands,
       ...logCommands,
-      ...jobSchedulerCommands,
+      ...bullmqCommands,
       waitForChildren,
-      detach,
-      obliterate,
       wake,
 
       deleteGarbage: (state: State, _: undefined, context: Context): void => state.children.deleteGarbage(context),
@@ -83,5 +77,5 @@ export const queues = defineMachine({
     },
     releaseWaitingParents,
   ),
-  queries: { ...queueQueries, ...logQueries, ...inspectQueries, ...jobSchedulerQueries, overview, refuseQuery: refuse },
+  queries: { ...queueQueries, ...logQueries, ...bullmqQueries, overview, refuseQuery: refuse },
 });

@@ -92,12 +92,6 @@ export const manageCommands = {
     manageCommands.setLimits(state, { queue, limits: { concurrency, rateLimit, group: old.group } }, context);
   },
 
-  /** Sends a text to the subscribers of a queue. Returns the revision of that change. */
-  announce(state: State, { queue, text }: OfQueue & { readonly text: string }, context: Context): number {
-    notify(openQueue(state, queue), { type: "announcement", text }, context);
-    return context.revision + 1;
-  },
-
   /** Replaces the limits with which one group overrides the defaults. */
   setGroupLimits(
     state: State,

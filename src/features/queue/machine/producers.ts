@@ -1,13 +1,13 @@
-/** The commands that add jobs, and that replace their data or their progress. */
+/** The commands that add jobs, and that replace their data. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { invalid, joinNames } from "../../shared/checks.ts";
-import { MAX_ADDED_JOBS, MAX_PROGRESS_BYTES } from "../bounds.ts";
+import { MAX_ADDED_JOBS } from "../bounds.ts";
 import type { Children, JobData, OfJob, OpenJob, SimilarJob, StoredJob, StoredOptions } from "../records.ts";
-import { type BullmqDeduplication, deduplicateAsBullmq } from "./bullmq-deduplication.ts";
+import { type BullmqDeduplication, deduplicateAsBullmq } from "./bullmq/deduplication.ts";
+import { adopt, linkDependency, type NewParent } from "./bullmq/dependencies.ts";
 import { newChildren } from "./children.ts";
 import { deduplicate, type Pushed } from "./deduplication.ts";
-import { adopt, linkDependency, type NewParent } from "./dependencies.ts";
 import { findParent, startsChildrenFirst } from "./flows.ts";
 import {
   type Bounds,
@@ -20,7 +20,6 @@ import {
   toOptions,
   withinBounds,
 } from "./new-jobs.ts";
-import { hasRoomForProgress } from "./room.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { type AddedJob, addJob, checkBytes, released } from "./steps.ts";
@@ -58,7 +57,7 @@ export interface PushRequest extends PushTarget {
   readonly jobs: readonly Entry[];
   /**
    * Applies BullMQ's rules for duplicates: a finished job keeps its id, subscribers get a notice, and
-   * `bullmq-deduplication.ts` decides.
+   * `bullmq/deduplication.ts` decides.
    */
   readonly isFromBullmq?: boolean | undefined;
   /** True if the function of a running job adds these jobs, see `WorkKind`. */
@@ -91,18 +90,6 @@ export const producerCommands = {
     const job = token === undefined ? state.findJob(request) : state.jobs.get(name, id);
     if (job?.data === undefined || (token !== undefined && token !== (job as OpenJob).taken?.token)) return false;
     transition(openQueue(state, name), "updated", { ...job, data: context.toPayload(data) }, context);
-    return true;
-  },
-
-  /** Sets the progress of a job in any state. Returns false if there is no such job. */
-  updateProgress(state: State, request: OfJob & { readonly progress: Uint8Array }, context: Context): boolean {
-    const { queue: name, progress } = request;
-    checkBytes("progress", progress, MAX_PROGRESS_BYTES);
-    const job = state.findJob(request);
-    if (job?.data === undefined) return false;
-    // An error would keep a running job from ending, and so from making room.
-    if (state.isActive(request) && !hasRoomForProgress(name, progress, context)) return true;
-    transition(openQueue(state, name), "progress", { ...job, progress }, context);
     return true;
   },
 };

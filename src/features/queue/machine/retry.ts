@@ -12,7 +12,7 @@ import {
   stateOfAny,
   withoutUndefined,
 } from "../records.ts";
-import { reopenDependency } from "./dependencies.ts";
+import { reopenDependency } from "./bullmq/dependencies.ts";
 import { findParent, type Parent } from "./flows.ts";
 import { hasIdentity } from "./job-list.ts";
 import type { Refusal, Resumption, RetryOptions } from "./operation-records.ts";

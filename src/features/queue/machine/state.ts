@@ -70,7 +70,7 @@ export interface QueueRow {
   readonly throttle: Throttle | null;
 }
 
-/** The current period of a rate limit that workers bring with them, see `throttle.ts`. */
+/** The current period of a rate limit that workers bring with them, see `bullmq/throttle.ts`. */
 export interface Throttle {
   /** The cluster's `elapsedMs` at which the period ends. */
   readonly untilMs: number;
@@ -115,7 +115,7 @@ export interface ScheduleRow extends Row {
   readonly isAdded: boolean;
 }
 
-/** A sequence of jobs, in which clients add each next job. See `job-schedulers.ts`. */
+/** A sequence of jobs, in which clients add each next job. See `bullmq/job-schedulers.ts`. */
 export interface JobSchedulerRow extends Row {
   /** The id and the time of the most recently added job. */
   readonly job: string;

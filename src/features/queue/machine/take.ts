@@ -3,12 +3,12 @@
 import { OverQuota } from "../../../machine/quota.ts";
 import { type AssignedJob, consumerOf, type OfConsumer, type OpenJob, sumOfBytes } from "../records.ts";
 import { assign, cancelStalledAttempt, restartDeadline, type Start } from "./attempts.ts";
+import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
+import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
 import { availableJobs, nextJob } from "./groups.ts";
-import { type JobRecordView, recordOf } from "./inspect.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { finishCancelled } from "./steps.ts";
-import { countThrottledStart, getThrottledMs, type Throttled } from "./throttle.ts";
 
 /**
  * The maximum of `bytesOf` for the jobs of one answer. A larger job is sent in an answer of its own. This also bounds

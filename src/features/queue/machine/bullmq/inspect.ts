@@ -1,6 +1,6 @@
 /** The queries for libraries that show jobs in their own way. */
 
-import type { QueryContext } from "../../../machine/typed/definition.ts";
+import type { QueryContext } from "../../../../machine/typed/definition.ts";
 import {
   createdAtOf,
   type FinishedJob,
@@ -9,13 +9,13 @@ import {
   type StoredJob,
   stateOfAny,
   withoutUndefined,
-} from "../records.ts";
-import { type Cursor, cursorOf } from "./job-list.ts";
-import { nextRoomMs } from "./limits.ts";
-import { countsOf } from "./queries.ts";
-import { type Selection, select } from "./selection.ts";
-import type { State } from "./state.ts";
-import { seriesOf } from "./statistics.ts";
+} from "../../records.ts";
+import { type Cursor, cursorOf } from "../job-list.ts";
+import { nextRoomMs } from "../limits.ts";
+import { countsOf } from "../queries.ts";
+import { type Selection, select } from "../selection.ts";
+import type { State } from "../state.ts";
+import { seriesOf } from "../statistics.ts";
 
 type OfQueue = Pick<OfJob, "queue">;
 

@@ -1,15 +1,15 @@
 /** The command that deletes a queue. */
 
-import { JOB_STATES, type OfJob } from "../records.ts";
-import { releaseKey } from "./deduplication.ts";
-import { groupRow, updateGroup } from "./groups.ts";
-import { manageCommands } from "./manage.ts";
-import { countsOf } from "./queries.ts";
-import { clearAway } from "./removal.ts";
-import { scheduleCommands } from "./schedules.ts";
-import { select } from "./selection.ts";
-import { openQueue } from "./settle.ts";
-import type { Context, QueueState, State } from "./state.ts";
+import { JOB_STATES, type OfJob } from "../../records.ts";
+import { releaseKey } from "../deduplication.ts";
+import { groupRow, updateGroup } from "../groups.ts";
+import { manageCommands } from "../manage.ts";
+import { countsOf } from "../queries.ts";
+import { clearAway } from "../removal.ts";
+import { scheduleCommands } from "../schedules.ts";
+import { select } from "../selection.ts";
+import { openQueue } from "../settle.ts";
+import type { Context, QueueState, State } from "../state.ts";
 
 /**
  * Deletes a paused queue with all its jobs, schedules, job schedulers and limits. The answer `more` asks for another

@@ -6,7 +6,7 @@
  * `reportToParent` in `steps.ts` applies the rules.
  */
 
-import { invalid } from "../../shared/checks.ts";
+import { invalid } from "../../../shared/checks.ts";
 import {
   type ChildLink,
   type Children,
@@ -19,13 +19,13 @@ import {
   type ParentLink,
   type StoredJob,
   stateOf,
-} from "../records.ts";
-import { newChildren } from "./children.ts";
-import { ancestorsOf, findParent, findWaitingParent } from "./flows.ts";
-import { openQueue } from "./settle.ts";
-import type { Context, QueueState, State } from "./state.ts";
-import { deepenFlow, reportRemoval, reportToParent } from "./steps.ts";
-import { amend } from "./transition.ts";
+} from "../../records.ts";
+import { newChildren } from "../children.ts";
+import { ancestorsOf, findParent, findWaitingParent } from "../flows.ts";
+import { openQueue } from "../settle.ts";
+import type { Context, QueueState, State } from "../state.ts";
+import { deepenFlow, reportRemoval, reportToParent } from "../steps.ts";
+import { amend } from "../transition.ts";
 
 /** The job that is to become the parent of a dependency. */
 export interface NewParent extends OfJob {

@@ -1,10 +1,10 @@
 /**
  * Decides by BullMQ's rules whether a job with the option `deduplication` is added. It shares its rows and timers with
- * `deduplication.ts`, but not the decision: BullMQ lets similar jobs overlap after `ttlMs`, and drops the newest data
+ * `../deduplication.ts`, but not the decision: BullMQ lets similar jobs overlap after `ttlMs`, and drops the newest data
  * unless the holder is delayed. `client.queue` guarantees the opposite of both.
  */
 
-import { stateOf } from "../records.ts";
+import { stateOf } from "../../records.ts";
 import {
   type DeduplicationOptions,
   holderOf,
@@ -12,12 +12,12 @@ import {
   releaseKey,
   restartTtl,
   type Verdict,
-} from "./deduplication.ts";
-import { deleteJob } from "./removal.ts";
-import { notify } from "./settle.ts";
-import type { Context, QueueState } from "./state.ts";
-import { type AddedJob, enqueued } from "./steps.ts";
-import { amend, transition } from "./transition.ts";
+} from "../deduplication.ts";
+import { deleteJob } from "../removal.ts";
+import { notify } from "../settle.ts";
+import type { Context, QueueState } from "../state.ts";
+import { type AddedJob, enqueued } from "../steps.ts";
+import { amend, transition } from "../transition.ts";
 
 /** Here, `ttlMs` alone decides how long an id is held, and `replace` removes the holder only while it is delayed. */
 export interface BullmqDeduplication extends DeduplicationOptions {

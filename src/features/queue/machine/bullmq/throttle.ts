@@ -4,9 +4,9 @@
  * `limits.ts` are stored, apply to all workers, and hold in every period of their duration.
  */
 
-import type { JobRateLimit, OfJob } from "../records.ts";
-import { openQueue } from "./settle.ts";
-import type { Context, QueueState, State, Throttle } from "./state.ts";
+import type { JobRateLimit, OfJob } from "../../records.ts";
+import { openQueue } from "../settle.ts";
+import type { Context, QueueState, State, Throttle } from "../state.ts";
 
 export interface Throttled {
   /**
