@@ -179,7 +179,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     deduplication: job,
     available: { queue: "q" },
     throttle: { queue: "q", durationMs: 1 },
-    changeLimits: { queue: "q", limits: {} },
     announce: { queue: "q", text: "text" },
     detach: { ...job, parent: job },
     addSchedulerJob: { ...job, previous: { job: "j", isReplaced: true }, timeMs: 1, job: { ...entry, id: "s" } },

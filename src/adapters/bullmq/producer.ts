@@ -337,7 +337,7 @@ export abstract class Producer extends Getters {
       ...(max !== undefined && { rateLimit: { max: Number(max), durationMs: Math.ceil(Number(duration)) } }),
     };
     if (Object.keys(limits).length > 0)
-      await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }), STARTS);
+      await this.link.sendOneInTurn((machine) => machine.setLimits({ queue: this.queue, limits }), STARTS);
     return Object.keys(values).length;
   }
 
@@ -346,7 +346,7 @@ export abstract class Producer extends Getters {
       ...(fields.includes("concurrency") && { concurrency: null }),
       ...(fields.includes("max") && { rateLimit: null }),
     };
-    await this.link.sendOneInTurn((machine) => machine.changeLimits({ queue: this.queue, limits }), STARTS);
+    await this.link.sendOneInTurn((machine) => machine.setLimits({ queue: this.queue, limits }), STARTS);
     for (const field of fields) delete this.ownMeta[field];
     return fields.length;
   }

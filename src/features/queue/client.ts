@@ -63,7 +63,15 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits, type TakeOptions } from "./records.ts";
+import {
+  DEFAULT_ATTEMPTS,
+  type JobLimits,
+  type OfJob,
+  type QueueLimits,
+  type TakeOptions,
+  WITHOUT_LIMITS,
+  withoutUndefined,
+} from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { getRunningJob, pushFollowUps } from "./running-job.ts";
 import { Completions } from "./worker/completions.ts";
@@ -287,7 +295,8 @@ export class WorkQueue<T> implements Queue<T> {
   async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
     checkOptions("queue.setLimits", limits, QUEUE_LIMITS);
     checkOptions("queue.setLimits", options, CALL_OPTIONS);
-    return this.#machine.setLimits({ queue: this.name, limits }, options);
+    const all = { ...WITHOUT_LIMITS, ...withoutUndefined(limits) };
+    return this.#machine.setLimits({ queue: this.name, limits: all }, options);
   }
 
   async setGroupLimits(group: string | number, limits: JobLimits, options: CallOptions = {}): Promise<void> {

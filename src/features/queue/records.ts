@@ -90,6 +90,9 @@ export interface QueueLimits extends JobLimits {
   readonly group?: JobLimits | undefined;
 }
 
+/** The argument with which the command `setLimits` removes all limits. */
+export const WITHOUT_LIMITS: QueueLimits = { concurrency: null, rateLimit: null, group: {} };
+
 /**
  * The reason why a job is not running.
  *

@@ -4,6 +4,7 @@
 
 import * as assert from "uvu/assert";
 import type { AssignedJob, JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
+import { WITHOUT_LIMITS } from "../../../src/features/queue/records.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
@@ -18,7 +19,7 @@ class Groups extends TestQueues {
   }
 
   setLimits(limits: QueueLimits): void {
-    this.command("setLimits", { queue: "q", limits });
+    this.command("setLimits", { queue: "q", limits: { ...WITHOUT_LIMITS, ...limits } });
   }
 
   setGroupLimits(group: string, limits: JobLimits): void {

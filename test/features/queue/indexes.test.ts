@@ -6,7 +6,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
-import { type AssignedJob, JOB_STATES } from "../../../src/features/queue/records.ts";
+import { type AssignedJob, JOB_STATES, WITHOUT_LIMITS } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { DEFAULTS, LIMITS, TestQueues } from "./test-queues.ts";
 
@@ -152,7 +152,7 @@ test("a machine that restarts after each command equals one that does not, and b
         await restarted.restart();
         assert.equal(viewOf(restarted), viewOf(machine));
       }
-      machine.command("setLimits", { queue: "q", limits: {} });
+      machine.command("setLimits", { queue: "q", limits: WITHOUT_LIMITS });
       for (const group of ["x", "y"]) machine.command("setGroupLimits", { queue: "q", group, limits: {} });
       machine.advance(2_000);
       machine.runAll();

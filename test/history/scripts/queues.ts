@@ -225,7 +225,7 @@ function editJobs(log: ScriptedLog): void {
     take(3);
     call("resume", { queue, group });
   }
-  call("changeLimits", { queue, limits: { concurrency: 3 } });
+  call("setLimits", { queue, limits: { concurrency: 3 } });
   call("throttle", { queue, durationMs: 100 });
   take();
   log.tick(200);

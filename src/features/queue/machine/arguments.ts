@@ -289,7 +289,6 @@ export const createQueueArgs = () => ({
   job: JOB_REQUEST,
   jobs: args({ ...SELECTION, limit: PAGE.limit, isBrief: FLAG }),
   throttle: args({ queue: NAME, durationMs: number(0, MAX_RATE_DURATION_MS) }),
-  changeLimits: args({ queue: NAME, limits: plain(fields(LIMITS)) }),
   announce: args({ queue: NAME, text: text(MAX_ANNOUNCEMENT_LENGTH) }),
   detach: args({ ...JOB, parent: fields(JOB) }),
   obliterate: args({ queue: NAME, force: BOOLEAN }),

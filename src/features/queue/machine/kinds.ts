@@ -38,6 +38,5 @@ export const createQueueKinds = (): CommandKinds<State> => ({
   updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
   scheduleDue: "accepted",
   setLimits: "accepted",
-  changeLimits: "accepted",
   throttle: "accepted",
 });

@@ -9,6 +9,7 @@ import {
   type OfJob,
   type QueueLimits,
   stateOf,
+  withoutUndefined,
 } from "../records.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
 import { recentStarts } from "./limits.ts";
@@ -74,22 +75,19 @@ export const manageCommands = {
 
   resume: (state: State, request: OfGroup, context: Context): void => changePause(state, request, () => null, context),
 
-  /** Replaces the limits of a queue, and the default limits of its groups. */
+  /**
+   * Changes the limits of a queue. A limit that the request leaves out stays, and null removes it. `group` replaces all
+   * default limits of the groups.
+   */
   setLimits(state: State, request: OfQueue & { readonly limits: QueueLimits }, context: Context): void {
     const queue = openQueue(state, request.queue);
-    const limits = { ...toStoredLimits(request.limits), group: toStoredLimits(request.limits.group ?? {}) };
     const { row } = queue;
+    const { group = {}, ...own } = { ...row.limits, ...withoutUndefined(request.limits) };
+    const limits = { ...toStoredLimits(own), group: toStoredLimits(group) };
     const hasChanged = JSON.stringify(limits.group) !== JSON.stringify(row.limits.group);
     const starts = recentStarts(row.starts, limits, context.elapsedMs);
     queue.update({ limits, starts, staleAfter: hasChanged ? "" : row.staleAfter });
     updateStaleGroups(queue, context);
-  },
-
-  /** Like `setLimits`, but keeps the limits that the request leaves out. */
-  changeLimits(state: State, { queue, limits }: OfQueue & { readonly limits: JobLimits }, context: Context): void {
-    const old = openQueue(state, queue).row.limits;
-    const { concurrency = old.concurrency, rateLimit = old.rateLimit } = limits;
-    manageCommands.setLimits(state, { queue, limits: { concurrency, rateLimit, group: old.group } }, context);
   },
 
   /** Replaces the limits with which one group overrides the defaults. */
