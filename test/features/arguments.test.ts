@@ -140,8 +140,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     overview: { limit: 1 },
     retry: { ...job, state: "failed", resume: { isFirst: true } },
     changeDelay: { ...job, delayMs: 1 },
-    ack: { ...taken, result: bytes, resultError: "why" },
-    ackBulk: { queue: "q", acks: [{ id: "a", consumer: "t", token: 1 }] },
+    ack: { queue: "q", acks: [{ id: "a", consumer: "t", token: 1, result: bytes, resultError: "why" }] },
     leave: { queue: "q", consumer: "t", delayMs: 1 },
     remove: { ...job, scope: "tree" },
     sweep: { queue: "q", action: "drain", limit: 1, isSelective: true, states: ["waiting"], group: "g" },
@@ -206,7 +205,14 @@ const OPTIONAL = [
   "leave.delayMs",
   ...OPTIONAL_OF_PUSH.map((name) => `push.jobs.0.${name}`),
   ...["", ".ttlMs", ".extend", ".replace"].map((name) => `push.jobs.0.deduplication${name}`),
-  ...["ack.result", "ack.resultError", "nack.reason", "nack.isUnrecoverable", "job.serial", "job.isBrief"],
+  ...[
+    "ack.acks.0.result",
+    "ack.acks.0.resultError",
+    "nack.reason",
+    "nack.isUnrecoverable",
+    "job.serial",
+    "job.isBrief",
+  ],
   ...["updateData.token", "sweep.group", "sweep.limit", "sweep.isSelective", "resume.group"],
   ...["pause.group", "pause.durationMs", "schedule.startAt", "schedule.endAt", "schedule.limit"],
   ...["nack.lacksRoom", "refuseCommand.reason", "refuseQuery.reason"],
@@ -313,7 +319,9 @@ test("the job of a schedule with the longest id can be acknowledged", () => {
     visibilityTimeoutMs: 100,
     maxAttempts: 1,
   });
-  assert.ok(machine.command("ack", { queue: "q", consumer: "t 0", id: jobs[0]?.id ?? "", token: jobs[0]?.token ?? 0 }));
+  assert.ok(
+    machine.command("ack", { queue: "q", acks: jobs.map(({ id, token }) => ({ id, token, consumer: "t 0" })) })[0],
+  );
 });
 
 test("pages of locks have all names in order, and a lock shows only its first holders", () => {

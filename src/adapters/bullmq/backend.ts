@@ -287,7 +287,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     for (let missing: { readonly resultError: string } | null = null; ; ) {
       try {
         const outcome = missing ?? (json === undefined ? {} : { result: encodeJson("result", json) });
-        const acking = this.#completions.ack({ ...request, ...outcome }, { ended: this.link.closed });
+        const acking = this.#completions.ack({ ...request, ...outcome });
         const isDone = await translateRejections(acking);
         if (isDone && missing !== null) this.emit("error", resultNotStored(request.id, missing.resultError));
         return isDone;

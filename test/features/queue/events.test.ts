@@ -43,7 +43,7 @@ test("each event has its own progress of the largest size, in changes of a bound
     const { queue: _, ...attempt } = machine.taken(job);
     return { ...attempt, progress: new Uint8Array(MAX_PROGRESS_BYTES).fill(i) };
   });
-  machine.command("ackBulk", { queue: "q", acks });
+  machine.command("ack", { queue: "q", acks });
   const values = (machine.changes("q") as QueueChange[]).map((change) =>
     change.type === "transitions"
       ? change.transitions.flatMap((one) => (one[7]?.value as Uint8Array | undefined)?.[0] ?? [])

@@ -31,7 +31,7 @@ const test = suite("queue: fuzzer");
 const STEPS = 100;
 const REJECTIONS = ["INVALID_ARGUMENT", "TOO_LARGE", "BUSY"];
 /** The size of their own arguments bounds these commands. All others must stop after a batch. */
-const ATOMIC = ["push", "waitForChildren", "ackBulk"];
+const ATOMIC = ["push", "waitForChildren", "ack"];
 const MAX_BATCH = { writes: 25_000, bytes: 2_500_000 };
 
 const LENGTHS: Readonly<Record<string, number>> = {
@@ -125,7 +125,7 @@ async function runJobs(prng: Prng, send: Send): Promise<void> {
     const { jobs } = await send("take", { ...request, visibilityTimeoutMs: 500 });
     const attempts = jobs.map(({ id, token }, i) => ({ id, token, consumer: consumerOf(request.consumer, i) }));
     const report = round === 0 ? { progress: LARGEST_PROGRESS } : {};
-    if (end === "ack") await send("ackBulk", { queue, acks: attempts.map((attempt) => ({ ...attempt, ...report })) });
+    if (end === "ack") await send("ack", { queue, acks: attempts.map((attempt) => ({ ...attempt, ...report })) });
     if (end === "nack") for (const one of attempts) await send("nack", { queue, ...one, delayMs: 0, reason: "r" });
   }
 }

@@ -185,7 +185,7 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   assert.equal(machine.counts(), { ...EMPTY, active: 1 });
   assert.ok(machine.ack(job));
   assert.ok(machine.ack(job));
-  assert.not(machine.command("ack", { ...machine.taken(job), token: job.token + 1 }));
+  assert.not(machine.ack({ ...job, token: job.token + 1 }));
 });
 
 test("the size of an answer counts the progress and the stacks in the records of its jobs", () => {

@@ -134,7 +134,8 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
   }
 
   ack(job: AssignedJob, result?: Uint8Array): boolean {
-    return this.command("ack", { ...this.taken(job), result });
+    const { queue, ...ack } = this.taken(job);
+    return this.command("ack", { queue, acks: [{ ...ack, result }] })[0] === true;
   }
 
   nack(job: AssignedJob, delayMs = 0): boolean {

@@ -49,7 +49,7 @@ test("queries and changes of queues do not reveal the ids of consumers, and only
   const token = machine.command("take", { queue: "q", consumer: "secret 1", ...options }).jobs[0]?.token ?? 0;
   const taken = { queue: "q", id: "job", token };
   checkAnswers(machine, query("job", { queue: "q", id: "job" }));
-  assert.not(machine.command("ack", { ...taken, consumer: "other" }));
+  assert.equal(machine.command("ack", { queue: "q", acks: [{ id: "job", token, consumer: "other" }] }), [false]);
   assert.not(machine.command("nack", { ...taken, consumer: "other", delayMs: 0 }));
   assert.ok(machine.command("nack", { ...taken, consumer: "secret 1 0", delayMs: 0 }));
   checkAnswers(machine, query("jobs", { queue: "q", state: "failed", cursor: null, limit: 10 }));

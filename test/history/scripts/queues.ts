@@ -2,7 +2,7 @@
 
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import { DEFAULT_RETENTION } from "../../../src/features/queue/options.ts";
-import { consumerOf, DEFAULT_ATTEMPTS, type OfTakenJob } from "../../../src/features/queue/records.ts";
+import { type Ack, consumerOf, DEFAULT_ATTEMPTS, type OfTakenJob } from "../../../src/features/queue/records.ts";
 import { MISSED_RUNS } from "../../../src/features/schedule/last-runs.ts";
 import type { Prng } from "../../simulator/engine/prng.ts";
 import {
@@ -35,7 +35,8 @@ function openQueue(log: ScriptedLog, queue: string) {
     const jobs = call("take", { ...TAKE, queue, consumer, count })?.jobs ?? [];
     return jobs.map(({ id, serial, token }, i) => ({ queue, id, serial, token, consumer: consumerOf(consumer, i) }));
   };
-  return { queue, call, push, take };
+  const ack = ({ queue: _, ...job }: Ack) => call("ack", { queue, acks: [job] });
+  return { queue, call, push, take, ack };
 }
 
 export const QUEUE_SCRIPTS: Scripts = {
@@ -94,7 +95,7 @@ export const QUEUE_SCRIPTS: Scripts = {
     const { queue, call, push, take } = openQueue(log, "q");
     log.setQuota(100_000_000);
     push({ similar: times(500, (i) => [`j${i}`, "0", 0]) }, ...times(20, () => ({})));
-    for (let i = 0; i < 6; i++) call("ackBulk", { queue, acks: take(100, "t").map(({ queue: _, ...ack }) => ack) });
+    for (let i = 0; i < 6; i++) call("ack", { queue, acks: take(100, "t").map(({ queue: _, ...ack }) => ack) });
     log.setQuota(100_000);
     call("announce", { queue, text: "The history is too large now." });
     log.tick(1);
@@ -127,7 +128,7 @@ export const QUEUE_SCRIPTS: Scripts = {
 };
 
 async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number): Promise<void> {
-  const { queue, call, push, take } = openQueue(log, name);
+  const { queue, call, push, take, ack: complete } = openQueue(log, name);
   const bytes = () => new Uint8Array(prng.pick([1, 64, 65, 255, 256, 1_024, 1_025]));
   const keep = () => prng.pick([{ count: 0 }, { count: 2 }, { ageMs: 1_000 }, { count: 3, ageMs: 2_000 }]);
   const options = () => ({
@@ -164,7 +165,7 @@ async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number):
     active.push(...take(1 + prng.below(4)));
     for (const job of active.splice(prng.below(2))) {
       const of = { queue, id: job.id };
-      const ack = () => call("ack", { ...job, ...some(prng, { result: bytes() }, 0.6) });
+      const ack = () => complete({ ...job, ...some(prng, { result: bytes() }, 0.6) });
       const failure = some(prng, { stack: "at f\n".repeat(prng.pick([1, 99])), cause: "timeout", lacksRoom: true });
       const nack = (isUnrecoverable = false) =>
         call("nack", { ...job, ...failure, isUnrecoverable, delayMs: prng.pick([0, 200]), reason: "why ".repeat(30) });
@@ -203,7 +204,7 @@ function exhaustAttempts(log: ScriptedLog): void {
 
 /** Uses the commands that random commands seldom use with effect. */
 function editJobs(log: ScriptedLog): void {
-  const { queue, call, push, take } = openQueue(log, "edits");
+  const { queue, call, push, take, ack } = openQueue(log, "edits");
   const [job, parent] = [
     { queue, id: "job" },
     { queue, id: "parent" },
@@ -233,8 +234,8 @@ function editJobs(log: ScriptedLog): void {
   take(1, "repeated");
   for (const taken of take(1, "repeated")) {
     call("updateData", { queue, id: taken.id, data: "2", token: taken.token - 1 });
-    call("ack", { ...taken, token: taken.token - 1 });
-    call("ack", taken);
+    ack({ ...taken, token: taken.token - 1 });
+    ack(taken);
   }
   call("addSchedulerJob", { ...job, previous: null, template: "t", timeMs: log.timeMs, job: { ...JOB, id: "next" } });
   call("removeJobScheduler", job);
@@ -247,12 +248,12 @@ function editJobs(log: ScriptedLog): void {
 /** Two children fail their parent. Then one child is retried, or the parent. */
 function retryFlow(log: ScriptedLog): void {
   for (const id of ["a", "b", "parent"]) {
-    const { queue, call, push, take } = openQueue(log, `retry ${id}`);
+    const { queue, call, push, take, ack } = openQueue(log, `retry ${id}`);
     push({ id: "parent", descendants: ["a", "b"].map((child) => ({ ...CHILD, queue, id: child })) });
     call("log", { queue, id, line: "line" });
     for (const job of take(2)) call("nack", { ...job, delayMs: 0, isUnrecoverable: true });
     call("retry", { queue, id, state: "failed" });
-    for (const job of take(2)) call("ack", job);
+    for (const job of take(2)) ack(job);
   }
 }
 
@@ -297,7 +298,7 @@ function moveFromOutbox(log: ScriptedLog): void {
 
 /** Schedules whose workers are on time, and late. Clients compute the times, so the log contains them. */
 function repeatJobs(log: ScriptedLog): void {
-  const { queue, call } = openQueue(log, "schedules");
+  const { queue, call, ack } = openQueue(log, "schedules");
   const kinds = [
     ...MISSED_RUNS.map((missed) => ({ missed, cron: "* * * * *", timeZone: "Europe/Berlin" })),
     { everyMs: 60_000, limit: 2, mayOverlap: true },
@@ -322,7 +323,7 @@ function repeatJobs(log: ScriptedLog): void {
           lastMs: schedule.lastMs,
           nextMs: schedule.afterMs + 60_000,
         });
-      if (round !== 3) call("ack", { queue, id, token, consumer: consumerOf(`${round}`, i) });
+      if (round !== 3) ack({ queue, id, token, consumer: consumerOf(`${round}`, i) });
     }
   }
   call("unschedule", { queue, id: "0" });

@@ -161,8 +161,7 @@ const REPORT = {
   workerKeep: v.optional(KEEP),
   isFirst: FLAG,
 };
-const ACK = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
-const { queue: _, ...ACK_OF_QUEUE } = ACK;
+const { queue: _, ...ACK } = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
 const SCHEDULE = { queue: NAME, id: NAME };
 const CURSOR = fields({
   group: PREFIX,
@@ -219,8 +218,7 @@ export const createQueueArgs = () => ({
   leave: args({ ...CONSUMER, delayMs: v.optional(DURATION) }),
   available: args({ queue: NAME }),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
-  ack: args(ACK),
-  ackBulk: args({ queue: NAME, acks: list(fields(ACK_OF_QUEUE), MAX_TAKE_COUNT) }),
+  ack: args({ queue: NAME, acks: list(fields(ACK), MAX_TAKE_COUNT) }),
   nack: args({
     ...REPORT,
     delayMs: DURATION,

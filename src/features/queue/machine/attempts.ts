@@ -41,6 +41,10 @@ export interface Extension extends OfTakenJob {
   readonly durationMs?: number | undefined;
 }
 
+export interface AckRequest extends Pick<OfJob, "queue"> {
+  readonly acks: readonly Omit<Ack, "queue">[];
+}
+
 export interface LeaveRequest extends OfConsumer {
   /** Without a delay, the job returns to its position. */
   readonly delayMs?: number | undefined;
@@ -82,11 +86,32 @@ export const consumerCommands = {
     return findReported(state, request.queue, request, context)[1] !== undefined;
   },
 
-  /** Completes a job. Returns false if the consumer has lost the job, or if its dependencies do not allow that yet. */
-  ack: (state: State, { queue, ...ack }: Ack, context: Context): boolean =>
-    ackAll(state, { queue, acks: [ack] }, context)[0] === true,
-
-  ackBulk: ackAll,
+  /**
+   * Completes jobs. Returns false for a job that its consumer has lost, or whose dependencies do not allow that yet.
+   *
+   * @throws OverQuota if the results do not fit. No job is completed then
+   */
+  ack(state: State, { queue: name, acks }: AckRequest, context: Context): boolean[] {
+    const claims = new ResultClaims();
+    const answers = acks.map((ack) => {
+      const { id, serial, token, result, resultError, at, workerKeep } = ack;
+      checkBytes("result", result);
+      state.batch.checkOutput();
+      const [queue, active] = findReported(state, name, ack, context);
+      if (active === undefined) {
+        // If the answer to an acknowledgement was lost, the client repeats it. The repetition must succeed too.
+        const finished = state.history.find({ queue: name, id, serial });
+        return finished?.state === "completed" && finished.token === token;
+      }
+      if (active.children?.pending || active.children?.aborts) return false;
+      const job = withRetention(queue, active, "completed", ack);
+      claims.add(queue, job, ack, context);
+      finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
+      return true;
+    });
+    claims.check(state, context);
+    return answers;
+  },
 
   /** Reports a failed attempt. Returns the new state of the job, or null if the consumer has lost the job. */
   nack(state: State, request: Report & Failure, context: Context): JobState | null {
@@ -118,32 +143,6 @@ export const consumerCommands = {
     }
   },
 };
-
-function ackAll(
-  state: State,
-  { queue: name, acks }: { readonly queue: string; readonly acks: readonly Omit<Ack, "queue">[] },
-  context: Context,
-): boolean[] {
-  const claims = new ResultClaims();
-  const answers = acks.map((ack) => {
-    const { id, serial, token, result, resultError, at, workerKeep } = ack;
-    checkBytes("result", result);
-    state.batch.checkOutput();
-    const [queue, active] = findReported(state, name, ack, context);
-    if (active === undefined) {
-      // If the answer to an acknowledgement was lost, the client repeats it. The repetition must succeed too.
-      const finished = state.history.find({ queue: name, id, serial });
-      return finished?.state === "completed" && finished.token === token;
-    }
-    if (active.children?.pending || active.children?.aborts) return false;
-    const job = withRetention(queue, active, "completed", ack);
-    claims.add(queue, job, ack, context);
-    finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
-    return true;
-  });
-  claims.check(state, context);
-  return answers;
-}
 
 function withRetention(queue: QueueState, job: OpenJob, end: JobResult["state"], report: Partial<Report>): OpenJob {
   // As in Redis, a worker's count of 0 removes only the job that ends.

@@ -15,7 +15,7 @@ import type { State } from "./state.ts";
  */
 // biome-ignore format: one line for each kind of command
 const BOOKKEEPING = [
-  "take", "extend", "leave", "progress", "ack", "ackBulk", "nack", "moveToDelayed", "jobExpired",
+  "take", "extend", "leave", "progress", "ack", "nack", "moveToDelayed", "jobExpired",
   "changeDelay", "resume", "wake", "continueSchedule", "deduplicationExpired", "deleteReceipts",
   "cancel", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
   "detach", "removeJobScheduler", "obliterate", "deleteGarbage", "historyExpired", "historyFull",

@@ -13,8 +13,8 @@ const MAX_SHARED_BYTES = 2 * 1024;
 
 interface OpenAck {
   readonly ack: Ack;
-  readonly job: { readonly ended: AbortSignal };
-  resolve(isDone: boolean | Promise<boolean>): void;
+  resolve(isDone: boolean): void;
+  reject(error: unknown): void;
 }
 
 type Defer = (run: () => void) => void;
@@ -38,30 +38,27 @@ export class Completions {
 
   /** @param defer ends a batch */
   constructor(client: QueueClientOptions, queue: string, defer: Defer = runSoon) {
-    this.#addAck = collect((acks) => (acks.length === 1 ? this.#ackEach(acks) : this.#ackAll(acks)), defer);
+    this.#addAck = collect((acks) => this.#send(acks), defer);
     this.#client = client;
     this.#queue = queue;
   }
 
   /** Acknowledges a job, in a batch if possible. Returns false if the worker has lost the job. */
-  ack(ack: Ack, job: OpenAck["job"]): Promise<boolean> {
+  ack(ack: Ack): Promise<boolean> {
     const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
-    return new Promise((resolve) => this.#addAck({ ack, job, resolve }, bytes));
+    return new Promise((resolve, reject) => this.#addAck({ ack, resolve, reject }, bytes));
   }
 
-  #ackEach(all: readonly OpenAck[]): void {
-    for (const { ack, job, resolve } of all)
-      resolve(this.#client.machine().ack(ack, { ...OWN_REQUEST, signal: job.ended }));
-  }
-
-  #ackAll(all: readonly OpenAck[]): void {
+  #send(all: readonly OpenAck[]): void {
     const acks = all.map(({ ack: { queue: _, ...ack } }) => ack);
     const resolveAll = (answers: readonly boolean[]): void => {
       for (const [i, { resolve }] of all.entries()) resolve(answers[i] === true);
     };
-    const acked = this.#client.machine().ackBulk({ queue: this.#queue, acks }, OWN_REQUEST);
-    // If the batch fails, sends each acknowledgement again by itself, so that each job gets its own result or error.
-    // Repeating an acknowledgement is safe.
-    acked.then(resolveAll, () => this.#ackEach(all));
+    // If a batch fails, sends each acknowledgement again by itself, so that each job gets its own result or error.
+    // An acknowledgement is idempotent.
+    const handleError = (error: unknown): void => {
+      for (const one of all) all.length === 1 ? one.reject(error) : this.#send([one]);
+    };
+    this.#client.machine().ack({ queue: this.#queue, acks }, OWN_REQUEST).then(resolveAll, handleError);
   }
 }

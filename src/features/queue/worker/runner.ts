@@ -95,7 +95,7 @@ export class Runner<T> {
     // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
     for (const backoff = new Backoff(environment); ; ) {
       try {
-        await job.complete(outcome, (ack) => completions.ack(ack, job));
+        await job.complete(outcome, (ack) => completions.ack(ack));
         return outcome.resultError;
       } catch (error) {
         if (hasCode(error, "TOO_LARGE") && outcome.resultError === undefined)

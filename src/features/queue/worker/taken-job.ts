@@ -387,7 +387,9 @@ export class TakenJob<T> implements Job<T>, RunningJob {
       throw interruption ?? this.#error("LOST");
     }
     const outcome = result === undefined ? {} : { result: encodeData("result", result) };
-    await this.complete(outcome, (ack) => this.#client.machine().ack(ack, options), options.timeoutMs === undefined);
+    const send = async ({ queue, ...ack }: Ack): Promise<boolean> =>
+      (await this.#client.machine().ack({ queue, acks: [ack] }, options))[0] === true;
+    await this.complete(outcome, send, options.timeoutMs === undefined);
   }
 
   async #nack(given: NackOptions): Promise<void> {
