@@ -8,7 +8,12 @@ import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
 import type { TakeAnswer } from "../../features/queue/machine/take.ts";
-import { type JobRateLimit, needsConfirmation, type OfTakenJob } from "../../features/queue/records.ts";
+import {
+  COUNTED_BY_CONSUMER,
+  type JobRateLimit,
+  needsConfirmation,
+  type OfTakenJob,
+} from "../../features/queue/records.ts";
 import { collect } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
@@ -237,7 +242,7 @@ export class Fetcher {
     const terms = {
       labels,
       needsRecords: true,
-      maxAttempts: null,
+      maxAttempts: COUNTED_BY_CONSUMER,
       visibilityTimeoutMs: toLockMs(lockDuration),
       processedBy: name ? String(name) : undefined,
       throttle: limiter ? toRateLimit(limiter) : null,

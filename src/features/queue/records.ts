@@ -147,14 +147,19 @@ export const DEFAULT_ATTEMPTS = 5;
 
 /** Returns the number of attempts that a consumer allows a job with this option `attempts`. */
 export function getAllowedAttempts(attempts: number | undefined, consumer: AttemptOptions): number {
-  const maxAttempts = consumer.maxAttempts ?? Number.POSITIVE_INFINITY;
+  const maxAttempts = consumer.maxAttempts === COUNTED_BY_CONSUMER ? Number.POSITIVE_INFINITY : consumer.maxAttempts;
   return Math.min(attempts ?? consumer.defaultAttempts ?? maxAttempts, maxAttempts);
 }
 
+/**
+ * The `maxAttempts` of a consumer that counts the attempts itself, as a worker of BullMQ does. The job then fails for
+ * good only when a consumer says so.
+ */
+export const COUNTED_BY_CONSUMER = null;
+
 /** The terms on which a consumer has a job. */
 export interface AttemptOptions extends Omit<TakeOptions, "maxAttempts"> {
-  /** Null if the consumer counts the attempts itself. The job then fails for good only when a consumer says so. */
-  readonly maxAttempts: number | null;
+  readonly maxAttempts: number | typeof COUNTED_BY_CONSUMER;
   /**
    * The consumer's own name for the attempt. Another process that knows the name can look up the attempt, and end it.
    */

@@ -10,6 +10,7 @@ import {
   type Ack,
   type AssignedJob,
   type AttemptOptions,
+  COUNTED_BY_CONSUMER,
   createdAtOf,
   type Dated,
   type Failure,
@@ -139,7 +140,12 @@ export const consumerCommands = {
     if (taken.isUnconfirmed || isScheduleWaiting(queue, job, context)) removeConsumer(queue, taken.consumer, context);
     else {
       const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledConsumer: taken.consumer } as const;
-      failAttempt(queue, { ...job, taken, ...stall }, taken.maxAttempts === null ? LOCK_EXPIRED : STALLED, context);
+      failAttempt(
+        queue,
+        { ...job, taken, ...stall },
+        taken.maxAttempts === COUNTED_BY_CONSUMER ? LOCK_EXPIRED : STALLED,
+        context,
+      );
     }
   },
 };
@@ -174,7 +180,7 @@ export function findReported(
 
 /** Returns true if a job fails for good when the attempt with this number fails. */
 function isLastAttempt(job: OpenJob, attempt: number, consumer: AttemptOptions, isStalled: boolean): boolean {
-  if (consumer.maxAttempts === null) return false;
+  if (consumer.maxAttempts === COUNTED_BY_CONSUMER) return false;
   const own = job.options.attempts;
   // A stalled attempt gets one extra attempt. As in BullMQ, one killed worker does not fail a job with `attempts: 1`.
   return attempt >= getAllowedAttempts(own !== undefined && isStalled ? own + 1 : own, consumer);
@@ -314,7 +320,7 @@ function failAttempt(
   }
   const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, workerKeep, isFirst, at } = failure;
   // A consumer that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
-  const isStackKept = cause === "stalled" && active.taken.maxAttempts === null;
+  const isStackKept = cause === "stalled" && active.taken.maxAttempts === COUNTED_BY_CONSUMER;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;

@@ -5,6 +5,7 @@ import { type PageRequest, pageOf } from "../../shared/named-page.ts";
 import {
   byteLengthOf,
   type Child,
+  COUNTED_BY_CONSUMER,
   createdAtOf,
   dueAtOf,
   type FinishedJob,
@@ -247,7 +248,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     cause: job.cause,
     isCancelling: taken?.isCancelled === true,
     maxAttempts:
-      taken === undefined || taken.maxAttempts === null
+      taken === undefined || taken.maxAttempts === COUNTED_BY_CONSUMER
         ? options.attempts
         : getAllowedAttempts(options.attempts, taken),
     attemptsMade: taken === undefined ? attempts : attempts - 1,
