@@ -5,6 +5,7 @@ import {
   ConclaveError,
   DISK_QUOTA_REMEDY,
   type ErrorCode,
+  FOLLOW_UP_REMEDY,
   invalidArgument,
   KEPT_JOBS_REMEDY,
   messageOf,
@@ -75,7 +76,9 @@ export function checkBytes(name: string, bytes: unknown): void {
 export function quotaExceeded({ machine, name, isDisk }: QuotaOwner): ConclaveError {
   const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no room for more data of ${describeOwner({ machine, name })}.`;
   const details = { machine, name, quota: isDisk ? "disk" : "memory" };
-  const remedy = (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) + (machine === "queues" ? ` ${KEPT_JOBS_REMEDY}` : "");
+  const remedy =
+    (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) +
+    (machine === "queues" ? ` ${FOLLOW_UP_REMEDY} ${KEPT_JOBS_REMEDY}` : "");
   return new ConclaveError("QUOTA_EXCEEDED", `${message} Nothing was changed. ${remedy}`, { details });
 }
 

@@ -119,6 +119,10 @@ const MAX_DELAY_MS = 1_000;
 /** The longest delay that a server can ask for. */
 const MAX_REQUESTED_MS = 5_000;
 
+/** Returns the delay for work that has already waited for `waitedMs`. The total wait doubles with each delay. */
+export const delayAfter = (waitedMs: number, minMs: number, maxMs: number): number =>
+  Math.ceil(Math.max(minMs, Math.min(waitedMs, maxMs)));
+
 type RetryEnvironment = Pick<ClientEnvironment, "clock" | "random" | "closed">;
 
 /** Exponential back-off with jitter, so that clients do not all retry at the same time. */

@@ -277,7 +277,7 @@ test.virtual.slow(
 );
 
 test.virtual(
-  "a job that its worker can't extend on a full disk runs again, and loses no attempt",
+  "a job that its worker can't extend on a full disk stalls, and runs again",
   withHosts(async (hosts) => {
     const disk = new MemoryDisk();
     hosts.disks.set("n1", disk);
@@ -292,7 +292,7 @@ test.virtual(
     await sleep(70_000); // Longer than the client's session lasts.
     disk.freeBytes = Number.POSITIVE_INFINITY;
     await queue.result(id);
-    assert.equal([runs, (await queue.getJob(id))?.attemptsMade], [2, 1]);
+    assert.equal([runs, (await queue.getJob(id))?.attemptsMade], [2, 2]);
   }),
 );
 

@@ -77,7 +77,7 @@ export class JobsAhead {
 
   giveBack(): void {
     this.#timer?.cancel();
-    for (const { consumer } of this.#jobs.splice(0)) void this.#link.queues.openJobs.leave(consumer);
+    for (const { consumer } of this.#jobs.splice(0)) void this.#link.queues.openJobs.giveBack(consumer);
   }
 
   #restartTimer(): void {

@@ -16,24 +16,25 @@ import type {
 } from "bullmq";
 import { URGENT_COMMAND } from "../../client/call.ts";
 import type { Client } from "../../features/client.ts";
+import { isLackOfCapacity, MAX_DELAY_MS, sendWhenItFits } from "../../features/queue/capacity.ts";
 import { encodeJson, resultNotStored } from "../../features/queue/data.ts";
+import type { ReturnRequest } from "../../features/queue/machine/attempts.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
-import type { Failure, OfTakenJob, Report } from "../../features/queue/records.ts";
-import { payloadDelayOf } from "../../features/queue/unavailable.ts";
+import type { Failure, OfConsumer, OfTakenJob, Report } from "../../features/queue/records.ts";
 import { Completions } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
-import { MAX_DELAY_MS, RoomWaits } from "../../features/queue/worker/room-waits.ts";
 import { translateRejections } from "../../features/shared/rejections.ts";
 import { nameCallers } from "../../platform/caller.ts";
-import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
-import { mayHaveEffect } from "../../platform/retry.ts";
+import { hasCode } from "../../platform/errors.ts";
+import { delayAfter, mayHaveEffect } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Options } from "./base.ts";
 import type { Machine } from "./connection.ts";
-import { bullError, isLackOfRoom } from "./errors.ts";
+import { bullError } from "./errors.ts";
 import { EventStream } from "./events.ts";
 import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
+import { addWorker } from "./follow-ups.ts";
 import { Getters } from "./getters.ts";
 import { Producer } from "./producer.ts";
 import { Schedulers } from "./schedulers.ts";
@@ -48,6 +49,8 @@ interface Held extends Partial<Record<"removeOnComplete" | "removeOnFail", Reten
   readonly label: string;
   /** The number of times that the job had stalled before. */
   readonly stalls: number;
+  /** The time at which the job was first due, in milliseconds since 1970. */
+  readonly dueAt?: number;
   /** Set when the worker begins to end the attempt. */
   isEnding?: true;
 }
@@ -64,10 +67,11 @@ const MAX_DATA_POINTS = 60;
 export class Backend extends Schedulers implements IQueueBackend {
   readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
   readonly #completions = new Completions(this.link.queues, this.queue, this.link.defer);
-  readonly #roomWaits = new RoomWaits(this.link.queues.environment, this.queue);
   readonly #held = new Map<string, Held>();
   /** The ids of the jobs that this worker has taken after they had stalled, until BullMQ asks for them. */
   readonly #stalled: string[] = [];
+  /** Aborted while the worker closes or pauses. */
+  #stopping = new AbortController();
   #events: EventStream | undefined;
 
   static {
@@ -77,6 +81,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   constructor(client: Client, name: string, options: Options, isWorker: boolean) {
     super(client, name, options, isWorker);
     if (!isWorker) return;
+    addWorker(this.link, this.#held);
     this.ready = this.appear(this.clientName(options.name ? `:w:${options.name}` : ""));
     if ((options.metrics?.maxDataPoints ?? 0) > MAX_DATA_POINTS) {
       this.link.warn(
@@ -97,13 +102,13 @@ export class Backend extends Schedulers implements IQueueBackend {
 
   /** BullMQ calls this before it waits for the active jobs of a worker that closes or pauses. */
   async disconnectBlocking(): Promise<void> {
-    this.#roomWaits.stop();
+    this.#stopping.abort();
     this.#fetcher.interrupt();
   }
 
   /** The next wait for a job begins by itself. */
   async reconnectBlocking(): Promise<void> {
-    this.#roomWaits.resume();
+    if (this.#stopping.signal.aborted) this.#stopping = new AbortController();
   }
 
   /** BullMQ asks for a job after the score 0. After Infinity, it only waits again, so an idle worker does not poll. */
@@ -135,6 +140,7 @@ export class Backend extends Schedulers implements IQueueBackend {
       attempt,
       label,
       stalls: record.stalls,
+      dueAt: job.timestamp + (job.opts.delay ?? 0),
       removeOnComplete: job.opts.removeOnComplete,
       removeOnFail: job.opts.removeOnFail,
     });
@@ -149,16 +155,6 @@ export class Backend extends Schedulers implements IQueueBackend {
     if (stalls <= (this.options.maxStalledCount ?? 1)) return;
     if (job.repeatJobKey !== undefined && (await this.isJobScheduler(job.repeatJobKey))) return;
     job.deferredFailure ??= "job stalled more than allowable limit";
-  }
-
-  /** Gives a job of this worker back while the node can't read a child's result, so that it loses no attempt. */
-  protected async handleChildrenError(id: string, error: unknown): Promise<never> {
-    const [held, delayMs] = [this.#held.get(id), payloadDelayOf(error)];
-    if (held === undefined || held.isEnding || delayMs === null) throw error;
-    this.#held.delete(id);
-    await this.link.queues.openJobs.leave({ queue: this.queue, consumer: held.attempt.consumer }, delayMs);
-    // BullMQ knows by this name that the attempt has ended without a failure.
-    throw Object.assign(new Error(`Job "${id}" was delayed. ${messageOf(error)}`), { name: "DelayedError" });
   }
 
   /** The cluster itself recovers a job as soon as its lock expires. This only reports such jobs. */
@@ -226,7 +222,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     } catch (error) {
       const { job } = await fetching;
       if (job !== undefined)
-        await this.link.queues.openJobs.leave({ queue: this.queue, consumer: job.record.taken?.consumer ?? "" });
+        await this.link.queues.openJobs.giveBack({ queue: this.queue, consumer: job.record.taken?.consumer ?? "" });
       throw error;
     }
     return this.#start(await fetching, label).catch(() => undefined);
@@ -262,21 +258,23 @@ export class Backend extends Schedulers implements IQueueBackend {
         if (children?.pending) throw bullError("pendingChildren", id, "moveToFinished");
         if (children?.aborts) throw bullError("failedChildren", id, "moveToFinished");
       });
+    const { queues, closed } = this.link;
+    let fetches = fetchesNext;
+    // Renews the lock of a job that waits, because BullMQ has stopped doing so.
+    const beforeDelay = async () => {
+      fetches = false;
+      await this.extendLock(id, token, toLockMs(this.options.lockDuration) + MAX_DELAY_MS);
+      return [closed, this.#stopping.signal];
+    };
     try {
-      return { result: await this.#endAndFetch(end(), id, token, fetchesNext), finishedOn: at };
+      const send = () => this.#endAndFetch(end(), id, token, fetches);
+      return { result: await sendWhenItFits(queues.environment, this.queue, send, beforeDelay), finishedOn: at };
     } catch (error) {
-      await this.#waitForRoom(error, end, id, token);
-      return { result: undefined, finishedOn: at };
+      if (!isLackOfCapacity(error)) throw error;
+      await this.#giveBack(id, token, "moveToFinished", { hasStarted: true });
+      // BullMQ knows by this name that the attempt has ended without a failure.
+      throw Object.assign(new Error(`Job "${id}" was given back. ${error.message}`), { name: "DelayedError" });
     }
-  }
-
-  /** Repeats the end of an attempt that had no room. Renews the lock, because BullMQ has stopped doing so. */
-  #waitForRoom(error: unknown, end: () => Promise<void>, id: string, token: string): Promise<void> {
-    const { closed } = this.link;
-    const visibilityTimeoutMs = toLockMs(this.options.lockDuration);
-    const keep = async () =>
-      !closed.aborted && (await this.extendLock(id, token, visibilityTimeoutMs + MAX_DELAY_MS)) ? closed : null;
-    return this.#roomWaits.repeat(error, end, { visibilityTimeoutMs, canRepeat: true, keep });
   }
 
   /**
@@ -298,20 +296,15 @@ export class Backend extends Schedulers implements IQueueBackend {
     }
   }
 
-  /**
-   * @throws ConclaveError `QUOTA_EXCEEDED` if the job has only lacked room, and was given back. The worker then emits
-   * `error` instead of `failed`
-   */
   async #nack(failure: Report & Omit<Failure, "cause">): Promise<boolean> {
-    const { queue, id, serial, consumer, token, reason = "" } = failure;
-    if (!isLackOfRoom(reason)) return (await this.link.queues.machine().nack(failure)) !== null;
-    await this.#returnUntilRoom({ queue, id, serial, consumer, token }, reason);
-    throw new ConclaveError("QUOTA_EXCEEDED", `Job "${id}" will run again, and loses no attempt. ${reason}`);
+    return (await this.link.queues.machine().nack(failure)) !== null;
   }
 
-  async #returnUntilRoom(attempt: OfTakenJob, message: string): Promise<void> {
-    await this.link.insist((machine) => machine.nack({ ...attempt, ...this.#roomWaits.toFailure(message) }));
-    if (this.#held.get(attempt.id)?.attempt.token === attempt.token) this.#held.delete(attempt.id);
+  /** Ends an attempt without counting it. */
+  #giveBack(id: string, token: string, operation: string, how: Omit<ReturnRequest, keyof OfConsumer>): Promise<void> {
+    return this.#end(id, token, operation, (machine, { attempt: { queue, consumer } }) =>
+      this.link.sendInBatch(() => machine.giveBack({ queue, consumer, ...how })),
+    );
   }
 
   /** After an error, BullMQ neither runs the job that it has taken, nor gives it back. */
@@ -321,8 +314,9 @@ export class Backend extends Schedulers implements IQueueBackend {
     } catch (error) {
       const [, , , , takenId = ""] = args;
       const held = this.#held.get(takenId);
-      if (held !== undefined && hasCode(error, "QUOTA_EXCEEDED"))
-        await this.#returnUntilRoom(held.attempt, error.message);
+      if (held?.dueAt === undefined || !isLackOfCapacity(error)) throw error;
+      const delayMs = delayAfter(programTimeMs() - held.dueAt, ERROR_PAUSE_MS, MAX_DELAY_MS);
+      await this.#giveBack(takenId, held.label, "updateJobScheduler", { delayMs });
       throw error;
     }
   }
@@ -351,22 +345,18 @@ export class Backend extends Schedulers implements IQueueBackend {
   /** Ends an attempt that has failed and has a back-off, or one that the job has ended itself with `skipAttempt`. */
   async moveToDelayed(id: string, at: number, delay: number, token = ANY_TOKEN, options: MoveToDelayedOpts = {}) {
     const end = { delayMs: toDelayMs(delay), at: Math.floor(at) };
-    const ending = this.#end(id, token, "moveToDelayed", (machine, { attempt }) =>
-      this.link.sendInBatch(() =>
-        options.skipAttempt
-          ? machine.moveToDelayed({ ...attempt, ...end })
-          : this.#nack({ ...attempt, ...end, ...toFailure(options.fieldsToUpdate) }),
-      ),
-    );
+    const ending = options.skipAttempt
+      ? this.#giveBack(id, token, "moveToDelayed", { ...end, hasStarted: true })
+      : this.#end(id, token, "moveToDelayed", (_, { attempt }) =>
+          this.link.sendInBatch(() => this.#nack({ ...attempt, ...end, ...toFailure(options.fieldsToUpdate) })),
+        );
     const next = await this.#endAndFetch(ending, id, token, options.fetchNext);
     return next?.[0] ? next : [];
   }
 
   /** Returns the time for which the worker has to pause. */
   async moveJobFromActiveToWait(id: string, token = ANY_TOKEN): Promise<number> {
-    await this.#end(id, token, "moveJobFromActiveToWait", (machine, { attempt }) =>
-      machine.moveToDelayed({ ...attempt, delayMs: 0, isFirst: true }),
-    );
+    await this.#giveBack(id, token, "moveJobFromActiveToWait", { hasStarted: true, delayMs: 0, isFirst: true });
     return Math.ceil((await this.tally()).throttle?.leftMs ?? 0);
   }
 

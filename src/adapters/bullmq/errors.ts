@@ -45,7 +45,3 @@ export function bullError(kind: keyof typeof CODES, subject: string, operation: 
 
 export const notSupported = (what: string, alternative: string): ConclaveError =>
   new ConclaveError("NOT_SUPPORTED", `Conclave's backend for BullMQ does not support ${what}. ${alternative}`);
-
-/** Like `findLackOfRoom`, for the message of an error, because BullMQ gives its backend nothing else. */
-export const isLackOfRoom = (reason: string): boolean =>
-  /^The ((disk )?quota of the cluster has no room for|disks of .+ are full: nothing is written) /.test(reason);

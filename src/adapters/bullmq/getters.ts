@@ -196,9 +196,9 @@ export abstract class Getters extends BackendConnection {
     const children: Child[] = [];
     const request = { queue: this.queue, id, withResults: kind === null || kind === "processed", limit: MAX_BULK_SIZE };
     for (let index = first, count = isJobId(id) ? first + 1 : 0; index < count; ) {
-      const answer = await this.link.read((machine) =>
-        machine.children({ ...request, first: index }).catch((error: unknown) => this.handleChildrenError(id, error)),
-      );
+      const read = () => this.link.read((machine) => machine.children({ ...request, first: index }));
+      // A running job waits while the node can't read a result, because an error would cost it an attempt.
+      const answer = await (this.isWorker ? this.link.insist(read) : read());
       count = answer?.count ?? 0;
       for (const child of answer?.page ?? []) {
         if (kind === null || isOfKind(child, kind)) {
@@ -210,9 +210,6 @@ export abstract class Getters extends BackendConnection {
     }
     return { children, next: 0 };
   }
-
-  /** Handles the failure of a query for the children of a job. */
-  protected abstract handleChildrenError(id: string, error: unknown): Promise<never>;
 
   async getDependencies(id: string, options: DependenciesOpts = {}): Promise<Dependencies> {
     const kinds = Object.keys(CURSORS) as ChildKind[];

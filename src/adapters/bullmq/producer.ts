@@ -18,6 +18,7 @@ import { MAX_TIME_MS } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Machine } from "./connection.ts";
 import { bullError, CODES, notSupported } from "./errors.ts";
+import { isFollowUp } from "./follow-ups.ts";
 import { Getters, toKind } from "./getters.ts";
 import { cut, type GivenId, toDelayMs, toLinkedEntry, toQueueName } from "./translate.ts";
 import { checkReportedVersion } from "./version.ts";
@@ -36,9 +37,6 @@ function toId({ id, problem }: Pushed, { parentKey = "" }: JobJson): string {
   if (problem !== undefined) throw bullError(PROBLEMS[problem], parentKey, "addJob");
   return id;
 }
-
-const push = (machine: Machine, queue: string, jobs: readonly Entry[]): Promise<Pushed[]> =>
-  machine.push({ queue, jobs, ...LARGEST_QUEUE, isFromBullmq: true });
 
 /** The calls of `add` that share one command. */
 interface SharedPush {
@@ -67,9 +65,14 @@ export abstract class Producer extends Getters {
     } catch (error) {
       // The cluster rejects a command as a whole, so each call tries again by itself, to get its own result or error.
       if (batch.jobs.length === 1 || !REJECTIONS.some((code) => hasCode(error, code))) throw error;
-      const [alone] = await this.link.sendOneInTurn((machine) => push(machine, this.queue, [entry]));
+      const [alone] = await this.link.sendOneInTurn((machine) => this.#push(machine, [entry]));
       return toId(alone as Pushed, job);
     }
+  }
+
+  #push(machine: Machine, jobs: readonly Entry[], queue = this.queue): Promise<Pushed[]> {
+    const followUp = isFollowUp(this.link.queues, queue) && { isFollowUp: true };
+    return machine.push({ queue, jobs, ...LARGEST_QUEUE, isFromBullmq: true, ...followUp });
   }
 
   /** New jobs depend on the existing jobs if they can be duplicates, or have parents. */
@@ -87,7 +90,7 @@ export abstract class Producer extends Getters {
     const added = this.link.sendInTurn(async (machine, release) => {
       await undefined; // Lets the other calls of this tick join the batch.
       if (this.#shared?.batch === batch) this.#shared = undefined;
-      const adding = push(machine, this.queue, batch.jobs);
+      const adding = this.#push(machine, batch.jobs);
       release();
       return adding;
     }, subjects);
@@ -104,7 +107,7 @@ export abstract class Producer extends Getters {
     const all: Pushed[] = [];
     await this.link.sendInTurn(async (machine, release) => {
       for (const batch of batches) {
-        const adding = push(machine, this.queue, batch).catch((error: unknown) => {
+        const adding = this.#push(machine, batch).catch((error: unknown) => {
           const ids = all.map(({ id }) => id);
           throw toBulkError(error, ids);
         });
@@ -135,7 +138,7 @@ export abstract class Producer extends Getters {
       callOrder.start(
         root.queue,
         {},
-        () => push(machine, root.queue, jobs),
+        () => this.#push(machine, jobs, root.queue),
         callOrder.subjectsOfPush(root.queue, jobs),
       ),
     );
@@ -179,7 +182,7 @@ export abstract class Producer extends Getters {
       if (isFull) this.link.warn("log-full", `Job "${id}" ${LOG_IS_FULL}`);
       return count;
     } catch (error) {
-      // An error would make the job wait, although only finishing jobs makes room.
+      // An error would fail the job, although only finishing jobs frees capacity.
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.link.warn("log-dropped", `A line of the log of job "${id}" was dropped. ${error.message}`);
       return (await this.getJobLogs(id, 0, 0, true)).count;

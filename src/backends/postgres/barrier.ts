@@ -24,7 +24,7 @@ const namesOf = (...names: Name[]): ReadonlySet<string> => new Set(names);
 
 /** The calls that never wait: those of workers and of the mover, and those that continue an earlier call. */
 const UNAFFECTED = namesOf(
-  ...(["take", "extend", "leave", "progress", "ack", "nack", "moveToDelayed", "children"] as const),
+  ...(["take", "extend", "giveBack", "progress", "ack", "nack", "children"] as const),
   ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueOperation"] as const),
 );
 const LOOKUPS = namesOf(

@@ -73,7 +73,6 @@ import {
   withoutUndefined,
 } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
-import { getRunningJob, pushFollowUps } from "./running-job.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Caller } from "./worker/consumer.ts";
 import type { Job } from "./worker/job.ts";
@@ -112,16 +111,11 @@ export class WorkQueue<T> implements Queue<T> {
   }
 
   push(data: T, options: PushOptions = {}): Promise<string> {
-    const job = getRunningJob();
-    if (job === undefined) return this.#pusher.push(data, options);
-    return pushFollowUps(job, this.name, async () => [await this.#pusher.push(data, options)]).then(([id = ""]) => id);
+    return this.#pusher.push(data, options);
   }
 
   pushBulk(jobs: readonly BulkJob<T>[], options: PushBulkOptions = {}): Promise<string[]> {
-    const job = getRunningJob();
-    if (job === undefined || !Array.isArray(jobs)) return this.#pusher.pushBulk(jobs, options);
-    const all = [...jobs];
-    return pushFollowUps(job, this.name, (addedCount) => this.#pusher.pushBulk(all.slice(addedCount), options));
+    return this.#pusher.pushBulk(jobs, options);
   }
 
   async take(options: { readonly signal?: AbortSignal } = {}): Promise<TakenJob<T>> {

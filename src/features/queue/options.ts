@@ -204,11 +204,19 @@ export interface PushBulkOptions extends CallOptions {
    * `onDuplicate`, `timeoutMs` or `signal`.
    */
   readonly transaction?: object | undefined;
+  /**
+   * The running job that adds these jobs as its follow-up work. They can then use capacity that is reserved for such
+   * work. If that is full too, the call waits until the jobs fit. The wait ends with an error at `timeoutMs`, when
+   * `signal` or `job.signal` is aborted, and when the job's worker closes. The call never waits for the job's own queue,
+   * because waiting jobs could take all slots of its workers. A job of `take` never waits either.
+   */
+  readonly from?: { readonly id: string; readonly fencingToken: number; readonly signal: AbortSignal } | undefined;
 }
 
 export const PUSH_BULK_OPTIONS: OptionTypes<PushBulkOptions> = {
   ...CALL_OPTIONS,
   transaction: "object or function?" as "object?",
+  from: "object?",
 };
 
 /** Options of `push`. */

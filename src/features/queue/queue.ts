@@ -56,8 +56,8 @@ export interface Queue<T> {
    * duplicates are found only after the commit.
    *
    * @throws ConclaveError `QUOTA_EXCEEDED` if the memory quota or the disk quota has no room, `BUSY` beyond `maxItems`
-   * or `maxBytes`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`. With `transaction`: `TOO_LARGE`, `INVALID_ARGUMENT`,
-   * `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the database driver
+   * or `maxBytes`, `FORBIDDEN`, `TOO_LARGE`, `INVALID_ARGUMENT`. With `from`: also the reason of `job.signal`. With
+   * `transaction`: `TOO_LARGE`, `INVALID_ARGUMENT`, `NOT_SUPPORTED`, `DATABASE_REJECTED`, and the errors of the driver
    */
   push(data: T, options?: PushOptions): Promise<string>;
   /**
@@ -66,8 +66,9 @@ export interface Queue<T> {
    * The jobs are sent in batches of 500 jobs or 500 kB, and each batch is atomic. If a later batch fails, `details.ids`
    * of the error has the ids of the jobs that were added. With `transaction`, all jobs are committed together. A later
    * `push` of this client for the same queue does not overtake these jobs, even if you do not await this call.
+   * A call with `from` that has to wait for capacity sends smaller batches, and can be overtaken.
    *
-   * @param options `timeoutMs` applies to each batch
+   * @param options `timeoutMs` applies to each batch, and to the whole wait for capacity
    * @throws like `push`
    */
   pushBulk(jobs: readonly BulkJob<T>[], options?: PushBulkOptions): Promise<string[]>;

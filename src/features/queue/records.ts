@@ -465,8 +465,6 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
-  /** True if the job has only lacked room in the cluster. The attempt does not count. */
-  readonly lacksRoom?: boolean | undefined;
   /** Default: "error". A stalled job might not even have started. */
   readonly cause?: "timeout" | "stalled" | undefined;
 }

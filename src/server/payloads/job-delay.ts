@@ -4,6 +4,7 @@
  */
 
 import type { PayloadHandle } from "../../platform/codec/payload.ts";
+import { delayAfter } from "../../platform/retry.ts";
 import type { Clock } from "../../platform/runtime/environment.ts";
 
 const MIN_DELAY_MS = 1_000;
@@ -31,7 +32,7 @@ export class JobDelay {
     if (!this.#payloads.has(payload)) this.#count++;
     this.#payloads.add(payload);
     const maxMs = MAX_BASE_MS + this.#count * MAX_MS_PER_PAYLOAD;
-    const delayMs = Math.ceil(Math.max(MIN_DELAY_MS, Math.min(nowMs - this.#startMs, maxMs)));
+    const delayMs = delayAfter(nowMs - this.#startMs, MIN_DELAY_MS, maxMs);
     this.#endMs = nowMs + 2 * delayMs;
     return delayMs;
   }

@@ -23,7 +23,7 @@ test("an active job holds up its ordered group until its attempt ends, in whiche
   const ends: readonly ((machine: TestQueues, job: AssignedJob) => unknown)[] = [
     (machine, job) => machine.nack(job),
     (machine) => machine.giveBack("t"),
-    (machine, job) => machine.command("moveToDelayed", { ...machine.taken(job), delayMs: 5 }),
+    (machine, job) => machine.moveToDelayed(job, 5),
     (machine) => machine.advance(1),
   ];
   for (const end of ends) {

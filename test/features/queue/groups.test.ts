@@ -49,7 +49,7 @@ test("a group at its concurrency holds up no other, and goes on however its atte
   const ends: Record<string, (machine: Groups, job: AssignedJob) => unknown> = {
     completed: (machine, job) => machine.ack(job),
     "back-off": (machine, job) => machine.nack(job, 5_000),
-    postponed: (machine, job) => machine.command("moveToDelayed", { ...machine.taken(job), delayMs: 5_000 }),
+    postponed: (machine, job) => machine.moveToDelayed(job, 5_000),
     failed: (machine, job) => machine.command("nack", { ...machine.taken(job), delayMs: 0, isUnrecoverable: true }),
     stalled: (machine) => machine.advance(VISIBILITY_TIMEOUT_MS),
   };

@@ -151,11 +151,11 @@ test("a late command of an earlier job does not touch a later one with its id, a
     const first = complete(machine, "a", options);
     assert.ok(machine.push("a"));
     assert.equal(machine.ids("completed"), []);
-    const second = machine.takeReady("t");
+    const second = machine.takeReady("later");
     assert.ok(machine.ack(first));
     assert.not(machine.nack(first) || machine.extend(first));
     assert.not(machine.command("progress", { ...machine.taken(first), progress: Uint8Array.of(1) }));
-    assert.not(machine.command("moveToDelayed", { ...machine.taken(first), delayMs: 0 }));
+    assert.not(machine.moveToDelayed(first, 0));
     assert.equal([machine.job("a")?.state, machine.job("a")?.progress], ["active", undefined]);
     assert.ok(machine.ack(second) && machine.ack(first) && machine.ack(second));
     assert.equal([machine.job("a", first.serial)?.result, machine.job("a")?.result], [Uint8Array.of(7), undefined]);

@@ -185,7 +185,8 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   assert.equal(machine.counts(), { ...EMPTY, active: 1 });
   assert.ok(machine.ack(job));
   assert.ok(machine.ack(job));
-  assert.not(machine.ack({ ...job, token: job.token + 1 }));
+  const { queue, ...ack } = machine.taken(job);
+  assert.equal(machine.command("ack", { queue, acks: [{ ...ack, token: job.token + 1 }] }), [false]);
 });
 
 test("the size of an answer counts the progress and the stacks in the records of its jobs", () => {

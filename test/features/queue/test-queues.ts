@@ -130,7 +130,11 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   /** Returns the job of a consumer. */
   giveBack(consumer: string): boolean {
-    return this.command("leave", { queue: "q", consumer: consumerOf(consumer, 0) });
+    return this.command("giveBack", { queue: "q", consumer: consumerOf(consumer, 0) });
+  }
+
+  moveToDelayed(job: AssignedJob, delayMs: number): boolean {
+    return this.command("giveBack", { queue: "q", consumer: this.taken(job).consumer, hasStarted: true, delayMs });
   }
 
   ack(job: AssignedJob, result?: Uint8Array): boolean {

@@ -166,7 +166,7 @@ async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number):
     for (const job of active.splice(prng.below(2))) {
       const of = { queue, id: job.id };
       const ack = () => complete({ ...job, ...some(prng, { result: bytes() }, 0.6) });
-      const failure = some(prng, { stack: "at f\n".repeat(prng.pick([1, 99])), cause: "timeout", lacksRoom: true });
+      const failure = some(prng, { stack: "at f\n".repeat(prng.pick([1, 99])), cause: "timeout" });
       const nack = (isUnrecoverable = false) =>
         call("nack", { ...job, ...failure, isUnrecoverable, delayMs: prng.pick([0, 200]), reason: "why ".repeat(30) });
       const actions: (() => unknown)[] = [
@@ -176,8 +176,8 @@ async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number):
         () => [call("cancel", of), call("extend", job), prng.pick([ack, nack])()],
         () => [call("progress", { ...job, progress: bytes() }), ack(), ack()],
         () => call("waitForChildren", { ...job, descendants: descendants() }),
-        () => call("moveToDelayed", { ...job, delayMs: prng.pick([0, 200]) }),
-        () => call("leave", { queue, consumer: job.consumer, ...some(prng, { delayMs: 200 }) }),
+        () => call("giveBack", { queue, consumer: job.consumer, hasStarted: true, delayMs: prng.pick([0, 200]) }),
+        () => call("giveBack", { queue, consumer: job.consumer, ...some(prng, { delayMs: 200 }) }),
         () => call("extend", { ...job, durationMs: 200 }),
       ];
       (prng.chance(0.5) ? ack : prng.pick(actions))();
@@ -268,7 +268,7 @@ function reorderJobs(log: ScriptedLog): void {
   }
   take(1, "silent");
   log.tick(1_100);
-  call("leave", { queue, consumer: consumerOf("silent", 0) });
+  call("giveBack", { queue, consumer: consumerOf("silent", 0) });
 
   push(...times(3, (i) => ({ id: `ordered ${i}`, group: "o", ordered: true })), ...times(4, () => ({ group: "g" })));
   call("cancel", { queue, id: "ordered 0" });

@@ -17,8 +17,9 @@ import type { OfJob } from "../records.ts";
  * - `jobs`: the call changes existing jobs, or depends on them, as the check for a duplicate does.
  * - `job ID`: the call is an operation on this job, or depends on one. See `startOperation`.
  * - `schedule ID`: the call changes this schedule or job scheduler.
+ * - `from TOKEN`: the call waits to add the follow-up work of the attempt with this fencing token.
  */
-export type Subject = "starts" | "jobs" | `job ${string}` | `schedule ${string}`;
+export type Subject = "starts" | "jobs" | `job ${string}` | `schedule ${string}` | `from ${number}`;
 
 export const STARTS: readonly Subject[] = ["starts"];
 export const JOBS: readonly Subject[] = ["jobs"];

@@ -1,6 +1,7 @@
 /** Adds jobs and flows to a queue: one, or many in several commands. */
 
 import { callListener } from "../../../client/call-listener.ts";
+import { endReason } from "../../../client/errors.ts";
 import type { CallOptions } from "../../../client/options.ts";
 import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
@@ -10,13 +11,15 @@ import { sleep } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { delayOf, toTimeMs } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
+import { withTimeout } from "../../shared/waiting.ts";
 import { LARGEST_QUEUE, MAX_BYTES, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_ITEMS, TOO_DEEP } from "../bounds.ts";
+import { isLackOfCapacity, mayWaitFor, type Origin, sendWhenItFits } from "../capacity.ts";
 import type { JobRow, QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
 import { JOB_WITH_TARGET } from "../machine/arguments.ts";
 import type { Pushed } from "../machine/deduplication.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
-import type { Entry, NewJob, PushRequest, PushTarget } from "../machine/producers.ts";
+import type { Entry, NewJob, PushTarget } from "../machine/producers.ts";
 import {
   BULK_JOB,
   type BulkJob,
@@ -33,7 +36,6 @@ import {
   toSentOptions,
 } from "../options.ts";
 import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
-import { getRunningJob } from "../running-job.ts";
 import { toBatches, toBulkError } from "./batches.ts";
 import { STARTS, type Subject } from "./call-order.ts";
 
@@ -71,21 +73,27 @@ export class Pusher {
 
   async push(data: unknown, options: PushOptions): Promise<string> {
     checkOptions("queue.push", options, PUSH_OPTIONS);
+    const origin = toOrigin(options);
     const job = this.#toNewJob("queue.push", data, options, this.#readTimeMs());
     if (options.transaction !== undefined) {
       await this.#addToOutbox(options.transaction, options, [options], [[job]]);
       return job.id;
     }
-    const { callOrder, machine } = this.#client;
-    const request = { ...this.#getTarget(), jobs: [job] };
-    const send = () => machine().push(request, callOptionsOf(options));
-    const pushing = callOrder.start(request.queue, options, send, this.#subjectsOf([options]));
-    if (hasKnownId(options)) callOrder.track(request.queue, [options.children ? "" : job.id], pushing);
-    return idOf((await translateRejections(pushing))[0] as Pushed, options);
+    const { callOrder } = this.#client;
+    const { queue } = this.#target;
+    const pushing = callOrder.start(queue, options, () => this.#send([job], options), this.#subjectsOf([options]));
+    if (hasKnownId(options)) callOrder.track(queue, [options.children ? "" : job.id], pushing);
+    let id = "";
+    const onAdded = ([pushed]: readonly Pushed[]): void => {
+      id = idOf(pushed as Pushed, options);
+    };
+    await pushing.then(onAdded, (error: unknown) => this.#waitToAdd(error, [job], origin, options, onAdded));
+    return id;
   }
 
   async pushBulk(jobs: readonly BulkJob<unknown>[], options: PushBulkOptions): Promise<string[]> {
     checkOptions("queue.pushBulk", options, PUSH_BULK_OPTIONS);
+    const origin = toOrigin(options);
     if (!Array.isArray(jobs))
       throw invalidArgument("The jobs of queue.pushBulk must be an array of { data, ...options }.");
     const all = [...jobs]; // Copies the array, because the caller can change it while this call waits.
@@ -97,17 +105,78 @@ export class Pusher {
     }
     encoding.catch(() => {}); // The error is thrown when the call has its turn.
     const { callOrder } = this.#client;
-    const target = this.#getTarget();
-    const { queue } = target;
-    const send = async (release: () => void) => this.#sendBatches(target, await encoding, all, options, release);
-    const pushing = callOrder.startSeveral(queue, options, send, this.#subjectsOf(all));
+    const { queue } = this.#target;
+    const ids: string[] = [];
+    const onAdded = (pushed: readonly Pushed[]): void => {
+      for (const one of pushed) ids.push(idOf(one, all[ids.length] ?? {}));
+    };
+    // Sends one batch at a time, so that no batch is added after an earlier batch has failed.
+    const sendAll = async (release: () => void): Promise<void> => {
+      const batches = await encoding;
+      for (const batch of batches) {
+        const sending = this.#send(batch, options);
+        if (batch === batches.at(-1)) release();
+        onAdded(await sending);
+      }
+    };
+    const pushing = callOrder.startSeveral(queue, options, sendAll, this.#subjectsOf(all));
     if (all.some(hasKnownId)) callOrder.track(queue, [""], pushing);
-    return pushing;
+    await pushing
+      .catch(async (error) =>
+        this.#waitToAdd(error, (await encoding).flat().slice(ids.length), origin, options, onAdded),
+      )
+      .catch((error: unknown) => Promise.reject(toBulkError(error, ids)));
+    return ids;
   }
 
-  /** Must be called in the async context of the program's call. */
-  #getTarget(): Omit<PushRequest, "jobs"> {
-    return getRunningJob() ? { ...this.#target, isFollowUp: true } : this.#target;
+  #send(jobs: readonly NewJob[], options: PushBulkOptions): Promise<readonly Pushed[]> {
+    const request = { ...this.#target, jobs: toEntries(jobs), ...(options.from && { isFollowUp: true }) };
+    return translateRejections(this.#client.machine().push(request, callOptionsOf(options)));
+  }
+
+  /**
+   * Adds the rejected follow-up work of a job, as capacity becomes free. Other calls for the queue overtake these jobs,
+   * because they might free the capacity. The waiting calls of one job take turns, so that only one of them retries.
+   *
+   * @throws the error, unless it is a lack of capacity for which the job may wait
+   */
+  async #waitToAdd(
+    error: unknown,
+    jobs: readonly NewJob[],
+    origin: Origin | undefined,
+    options: PushBulkOptions,
+    onAdded: (pushed: readonly Pushed[]) => void,
+  ): Promise<void> {
+    if (origin === undefined || !isLackOfCapacity(error)) throw error;
+    if (!mayWaitFor(origin, [this.#target, ...jobs.flatMap(({ descendants = [] }) => descendants)])) throw error;
+    const { environment, callOrder } = this.#client;
+    const { queue } = this.#target;
+    const add = async (batch: readonly NewJob[], signal: AbortSignal | undefined): Promise<void> => {
+      const stops = batch.length === 1 ? [...(origin.stops ?? []), signal] : null;
+      try {
+        onAdded(
+          await sendWhenItFits(
+            environment,
+            origin.queue,
+            () => this.#send(batch, options),
+            () => stops,
+          ),
+        );
+      } catch (error) {
+        if (!isLackOfCapacity(error)) throw error;
+        if (stops !== null) throw endReason(signal ? endReason(error, signal) : error, origin.signal);
+        // A whole batch might never fit, for example beyond `maxItems`.
+        const middle = Math.ceil(batch.length / 2);
+        for (const half of [batch.slice(0, middle), batch.slice(middle)]) await add(half, signal);
+      }
+    };
+    const addInTurn = (signal: AbortSignal | undefined): Promise<void> => {
+      const addAll = async (): Promise<void> => {
+        for (const batch of toBatches(jobs)) await add(batch, signal);
+      };
+      return callOrder.startSeveral(queue, signal ? { signal } : {}, addAll, [`from ${origin.fencingToken}`]);
+    };
+    return withTimeout(environment.clock, options, `capacity in the queue "${queue}"`, addInTurn, error.message);
   }
 
   /** New jobs depend on the existing jobs if they can be duplicates, or if the queue can be full. */
@@ -128,29 +197,6 @@ export class Pusher {
     if (depthOf(descendants) > MAX_FLOW_DEPTH) throw new ConclaveError("TOO_LARGE", TOO_DEEP);
     checkSize("flow", encodeValue(descendants).byteLength, MAX_FLOW_BYTES);
     return descendants;
-  }
-
-  /**
-   * Sends one batch at a time, so that no batch is added after an earlier batch has failed.
-   *
-   * @param onSent is called as soon as the last batch is sent
-   */
-  async #sendBatches(
-    target: PushTarget,
-    batches: readonly NewJob[][],
-    all: readonly NewJobOptions[],
-    options: CallOptions,
-    onSent: () => void,
-  ): Promise<string[]> {
-    const ids: string[] = [];
-    for (const batch of batches) {
-      const request = { ...target, jobs: toEntries(batch) };
-      const pushing = this.#client.machine().push(request, callOptionsOf(options));
-      if (batch === batches.at(-1)) onSent();
-      const pushed = await pushing.catch((error: unknown) => Promise.reject(toBulkError(error, ids)));
-      for (const one of pushed) ids.push(idOf(one, all[ids.length] ?? {}));
-    }
-    return ids;
   }
 
   /**
@@ -286,6 +332,12 @@ export class Pusher {
   }
 }
 
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function toOrigin({ from }: PushBulkOptions): Origin | undefined {
+  if (from === undefined || "stops" in from) return from as unknown as Origin | undefined;
+  throw invalidArgument("`from` must be the job that a function of `work`, or `take`, has got.");
+}
+
 /** Keeps `at`, because the outbox would take the delay until a time that is decades away for a mistake. */
 function toRow(job: NewJob, { at }: NewJobOptions = {}): JobRow {
   if (at === undefined) return job;
@@ -294,7 +346,8 @@ function toRow(job: NewJob, { at }: NewJobOptions = {}): JobRow {
 }
 
 /** Compacts a batch: consecutive jobs with equal options become one entry, see `Entry.similar`. */
-function toEntries(jobs: readonly NewJob[]): Entry[] {
+function toEntries(jobs: readonly NewJob[]): readonly Entry[] {
+  if (jobs.length === 1) return jobs;
   const entries: (NewJob & { similar?: SimilarJob[] })[] = [];
   let lastOptions: string | null = null;
   for (const job of jobs) {

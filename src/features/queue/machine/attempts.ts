@@ -46,8 +46,10 @@ export interface AckRequest extends Pick<OfJob, "queue"> {
   readonly acks: readonly Omit<Ack, "queue">[];
 }
 
-export interface LeaveRequest extends OfConsumer {
-  /** Without a delay, the job returns to its position. */
+export interface ReturnRequest extends OfConsumer, Pick<Report, "progress" | "isFirst" | "at"> {
+  /** False if the program has never seen the job. */
+  readonly hasStarted?: boolean | undefined;
+  /** With a delay, even of 0, the job goes to the end of its group. Without one, it returns to its position. */
   readonly delayMs?: number | undefined;
 }
 
@@ -78,8 +80,19 @@ export const consumerCommands = {
   },
 
   /** Gives the job of a consumer back, without counting the attempt. Returns false if the consumer has no job. */
-  leave(state: State, { queue: name, consumer, delayMs }: LeaveRequest, context: Context): boolean {
-    return removeConsumer(openQueue(state, name), consumer, context, delayMs);
+  giveBack(state: State, request: ReturnRequest, context: Context): boolean {
+    const { consumer, hasStarted, delayMs, isFirst, at } = request;
+    const queue = openQueue(state, request.queue);
+    if (!hasStarted) cancelStalledAttempt(queue, consumer);
+    const held = heldJob(queue, consumer);
+    if (held === undefined) return false;
+    const job = storeProgress(queue, held, request.progress, context);
+    let next: OpenJob = { ...(hasStarted ? withUncountedStart(job) : withoutAttempt(job)), taken: undefined };
+    if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);
+    // Even a job of a flow goes to the end then, or it could keep all other jobs from starting.
+    if (delayMs === 0) next = { ...next, position: newPosition(isFirst, context) };
+    returnJob(queue, job, next, context);
+    return true;
   },
 
   /** Stores the progress of a job, if it fits. Returns false if the consumer has lost the job. */
@@ -110,7 +123,7 @@ export const consumerCommands = {
       finish(queue, job, { state: "completed", token, result, resultError, at, workerKeep }, context);
       return true;
     });
-    claims.check(state, context);
+    claims.check(openQueue(state, name), context);
     return answers;
   },
 
@@ -120,25 +133,15 @@ export const consumerCommands = {
     return job === undefined ? null : failAttempt(queue, job, request, context);
   },
 
-  /** Gives a job back with a delay. The attempt does not count. Returns false if the consumer has lost the job. */
-  moveToDelayed(state: State, request: Report & { readonly delayMs: number }, context: Context): boolean {
-    const [queue, job] = findReported(state, request.queue, request, context);
-    if (job === undefined) return false;
-    const next = enqueued(withUncountedStart(job), request.delayMs, context, request.at);
-    // Without a delay, even a job of a flow goes to the end, or it could keep all other jobs from starting.
-    const position = next.dueMs === undefined ? newPosition(request.isFirst, context) : next.position;
-    giveBack(queue, job, { ...next, position }, context);
-    return true;
-  },
-
   /** Runs when the visibility timeout of a job has passed. `restartDeadline` sets the timer for this command. */
   jobExpired(state: State, { queue: name, id }: OfJob, context: Context): void {
     const queue = openQueue(state, name);
     const job = queue.job(id);
     if (job?.taken === undefined) return;
     const { taken } = job;
-    if (taken.isUnconfirmed || isScheduleWaiting(queue, job, context)) removeConsumer(queue, taken.consumer, context);
-    else {
+    if (taken.isUnconfirmed || isScheduleWaiting(queue, job, context)) {
+      consumerCommands.giveBack(state, { queue: name, consumer: taken.consumer }, context);
+    } else {
       const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledConsumer: taken.consumer } as const;
       failAttempt(
         queue,
@@ -159,23 +162,33 @@ function withRetention(queue: QueueState, job: OpenJob, end: JobResult["state"],
   return { ...job, options: queue.optionsOf({ ...job.options, ...retention }, createdAtOf(job)) };
 }
 
-/**
- * Returns the queue, and the job if the consumer still has it. Stores the progress that the consumer reports, if it
- * fits.
- */
+/** Returns the job that a consumer has. */
+export function heldJob(queue: QueueState, consumer: string): ActiveJob | undefined {
+  const id = queue.consumers.get(consumer);
+  return id === undefined ? undefined : (queue.job(id) as ActiveJob);
+}
+
+/** Returns the queue, and the job if the consumer still has it. Stores the progress that the consumer reports. */
 export function findReported(
   state: State,
   name: string,
   { id, consumer, token, progress }: Omit<Report, "queue">,
   context: Context,
 ): readonly [QueueState, ActiveJob | undefined] {
-  checkBytes("progress", progress, MAX_PROGRESS_BYTES);
   const queue = openQueue(state, name);
-  const job = queue.job(id);
-  if (job?.taken?.token !== token || job.taken.consumer !== consumer) return [queue, undefined];
-  if (progress !== undefined && hasRoomForProgress(name, progress, context))
-    transition(queue, "progress", { ...job, progress }, context);
-  return [queue, queue.job(id) as ActiveJob];
+  const job = heldJob(queue, consumer);
+  return [
+    queue,
+    job?.id === id && job.taken.token === token ? storeProgress(queue, job, progress, context) : undefined,
+  ];
+}
+
+/** Stores the progress of a job, if it fits. Returns the job as it is afterwards. */
+function storeProgress(queue: QueueState, job: ActiveJob, progress: Report["progress"], context: Context): ActiveJob {
+  checkBytes("progress", progress, MAX_PROGRESS_BYTES);
+  if (progress === undefined || !hasRoomForProgress(queue.name, progress, context)) return job;
+  transition(queue, "progress", { ...job, progress }, context);
+  return queue.job(job.id) as ActiveJob;
 }
 
 /** Returns true if a job fails for good when the attempt with this number fails. */
@@ -277,25 +290,13 @@ export function pendingSchedule({ state, name }: QueueState, job: OpenJob, conte
 const isScheduleWaiting = (queue: QueueState, job: OpenJob, context: Context): boolean =>
   pendingSchedule(queue, job, context) !== null;
 
-/**
- * Returns the job of a consumer to its position in its group, or delays it. Returns false if the consumer has no job.
- */
-function removeConsumer(queue: QueueState, consumer: string, context: Context, delayMs = 0): boolean {
-  cancelStalledAttempt(queue, consumer);
-  const job = queue.job(queue.consumers.get(consumer) ?? "");
-  if (job === undefined) return false;
-  const next = { ...withoutAttempt(job), taken: undefined };
-  giveBack(queue, job, delayMs > 0 ? enqueued(next, delayMs, context) : next, context);
-  return true;
-}
-
 /** Ends an attempt that does not count. @param next the next version of the job, unless it was cancelled */
-export function giveBack(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
+export function returnJob(queue: QueueState, active: OpenJob, next: OpenJob, context: Context): void {
   if (active.taken?.isCancelled) finishCancelled(queue, active, context);
   else transition(queue, "returned", next, context);
 }
 
-/** Refunds an attempt that was counted as stalled, when its consumer reports late that it never started the job. */
+/** Takes back a stalled attempt, when its consumer reports late that it never started the job. */
 export function cancelStalledAttempt(queue: QueueState, consumer: string): void {
   const job = queue.job(queue.stalled.get(consumer) ?? "");
   if (job === undefined) return;
@@ -318,13 +319,13 @@ function failAttempt(
     finishCancelled(queue, active, context);
     return "failed";
   }
-  const { delayMs, reason, stack, cause, isUnrecoverable, lacksRoom, workerKeep, isFirst, at } = failure;
+  const { delayMs, reason, stack, cause, isUnrecoverable, workerKeep, isFirst, at } = failure;
   // A consumer that counts the attempts itself sends the stacks of all of them, so a stall must not delete those.
   const isStackKept = cause === "stalled" && active.taken.maxAttempts === COUNTED_BY_CONSUMER;
   const job = { ...active, reason, stack: isStackKept ? active.stack : toStoredStack(stack, context), cause };
   const isLast = isLastAttempt(job, job.attempts ?? 1, job.taken, cause === "stalled");
   const hasAttempt = isUnrecoverable !== true && job.hasSuccessor !== true && !isLast;
-  const isUncounted = lacksRoom === true || isScheduleWaiting(queue, job, context);
+  const isUncounted = isScheduleWaiting(queue, job, context);
   if (hasAttempt || isUncounted) {
     const next = enqueued(isUncounted ? withoutAttempt(job) : job, delayMs, context, at);
     const position = isFirst ? newPosition(true, context) : next.position;

@@ -17,6 +17,7 @@ import type { Context, QueueState, State } from "./state.ts";
 
 /** Results up to this size do not make a flow count as begun. */
 const SMALL_RESULT_BYTES = 64;
+const MAX_VISITS = 1_000;
 
 /** A job that still needs the outcomes of its children: it is unfinished, or it has failed and can be retried. */
 export type Parent = (OpenJob | (FinishedJob & { readonly data: Stored<JobData> })) & { readonly children: Children };
@@ -72,6 +73,17 @@ export const hasManyResults = (state: State, context: Context): boolean =>
  */
 export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
   job.parent !== undefined && positionOf(job) > 0 && hasManyResults(state, context) && !storesResults(state, job);
+
+/** Returns true if one of the next waiting jobs of a queue belongs to a flow that stores results. */
+export function hasJobOfBegunFlow({ state, lists: { waiting } }: QueueState): boolean {
+  for (
+    let job = waiting.first, visits = 0;
+    job !== undefined && visits < MAX_VISITS;
+    job = waiting.after(job), visits++
+  )
+    if (storesResults(state, job)) return true;
+  return false;
+}
 
 /**
  * Returns true if a queue is too full for new work. The children that a running job adds to its own queue then

@@ -15,7 +15,7 @@ import type { State } from "./state.ts";
  */
 // biome-ignore format: one line for each kind of command
 const BOOKKEEPING = [
-  "take", "extend", "leave", "progress", "ack", "nack", "moveToDelayed", "jobExpired",
+  "take", "extend", "giveBack", "progress", "ack", "nack", "jobExpired",
   "changeDelay", "resume", "wake", "continueSchedule", "deduplicationExpired", "deleteReceipts",
   "cancel", "remove", "retry", "sweep", "continueOperation", "operationDue", "operationExpired",
   "detach", "removeJobScheduler", "obliterate", "deleteGarbage", "historyExpired", "historyFull",
@@ -28,7 +28,7 @@ const hasJobs = (state: State, queue: string): boolean =>
 export const createQueueKinds = (): CommandKinds<State> => ({
   ...Object.fromEntries(BOOKKEEPING.map((command) => [command, "bookkeeping"])),
   push: (state, { isFollowUp, jobs }: PushRequest) =>
-    isFollowUp || jobs.some(({ parent }) => parent && state.isActive(parent)) ? "follow-up" : "new",
+    isFollowUp || jobs.some(({ parent }) => parent && state.findJob(parent)) ? "follow-up" : "new",
   waitForChildren: (_, { descendants }: WaitRequest) => (descendants?.length ? "follow-up" : "bookkeeping"),
   addSchedulerJob: (_, { template }: SchedulerJobRequest) => (template === undefined ? "accepted" : "new"),
   updateData: (state, job: OfJob) => (state.isActive(job) ? "accepted" : "new"),

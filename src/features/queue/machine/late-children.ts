@@ -2,7 +2,7 @@
 
 import { invalid } from "../../shared/checks.ts";
 import type { Children, OfJob, OpenJob, Report } from "../records.ts";
-import { findReported, giveBack, withUncountedStart } from "./attempts.ts";
+import { findReported, returnJob, withUncountedStart } from "./attempts.ts";
 import { newChildren } from "./children.ts";
 import { keepsPosition, startsChildrenFirst } from "./flows.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
@@ -31,7 +31,7 @@ export function waitForChildren(
   const [queue, job] = findReported(state, request.queue, request, context);
   if (job === undefined) return "lost";
   if (job.taken.isCancelled) {
-    giveBack(queue, job, job, context);
+    returnJob(queue, job, job, context);
     return "cancelled";
   }
   if (job.children?.aborts) return "aborted";
@@ -44,7 +44,7 @@ export function waitForChildren(
   }
   const waiting = { ...children, runsAhead: undefined, delayMs: 0 };
   const next = { ...withUncountedStart(job), taken: undefined, children: waiting };
-  giveBack(
+  returnJob(
     queue,
     job,
     keepsPosition(next) && !isFirst ? next : { ...next, position: newPosition(isFirst, context) },

@@ -60,7 +60,7 @@ export interface PushRequest extends PushTarget {
    * `bullmq/deduplication.ts` decides.
    */
   readonly isFromBullmq?: boolean | undefined;
-  /** True if the function of a running job adds these jobs, see `WorkKind`. */
+  /** True if these jobs are the follow-up work of a running job, see `WorkKind`. */
   readonly isFollowUp?: boolean | undefined;
 }
 

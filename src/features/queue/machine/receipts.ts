@@ -36,7 +36,7 @@ const roundOf = ({ outbox }: State): number => outbox.get("", "")?.round ?? 0;
  * replaces such calls, see `backends/postgres/barrier.ts`.
  */
 export function refuse(_: State, { reason }: { readonly queue: string; readonly reason?: string | undefined }): never {
-  throw new Rejection("BUSY", undefined, reason);
+  throw new Rejection("BUSY", { isOutboxBlocked: true }, reason);
 }
 
 export const outboxCommands = {

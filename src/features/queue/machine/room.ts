@@ -9,9 +9,9 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import { type Ack, isKeptAsData, type OpenJob } from "../records.ts";
-import { yieldsToOtherFlows } from "./flows.ts";
+import { hasJobOfBegunFlow, yieldsToOtherFlows } from "./flows.ts";
 import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
-import type { Context, QueueState, State } from "./state.ts";
+import type { Context, QueueState } from "./state.ts";
 
 const YIELDS =
   "The quota of the cluster has no room for more results of children until earlier flows have finished. Run workers " +
@@ -36,19 +36,24 @@ export class ResultClaims {
   /**
    * Call this after all jobs have completed.
    *
-   * @throws OverQuota; Rejection `QUOTA_EXCEEDED` with `details.mustYield`, see `yieldsToOtherFlows`
+   * @param own the queue of these jobs
+   * @throws OverQuota; Rejection `QUOTA_EXCEEDED`, see `yieldsToOtherFlows`
    */
-  check(state: State, context: Context): void {
+  check(own: QueueState, context: Context): void {
+    const { state } = own;
     for (const queue of this.#queues) {
       const { bytes, payloadBytes } = state.growthOf();
       // The end of an attempt makes no room, because the next attempt gets that memory even in a full queue.
       const growth = { bytes: bytes + this.#attemptBytes, payloadBytes };
-      // The results of the flows that have begun must have room to double.
-      if (this.#mustYield && growth.bytes > 0) growth.bytes += state.childResultBytes;
-      if (this.#mustYield && growth.payloadBytes > 0) growth.payloadBytes += state.childPayloadBytes;
       const shortage = context.findShortage("accepted", queue, growth);
-      if (shortage === null) continue;
-      throw this.#mustYield ? new Rejection("QUOTA_EXCEEDED", { mustYield: true }, YIELDS) : new OverQuota(shortage);
+      if (shortage !== null) throw new OverQuota(shortage);
+      if (!this.#mustYield) continue;
+      // The results of the flows that have begun must have room to double.
+      if (growth.bytes > 0) growth.bytes += state.childResultBytes;
+      if (growth.payloadBytes > 0) growth.payloadBytes += state.childPayloadBytes;
+      // A result that waits keeps a slot of its worker, so it must not wait for a flow that needs this slot.
+      if (context.findShortage("accepted", queue, growth) !== null && !hasJobOfBegunFlow(own))
+        throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
     }
   }
 }

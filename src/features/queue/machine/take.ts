@@ -2,7 +2,7 @@
 
 import { OverQuota } from "../../../machine/quota.ts";
 import { type AssignedJob, consumerOf, type OfConsumer, type OpenJob, sumOfBytes } from "../records.ts";
-import { assign, cancelStalledAttempt, restartDeadline, type Start } from "./attempts.ts";
+import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
 import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
 import { availableJobs, nextJob } from "./groups.ts";
@@ -74,7 +74,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     const consumer = consumerOf(requester, first + jobs.length);
     // Ending a cancelled job can end all its ancestors, which is much work.
     if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;
-    const held = heldJob(queue, consumer);
+    const held = heldJob(queue, consumer); // The answer with this job was lost.
     const job = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     if (job === undefined) break;
     if (held === undefined && !hasRoomToStart(queue, jobs.length, context)) break;
@@ -117,16 +117,10 @@ function bytesOf(job: OpenJob, request: TakeRequest & Start): number {
   return bytes + sumOfBytes(id, options.text, progress, reason, stack, consumer, label, processedBy, ...links);
 }
 
-/** Returns the job that a consumer has got with an answer that was lost. */
-function heldJob(queue: QueueState, consumer: string): OpenJob | undefined {
-  const id = queue.consumers.get(consumer);
-  return id === undefined ? undefined : queue.job(id);
-}
-
 /** Ends the job that a consumer holds, if it was cancelled. Returns true if it was. */
 function endIfCancelled(queue: QueueState, consumer: string, context: Context): boolean {
   const job = heldJob(queue, consumer);
-  if (job?.taken?.isCancelled !== true) return false;
+  if (job?.taken.isCancelled !== true) return false;
   finishCancelled(queue, job, context);
   return true;
 }

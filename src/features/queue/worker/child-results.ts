@@ -8,7 +8,7 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { decodeData, readData, resultNotStored } from "../data.ts";
 import type { queues } from "../machine/machine.ts";
 import type { ChildLink, ChildOutcome, OfJob } from "../records.ts";
-import { payloadDelayOf, waitForPayloads } from "../unavailable.ts";
+import { waitForPayloads } from "../unavailable.ts";
 
 /** A finished child of a running job, as `job.getChildren` returns it. */
 export interface ChildResult<R> {
@@ -29,9 +29,9 @@ export interface ChildResult<R> {
 export type SentChild = ChildLink & ChildOutcome;
 
 /**
- * Reads the children of a job, page by page. Returns null if the job has finished.
+ * Reads the children of a job, page by page. Waits while the node can't read a result. Returns null if the
+ * job has finished.
  *
- * @param onUnavailable is called while the node can't read a result. The read is repeated unless it aborts the signal
  * @throws the reason of the signal
  */
 export async function fetchChildren(
@@ -39,17 +39,10 @@ export async function fetchChildren(
   machine: ClientOf<typeof queues>,
   parent: OfJob & { readonly serial: number },
   signal: AbortSignal,
-  onUnavailable: (delayMs: number) => void,
 ): Promise<SentChild[] | null> {
   const children: SentChild[] = [];
   const query = () =>
-    machine
-      .children({ ...parent, first: children.length, withResults: true }, { ...OWN_REQUEST, signal })
-      .catch((error: unknown) => {
-        const delayMs = payloadDelayOf(error);
-        if (delayMs !== null) onUnavailable(delayMs);
-        throw error;
-      });
+    machine.children({ ...parent, first: children.length, withResults: true }, { ...OWN_REQUEST, signal });
   const read = () => waitForPayloads(environment, query, { signal });
   try {
     for (;;) {

@@ -8,7 +8,6 @@ import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toBackoff } from "../options.ts";
 import type { Backoff } from "../records.ts";
 import type { Job } from "./job.ts";
-import { RoomWaits } from "./room-waits.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";
 
@@ -43,7 +42,6 @@ function isUnrecoverable(error: unknown): boolean {
 }
 
 export class Failures<T> {
-  readonly roomWaits: RoomWaits;
   readonly #environment: ClientEnvironment;
   readonly #queue: string;
   readonly #options: WorkOptions<T>;
@@ -52,7 +50,6 @@ export class Failures<T> {
   /** @param options those of the worker. A job of `take` has no worker */
   constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoff: 0 }) {
     this.#environment = environment;
-    this.roomWaits = new RoomWaits(environment, queue);
     this.#queue = queue;
     this.#options = options;
     const { backoff } = options;

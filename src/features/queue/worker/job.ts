@@ -70,7 +70,7 @@ export interface Job<T> {
    */
   readonly signal: AbortSignal;
   /**
-   * Completes the job. In a worker, a call without `timeoutMs` waits while the cluster has no room for the result.
+   * Completes the job. In a worker, a call without `timeoutMs` waits while the cluster has no capacity for the result.
    *
    * @throws ConclaveError `LOST` if the job was taken away; `TIMEOUT` after `maxRunMs`; `ABORTED` from one second after
    * a cancellation; `QUOTA_EXCEEDED` if it does not wait. The attempt then continues
@@ -105,10 +105,10 @@ export interface Job<T> {
    * Adds children to this job, and gives the job back until they have finished. This attempt does not count. The
    * function then runs again from its start, and `getChildren` returns all children so far. The children are like those
    * of `push`, but can't be `ordered`. They are added together with the end of the attempt, so a crash never adds them
-   * twice.
+   * twice. If they do not fit, the call waits or fails as a `push` with `from` does.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`, also for an empty array; `TOO_LARGE`, `QUOTA_EXCEEDED`, `BUSY`. After
-   * these errors no child was added, and the attempt continues. `LOST`; `ABORTED` if the job was cancelled
+   * these errors no child was added, and the attempt continues. `LOST`; the reason of `signal`
    */
   waitForChildren(children: readonly ChildJob[]): Promise<void>;
   /**
@@ -119,7 +119,8 @@ export interface Job<T> {
   extend(options?: CallOptions): Promise<void>;
   /**
    * Returns the results of this job's children, in the order in which they were added. The result of an optional child
-   * that has failed is undefined. A job without children gets an empty array.
+   * that has failed is undefined. A job without children gets an empty array. The call waits while the node can't read a
+   * result.
    *
    * @throws ConclaveError `LOST`; `RESULT_NOT_STORED` if the result of a child could not be stored
    */
@@ -130,6 +131,6 @@ export interface Job<T> {
    * @throws ConclaveError `LOST`
    */
   getChildren<R = unknown>(): Promise<ChildResult<R>[]>;
-  /** Calls `nack`, unless this attempt has already ended. If `ack` had no room, the attempt does not count. */
+  /** Calls `nack`, unless this attempt has already ended. */
   [Symbol.asyncDispose](): Promise<void>;
 }

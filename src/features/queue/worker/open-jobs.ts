@@ -6,16 +6,13 @@
 import { waitAtMost } from "../../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../../client/leases.ts";
 import type { ClientOf } from "../../../client/machine-client.ts";
-import { hasCode } from "../../../platform/errors.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { ReturnRequest } from "../machine/attempts.ts";
 import type { queues } from "../machine/machine.ts";
-import type { OfConsumer, OfTakenJob } from "../records.ts";
 import { Cancellations } from "./cancellations.ts";
 
 const RELEASE_TIMEOUT_MS = 5_000;
-const PROBE_TIMEOUT_MS = 250;
 
 export class OpenJobs {
   /** True once the client has begun to close. It must not ask for jobs then. */
@@ -27,7 +24,7 @@ export class OpenJobs {
   readonly holders = new ShortLivedSet<{ release(): unknown }>();
   /** The consumers that further calls of `take` can join, by queue and options. See `consumer.ts`. */
   readonly consumers = new Map<string, { add(pusher: object, signal: AbortSignal | undefined): Promise<unknown> }>();
-  /** The `leave` commands that the cluster has not answered yet. */
+  /** The `giveBack` commands that the cluster has not answered yet. */
   readonly #releases = new Set<Promise<unknown>>();
 
   constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
@@ -40,27 +37,13 @@ export class OpenJobs {
    * Gives the job of a consumer back, without counting the attempt. Never rejects, because after a failure the job
    * still returns to its queue at its visibility timeout.
    */
-  async leave(consumer: OfConsumer, delayMs?: number): Promise<void> {
+  async giveBack(request: ReturnRequest): Promise<void> {
     const released = this.#machine()
-      .leave(delayMs === undefined ? consumer : { ...consumer, delayMs }, { timeoutMs: RELEASE_TIMEOUT_MS })
+      .giveBack(request, { timeoutMs: RELEASE_TIMEOUT_MS })
       .catch(() => {});
     this.#releases.add(released);
     await released;
     this.#releases.delete(released);
-  }
-
-  /**
-   * Call this when a worker has lost a job. If the disks are full, no extension could succeed, so the job gets its
-   * attempt back as soon as they have room. Never rejects.
-   */
-  async refundIfDiskFull(job: OfTakenJob): Promise<void> {
-    try {
-      await this.#machine().extend({ ...job, token: 0 }, { timeoutMs: PROBE_TIMEOUT_MS }); // No attempt has this token.
-    } catch (error) {
-      if (!hasCode(error, "DISK_FULL")) return;
-      const leave = () => this.#machine().leave({ queue: job.queue, consumer: job.consumer });
-      await retryUntilAvailable(this.#environment, leave).catch(() => {});
-    }
   }
 
   /** Gives all jobs back. Returns null if there is nothing to wait for. */

@@ -6,7 +6,6 @@ import { bindContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warnOfLateError } from "../../shared/late-error.ts";
 import { decodeData, type EncodedResult, encodeResult, resultNotStored } from "../data.ts";
-import { runAsJob } from "../running-job.ts";
 import type { Completions } from "./completions.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
@@ -44,11 +43,7 @@ export class Runner<T> {
     this.#onCompleted = onCompleted;
     const { wrapHandler = (handler) => handler } = options.environment;
     if (typeof run === "function") {
-      const call = (job: TakenJob<T>): Promise<Outcome> =>
-        failures.roomWaits.hasReturnedJobs || !job.canRepeat
-          ? runAsJob(job, () => callFunction(job, run))
-          : callFunction(job, run);
-      this.#call = wrapHandler(bindContext(call));
+      this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run)));
     } else {
       const threads = new ThreadPool(options.environment, run);
       this.threads = threads;

@@ -86,7 +86,7 @@ export class TakeRequests {
     this.#received += length;
     this.#unanswered = 0;
     const consumers = Array.from({ length }, (_, i) => this.#consumerOf(this.#received - 1 - i));
-    return Promise.all(consumers.map((consumer) => this.#client.openJobs.leave(consumer)));
+    return Promise.all(consumers.map((consumer) => this.#client.openJobs.giveBack(consumer)));
   }
 
   #consumerOf(number: number): OfConsumer {

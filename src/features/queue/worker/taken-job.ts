@@ -20,14 +20,15 @@ import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { MAX_PROGRESS_BYTES } from "../bounds.ts";
 import type { Pusher } from "../caller/push.ts";
+import { isLackOfCapacity, mayWaitFor, type Origin, sendWhenItFits } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
+import type { ReturnRequest } from "../machine/attempts.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import {
   type Ack,
   type AssignedJob,
-  type Failure,
   getAllowedAttempts,
   type JobState,
   type OfConsumer,
@@ -35,7 +36,6 @@ import {
   type Report,
   type TakeOptions,
 } from "../records.ts";
-import type { RunningJob } from "../running-job.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
@@ -43,7 +43,6 @@ import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./
 import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
 import { type Delivery, Reservation } from "./reservation.ts";
-import { findLackOfRoom } from "./room-waits.ts";
 import { JobSpan } from "./span.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -52,7 +51,16 @@ const NO_CHILDREN = "job.waitForChildren needs an array with at least one child.
 const CHILD_HAS_FAILED =
   "can't wait for more children, because a child that BullMQ has added has failed. Retry that child.";
 
-export class TakenJob<T> implements Job<T>, RunningJob {
+/** The worker that runs a job. A job of `take` has none. */
+export interface Owner<T> {
+  readonly failures: Failures<T>;
+  /** The default for jobs without this option. */
+  readonly maxRunMs: number | undefined;
+  /** Aborted when the worker begins to close. */
+  readonly closing: AbortSignal;
+}
+
+export class TakenJob<T> implements Job<T>, Origin {
   readonly id: string;
   readonly name: string;
   readonly group: string | null;
@@ -69,7 +77,6 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   readonly schedule: PendingSchedule | undefined;
   /** False with `maxAttempts: 1`, which means that the program does not want a job to start again after a crash. */
   readonly canRepeat: boolean;
-  hasAddedJobs = false;
   /** Encodes children with the options of the queue object that has taken this job. */
   readonly #pusher: Pick<Pusher, "toDescendants">;
   readonly #client: QueueClientOptions;
@@ -79,11 +86,10 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     () => this.#findInterruption(),
     () => this.#setTimer(MAX_STOP_MS, () => this.#abandon()),
   );
-  #failures: Failures<T> | null = null;
+  #owner: Owner<T> | null = null;
   #span: JobSpan | null = null;
   #progress: ProgressSender | null = null;
   #log: LogSender | null = null;
-  #maxRunMs: number | undefined;
   #timeoutAtMs = NEVER;
   /** Fires at `maxRunMs`, or `MAX_STOP_MS` after an interruption. */
   #timer: Timer | null = null;
@@ -95,8 +101,6 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   /** The number of unanswered commands that end the attempt only if they succeed. */
   #openEnds = 0;
   #openWait: Promise<Thrown | null> | null = null;
-  /** Set if the most recent call that should have ended the attempt had no room. */
-  #lackOfRoom: ConclaveError | undefined;
   /** Set by the first call that ends the attempt. See `whenEnded`. */
   #ending: Promise<boolean> | boolean | null = null;
 
@@ -123,7 +127,6 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     this.#client = client;
     this.#pusher = pusher;
     this.#assigned = rest;
-    this.#maxRunMs = assigned.maxRunMs;
     const job = { queue: consumer.queue, consumer: consumer.consumer, id, serial, token };
     this.#reservation = new Reservation(client, job, request, () => this.#update());
     client.openJobs.holders.add(this);
@@ -194,8 +197,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    if (this.hasEnded) return;
-    await (this.#lackOfRoom === undefined ? this.nack({ reason: DISPOSED }) : this.fail(toThrown(this.#lackOfRoom)));
+    if (!this.hasEnded) await this.nack({ reason: DISPOSED });
   }
 
   // The remaining members are not part of `Job`.
@@ -239,7 +241,15 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   }
 
   get maxRunMs(): number | undefined {
-    return this.#maxRunMs;
+    return this.#assigned.maxRunMs ?? this.#owner?.maxRunMs;
+  }
+
+  get closing(): AbortSignal | undefined {
+    return this.#owner?.closing;
+  }
+
+  get stops(): Origin["stops"] {
+    return this.#owner && [this.signal, this.ended, this.#owner.closing];
   }
 
   /** The time until the job is lost, unless it is extended. */
@@ -261,10 +271,9 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     return this.#span === null ? run(this) : this.#span.around(() => run(this));
   }
 
-  /** Hands the job to a worker, which extends it from now on. @param maxRunMs the default of the worker */
-  keep(failures: Failures<T>, maxRunMs: number | undefined): void {
-    this.#failures = failures;
-    this.#maxRunMs ??= maxRunMs;
+  /** Hands the job to a worker, which extends it from now on. */
+  keep(owner: Owner<T>): void {
+    this.#owner = owner;
     this.#reservation.keep();
   }
 
@@ -277,7 +286,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   start(onAbandon: (() => void) | null = null, hasReturnedInTime?: () => boolean): this {
     this.#onAbandon = onAbandon;
     this.#hasReturnedInTime = hasReturnedInTime;
-    const maxRunMs = this.#maxRunMs ?? NEVER;
+    const maxRunMs = this.maxRunMs ?? NEVER;
     if (maxRunMs === NEVER || this.interruption !== null) return this;
     this.#timeoutAtMs = this.#client.environment.clock.nowMs() + maxRunMs;
     this.#setTimer(maxRunMs, () => {
@@ -304,27 +313,23 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   async fetchChildren(): Promise<readonly SentChild[]> {
     if (this.#assigned.hasChildren !== true) return [];
     const parent = { queue: this.#reservation.job.queue, id: this.id, serial: this.#assigned.serial };
-    const children = await fetchChildren(
-      this.#client.environment,
-      this.#client.machine(),
-      parent,
-      this.ended,
-      (delayMs) => {
-        // A job that waited here would keep its slot from other jobs, and would use up its `maxRunMs`.
-        if (this.canRepeat) void this.release(delayMs);
-      },
-    );
+    const children = await fetchChildren(this.#client.environment, this.#client.machine(), parent, this.ended);
     if (children === null) throw this.#error("LOST");
     return children;
   }
 
-  /** Completes the job with an encoded result. `send` sends the acknowledgement, either alone or in a batch. */
-  async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>, waitsForRoom = true): Promise<void> {
+  /**
+   * Completes the job with an encoded result.
+   *
+   * @param send sends the acknowledgement, either alone or in a batch
+   * @param mayWait false if the call fails when the result does not fit
+   */
+  async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>, mayWait = true): Promise<void> {
     this.#signal.suspend();
     this.#openEnds++;
     let isDone = false;
     try {
-      isDone = await this.#send((report) => send(Object.assign(report, outcome)), waitsForRoom);
+      isDone = await this.#sendResult(() => send(Object.assign(this.#toReport(), outcome)), mayWait);
       this.#reservation.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
       this.#ending ??= false;
@@ -337,17 +342,6 @@ export class TakenJob<T> implements Job<T>, RunningJob {
         this.#update();
       }
     }
-  }
-
-  /** Only the job of a worker waits, because nothing would extend a job of `take`. */
-  async waitForRoom<R>(error: unknown, send: () => Promise<R>): Promise<R> {
-    if (this.#failures === null) throw error;
-    const keep = () => (this.hasEnded || this.isCancelled ? null : this.ended);
-    return this.#failures.roomWaits.repeat(error, send, {
-      ...this.#reservation.delivery,
-      canRepeat: this.canRepeat,
-      keep,
-    });
   }
 
   /** Fails the attempt, unless a call has already ended it, and reports the failure. Never rejects. */
@@ -364,17 +358,35 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   }
 
   /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
-  async release(delayMs?: number): Promise<void> {
-    if (this.#client.openJobs.holders.has(this)) await this.releaseUnstarted(delayMs);
+  async release(): Promise<void> {
+    if (this.#client.openJobs.holders.has(this)) await this.#release({ hasStarted: true });
   }
 
   /** Gives back a job that the program has never seen. The attempt does not count, even if it has timed out. */
   releaseUnstarted(delayMs?: number): Promise<void> {
+    return this.#release({ delayMs });
+  }
+
+  #release(request: Pick<ReturnRequest, "hasStarted" | "delayMs">): Promise<void> {
     this.#ending ??= false;
     this.#reservation.stop("released");
     this.#endReturnedSpan();
     const { queue, consumer } = this.#reservation.job;
-    return this.#client.openJobs.leave({ queue, consumer }, delayMs);
+    return this.#client.openJobs.giveBack({ queue, consumer, ...request });
+  }
+
+  /** Waits until the result fits. Only the job of a worker waits, because nothing would extend a job of `take`. */
+  async #sendResult(send: () => Promise<boolean>, mayWait: boolean): Promise<boolean> {
+    const waits = mayWait && this.#owner !== null;
+    const closing = waits && this.canRepeat ? this.closing : undefined;
+    const getStops = () => (waits && !this.isCancelled ? [this.ended, closing] : null);
+    try {
+      return await sendWhenItFits(this.#client.environment, this.queue, () => translateRejections(send()), getStops);
+    } catch (error) {
+      if (!isLackOfCapacity(error) || !isAborted(closing)) throw error;
+      await this.release();
+      throw this.ended.reason;
+    }
   }
 
   async #ack(given: AckOptions): Promise<void> {
@@ -424,22 +436,42 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     this.#reservation.stop("finished");
     this.#signal.suspend();
     this.#endReturnedSpan();
-    const isMoved = await this.#send((report) => this.#client.machine().moveToDelayed({ ...report, delayMs }, options));
-    if (!isMoved) throw this.#error("LOST");
+    const { queue, consumer, progress } = this.#toReport();
+    const request = { queue, consumer, progress, delayMs, hasStarted: true };
+    if (!(await translateRejections(this.#client.machine().giveBack(request, options)))) throw this.#error("LOST");
   }
 
   async #waitForChildren(children: readonly ChildJob[]): Promise<void> {
     if (!Array.isArray(children) || children.length === 0) throw invalidArgument(NO_CHILDREN);
     const descendants = this.#pusher.toDescendants(children, this.#assigned);
+    const getStops = () => (mayWaitFor(this, descendants) ? this.stops : null);
+    try {
+      await sendWhenItFits(this.#client.environment, this.queue, () => this.#addChildren(descendants), getStops);
+    } catch (error) {
+      const isInterrupted = isLackOfCapacity(error) || hasCode(error, "ABORTED", "UNKNOWN_OUTCOME");
+      throw (isInterrupted && this.interruption) || error;
+    }
+  }
+
+  /**
+   * Sends the children until the cluster answers, or the job is lost. The command is idempotent, because the attempt's
+   * token is no longer valid once the children are added.
+   */
+  async #addChildren(descendants: readonly Descendant[]): Promise<void> {
     const stopped = this.failIfStopped();
     if (stopped !== null || this.#isAbandoned || this.hasEnded) {
       await stopped;
       throw this.interruption ?? this.#error("LOST");
     }
+    const { environment, machine } = this.#client;
+    // A call that times out would lose its answer. This call outlasts the reservation, so it gets the answer if the job
+    // can.
+    const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
+    const send = () => machine().waitForChildren({ ...this.#toReport(), descendants }, options);
     this.#signal.suspend();
     this.#openEnds++;
     try {
-      const answer = await this.#sendChildren(descendants);
+      const answer = await translateRejections(retryUntilAvailable(environment, send, this.ended));
       if (answer === "aborted") throw new ConclaveError("JOB_FAILED", `Job "${this.id}" ${CHILD_HAS_FAILED}`);
       if (answer === "cancelled") this.#reservation.cancel();
       this.#reservation.stop(answer === "waiting" ? "finished" : "lost");
@@ -450,31 +482,11 @@ export class TakenJob<T> implements Job<T>, RunningJob {
       if (answer !== "waiting") throw this.#error(this.isCancelled ? "ABORTED" : "LOST");
     } catch (error) {
       this.#signal.resume();
-      throw hasCode(error, "ABORTED") || hasCode(error, "UNKNOWN_OUTCOME") ? (this.interruption ?? error) : error;
+      throw error;
     } finally {
       this.#openEnds--;
       this.#update();
     }
-  }
-
-  /**
-   * Sends the children until the cluster answers, or the job is lost. Repeating the command is safe, because the
-   * attempt's token is no longer valid once the children are added.
-   */
-  #sendChildren(descendants: readonly Descendant[]) {
-    const { environment, machine } = this.#client;
-    // A call that times out would lose its answer. This call outlasts the reservation, so it gets the answer if the job
-    // can.
-    const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
-    return this.#send(
-      (report) =>
-        retryUntilAvailable(
-          environment,
-          () => machine().waitForChildren({ ...report, descendants }, options),
-          this.ended,
-        ),
-      !this.canRepeat, // Any other job is given back, so that its worker can run the jobs that make room.
-    );
   }
 
   async #extend(options: CallOptions): Promise<void> {
@@ -505,10 +517,7 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   /** Reacts to a change of the reservation, and to the end of `maxRunMs`. */
   #update(): void {
     const { end } = this.#reservation;
-    const { openJobs } = this.#client;
-    if (end === "lost" && this.#failures !== null && this.canRepeat && openJobs.holders.has(this))
-      void openJobs.refundIfDiskFull(this.#reservation.job);
-    if (end !== null) openJobs.holders.delete(this);
+    if (end !== null) this.#client.openJobs.holders.delete(this);
     const { interruption } = this;
     if (end === null) return;
     if (this.#onAbandon === null) this.#timer?.cancel();
@@ -528,17 +537,11 @@ export class TakenJob<T> implements Job<T>, RunningJob {
     this.#onAbandon?.();
   }
 
-  /** Returns true if it has reported the failure. A cancellation and a lack of room are not reported. */
+  /** Returns true if it has reported the failure. A cancellation is not reported. */
   async #failAndReport(thrown: Thrown, cause: "timeout" | undefined): Promise<boolean> {
     const failures = this.#getFailures();
     // If the cluster does not answer, another worker gets the job after its visibility timeout.
     const options = { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
-    const lack = this.canRepeat && !thrown.isUnrecoverable ? findLackOfRoom(thrown.error) : undefined;
-    if (lack !== undefined) {
-      const returning = this.#sendFailure(thrown, failures.roomWaits.toFailure(lack.message), options);
-      await returning.catch(() => void this.#client.openJobs.refundIfDiskFull(this.#reservation.job));
-      return false;
-    }
     const delayMs = this.isCancelled ? 0 : failures.delayMs(this, this.#assigned.backoff, thrown);
     const state = await this.#sendFailure(thrown, { delayMs, cause }, options).catch(() => null);
     if (this.isCancelled) return false;
@@ -550,39 +553,27 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   /** Returns the new state of the job, or null if this client had already lost the job. */
   async #sendFailure(
     thrown: Thrown,
-    { delayMs, lacksRoom, cause }: Pick<Failure, "delayMs" | "lacksRoom"> & { readonly cause?: "timeout" | undefined },
+    { delayMs, cause }: { readonly delayMs: number; readonly cause?: "timeout" | undefined },
     options: CallOptions,
   ): Promise<JobState | null> {
     this.#reservation.stop("finished");
     this.#signal.suspend();
     const { reason, stack, isUnrecoverable } = thrown;
-    const failure = lacksRoom ? { lacksRoom } : { reason: toReason(reason), stack, isUnrecoverable, cause };
+    const failure = { reason: toReason(reason), stack, isUnrecoverable, cause, delayMs: toDuration(delayMs) };
     let state: JobState | null = null;
     try {
-      state = await this.#send((report) =>
-        this.#client.machine().nack({ ...report, ...failure, delayMs: toDuration(delayMs) }, options),
-      );
+      state = await translateRejections(this.#client.machine().nack({ ...this.#toReport(), ...failure }, options));
       return state;
     } finally {
-      if (lacksRoom && state !== null) this.#endReturnedSpan();
-      else
-        this.#span?.end(
-          state === null ? "lost" : state === "failed" ? "failed" : "attempt-failed",
-          thrown.error,
-          reason,
-        );
+      this.#span?.end(state === null ? "lost" : state === "failed" ? "failed" : "attempt-failed", thrown.error, reason);
     }
   }
 
-  /** Sends the command that ends the attempt, together with the latest progress. */
-  #send<R>(send: (report: Report) => Promise<R>, waitsForRoom = false): Promise<R> {
+  /** Returns the arguments of a command that ends the attempt, with the latest progress. */
+  #toReport(): Report {
     const { job } = this.#reservation;
     const progress = this.#progress?.unstored;
-    const sendOnce = (): Promise<R> => translateRejections(send(progress ? { ...job, progress } : { ...job }));
-    return sendOnce().catch((error: unknown) => {
-      this.#lackOfRoom = findLackOfRoom(error);
-      return waitsForRoom ? this.waitForRoom(error, sendOnce) : Promise.reject(error);
-    });
+    return progress ? { ...job, progress } : { ...job };
   }
 
   #endReturnedSpan(): void {
@@ -591,10 +582,10 @@ export class TakenJob<T> implements Job<T>, RunningJob {
   }
 
   #getFailures(): Failures<T> {
-    return this.#failures ?? new Failures(this.#client.environment, this.#reservation.job.queue);
+    return this.#owner?.failures ?? new Failures(this.#client.environment, this.#reservation.job.queue);
   }
 
   #error(code: Interruption): ConclaveError {
-    return interruptionError(code, this.id, this.#maxRunMs);
+    return interruptionError(code, this.id, this.maxRunMs);
   }
 }

@@ -16,7 +16,7 @@ import { Failures } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import { Runner, type RunnerOptions } from "./runner.ts";
-import type { TakenJob } from "./taken-job.ts";
+import type { Owner, TakenJob } from "./taken-job.ts";
 import { WORK_OPTIONS, type WorkOptions } from "./work-options.ts";
 
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
@@ -37,6 +37,8 @@ export interface QueueWorker {
   /**
    * Stops taking jobs, and waits until the running jobs have ended. Jobs that still run after `timeoutMs` go to other
    * workers: their signals are aborted, and their attempts do not count. By default there is no time limit.
+   *
+   * No job waits for capacity any longer: a `push` with `from` fails, and a job whose result does not fit is given back.
    */
   close(options?: { readonly timeoutMs?: number }): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
@@ -56,7 +58,7 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #source: WorkerSource<T>;
   readonly #failures: Failures<T>;
   readonly #runner: Runner<T>;
-  readonly #maxRunMs: number | undefined;
+  readonly #owner: Owner<T>;
   /**
    * Paces the starts of jobs. Jobs that were taken together would otherwise all compute in one turn of the event loop,
    * and time out if that takes too long.
@@ -66,6 +68,7 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #jobs = new ShortLivedMap<TakenJob<T>, Promise<void> | null>();
   /** Runs a slot in the async context of `work`, also if another request resumes the worker. */
   readonly #startSlot = bindContext(() => this.#runSlot());
+  readonly #closing = new AbortController();
   readonly #ended = withResolvers();
   readonly #removeListener: (() => void) | undefined;
   readonly #unregister: (() => void) | undefined;
@@ -77,7 +80,6 @@ export class FunctionWorker<T> implements QueueWorker {
   /** Like `#slots`, but also counts the slots that only wait for their last acknowledgement. */
   #unfinishedSlots = 0;
   #pause: Resolvers<void> | null = null;
-  #isClosing = false;
 
   static {
     nameCallers(FunctionWorker.prototype);
@@ -97,7 +99,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const callbacks = bindCallbacks(options);
     this.#failures = new Failures(environment, queue, callbacks);
     this.#runner = new Runner(source, run, this.#failures, callbacks.onCompleted);
-    this.#maxRunMs = maxRunMs;
+    this.#owner = { failures: this.#failures, maxRunMs, closing: this.#closing.signal };
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     // A paused worker has no call that would fail when the client closes.
@@ -167,13 +169,12 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   #stop(): void {
-    this.#isClosing = true;
-    this.#failures.roomWaits.stop();
+    this.#closing.abort();
     this.#adjustSlots();
   }
 
   get #wantedSlots(): number {
-    return this.#isClosing || this.isPaused ? 0 : this.#concurrency;
+    return this.#closing.signal.aborted || this.isPaused ? 0 : this.#concurrency;
   }
 
   #adjustSlots(): void {
@@ -189,7 +190,7 @@ export class FunctionWorker<T> implements QueueWorker {
   #resolveIfIdle(): void {
     if (this.#unfinishedSlots > 0) return;
     this.#pause?.resolve();
-    if (!this.#isClosing) return;
+    if (!this.#closing.signal.aborted) return;
     this.#removeListener?.();
     this.#unregister?.();
     this.#ended.resolve(this.#runner.threads?.close());
@@ -233,7 +234,7 @@ export class FunctionWorker<T> implements QueueWorker {
       if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
       const job = await this.#source.take(signal, followsAck);
       this.#jobs.set(job, null);
-      job.keep(this.#failures, this.#maxRunMs);
+      job.keep(this.#owner);
       return job;
     } catch (error) {
       if (signal.aborted) return null;

@@ -14,6 +14,7 @@ import { trackExitOwner } from "../../../../platform/runtime/thread/exit-owner.t
 import { describeThrown, formatStack } from "../../../../platform/stack.ts";
 import { requireDelay, toWhen } from "../../../../platform/when.ts";
 import { MAX_PROGRESS_BYTES } from "../../bounds.ts";
+import type { Origin } from "../../capacity.ts";
 import { decodeData, encodeData, encodeResult } from "../../data.ts";
 import type { ChildJob } from "../../options.ts";
 import { DELAY_OPTIONS } from "../../options.ts";
@@ -43,6 +44,7 @@ const port = parentPort as MessagePort;
 const bridge = new Bridge<WorkerFunctions>(port);
 let run: (job: Job<unknown>) => unknown;
 let lastSignal: JobSignal | undefined;
+const closing = new AbortController();
 
 /** The `stage` of the job that has started most recently. */
 let lastStage: Int32Array;
@@ -102,8 +104,14 @@ function encodeChild(child: ChildJob): ChildJob {
   throw invalidArgument("In a thread, the `queue` of a child must be a name, because the main thread adds the child.");
 }
 
-function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof createProgress>): Job<unknown> {
-  const { id, name, group, createdAt, attempt, maxAttempts, fencingToken } = sent;
+/** @param returned is aborted when the function has ended */
+function createJob(
+  sent: SentJob,
+  signal: JobSignal,
+  progress: ReturnType<typeof createProgress>,
+  returned: AbortSignal,
+): Job<unknown> {
+  const { queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken } = sent;
   let hasEnded = false;
   const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
     if (isAborted(own)) throw abortedError(own);
@@ -141,9 +149,10 @@ function createJob(sent: SentJob, signal: JobSignal, progress: ReturnType<typeof
     store: (line) => bridge.ask("log", fencingToken, line).then(() => false), // The main thread warns of a full log.
     warn: (text, detail) => warn("job-log", `Job "${id}" ${text}`, detail),
   });
-  const job: Job<unknown> = {
-    ...{ id, name, group, createdAt, attempt, maxAttempts, fencingToken },
+  const job: Job<unknown> & Origin = {
+    ...{ queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken },
     signal: signal.signal,
+    stops: [signal.signal, returned, closing.signal],
     data: decodeData("data", sent.data),
     progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
     log: (line) => log.add(line),
@@ -177,8 +186,9 @@ const functions: ThreadFunctions = {
     const signal = createSignal(sent);
     lastSignal = signal;
     const progress = createProgress(sent.fencingToken);
+    const ended = new AbortController();
     try {
-      const returned = await stages.run(stage, run, createJob(sent, signal, progress));
+      const returned = await stages.run(stage, run, createJob(sent, signal, progress, ended.signal));
       // A function that has seen the abort might have returned a partial result. The main thread might not have noticed
       // yet that the job is lost, so it would complete the job.
       const interruption = signal.suspend();
@@ -190,10 +200,12 @@ const functions: ThreadFunctions = {
     } finally {
       if (clock.nowMs() < timeoutAtMs) Atomics.store(stage, 0, Stage.endedInTime);
       progress.flush();
+      ended.abort(null);
     }
   },
 
   check: () => void lastSignal?.check(),
+  close: () => closing.abort(),
 };
 
 port.on("message", bridge.serve(functions));

@@ -3,7 +3,7 @@
 import { closedError } from "../../../../client/errors.ts";
 import { waitAtMost } from "../../../../client/lease.ts";
 import { ConclaveError, invalidArgument, messageOf } from "../../../../platform/errors.ts";
-import { onAbort } from "../../../../platform/runtime/async/abort.ts";
+import { isAborted, onAbort } from "../../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment, ProgramThread, Timer } from "../../../../platform/runtime/environment.ts";
 import { warn } from "../../../../platform/runtime/process/warning.ts";
 import { Bridge, decodeError } from "../../../../platform/runtime/thread/bridge.ts";
@@ -104,7 +104,7 @@ class JobThread {
   }
 
   async run(job: TakenJob<unknown>, stage: Int32Array): Promise<EncodedResult | Thrown> {
-    const { id, name, group, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, signal } = job;
+    const { id, name, group, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, queue, signal, closing } = job;
     const data = encodeAgain(job.data);
     const expiry = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT));
     const startMs = this.#clock.nowMs();
@@ -112,6 +112,7 @@ class JobThread {
     const update = (): void => {
       const { remainingMs, interruption, hasEnded } = job;
       timer?.cancel();
+      if (isAborted(closing)) this.#bridge.tell("close");
       if (interruption !== null) {
         Atomics.store(expiry, 0, ABORTED[interruption.code as Interruption]);
         this.#bridge.tell("check");
@@ -121,7 +122,7 @@ class JobThread {
         timer = this.#clock.setTimer(remainingMs / UPDATES_PER_EXPIRY, update);
       }
     };
-    const removeListener = onAbort(signal, update);
+    const listeners = [onAbort(signal, update), closing && onAbort(closing, update)];
     [this.#job, this.#updateExpiry] = [job, update];
     job.start(
       () => this.stop(IGNORED_SIGNAL, signal.reason),
@@ -130,12 +131,12 @@ class JobThread {
     update();
     try {
       const sent = { id, name, group, data, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, expiry, stage };
-      const outcome = await this.#untilEnd(this.#bridge.ask("run", sent));
+      const outcome = await this.#untilEnd(this.#bridge.ask("run", { ...sent, queue }));
       return "error" in outcome ? decodeThrown(outcome) : outcome;
     } finally {
       [this.#job, this.#updateExpiry] = [null, () => {}];
       timer?.cancel();
-      removeListener();
+      for (const removeListener of listeners) removeListener?.();
     }
   }
 

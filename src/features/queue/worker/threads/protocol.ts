@@ -19,6 +19,7 @@ export const NO_EXPIRY = 2n ** 62n;
 export const Stage = { sent: 0, started: 1, interrupted: 2, endedInTime: 3 } as const;
 
 export interface SentJob {
+  readonly queue: string;
   readonly id: string;
   readonly name: string;
   readonly group: string | null;
@@ -78,6 +79,8 @@ export type ThreadFunctions = {
   run(job: SentJob): Promise<EncodedResult | SentThrown>;
   /** Makes the thread read `expiry`, and abort the job's signal if necessary. */
   check(): void;
+  /** Tells the thread that its worker closes, so that no job waits for capacity any longer. */
+  close(): void;
 };
 
 /**

@@ -1,0 +1,73 @@
+/**
+ * Lets an active job wait while the cluster has no capacity for its result, or for the jobs that it adds. The job stays
+ * with its worker, so its function does not start again. BullMQ's workers use this too.
+ */
+
+import { type ConclaveError, hasCode } from "../../platform/errors.ts";
+import { delayAfter } from "../../platform/retry.ts";
+import { isAborted, sleep } from "../../platform/runtime/async/abort.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { warnOfQueue } from "./context.ts";
+
+/** Delays grow with the wait, because the log stores even a rejected command. */
+const MIN_DELAY_MS = 200;
+export const MAX_DELAY_MS = 30_000;
+const WAITS = "Active jobs wait for capacity to store their results or their new jobs.";
+
+/** The signals that end a wait. Null if the job must not wait at all. */
+export type Stops = readonly (AbortSignal | undefined)[] | null;
+
+/** The job whose follow-up work a call adds. Every `Job` has these members, also in a thread. */
+export interface Origin {
+  readonly queue: string;
+  readonly fencingToken: number;
+  readonly signal: AbortSignal;
+  /**
+   * Are aborted when the job is interrupted or has ended, and when its worker closes. Null for a job of `take`, because
+   * nothing would extend that job during a wait.
+   */
+  readonly stops: Stops;
+}
+
+/**
+ * True for the errors of a full quota, of a full disk, of a queue that has reached `maxItems` or `maxBytes`, and of a
+ * queue for which the jobs of transactions already wait.
+ */
+export const isLackOfCapacity = (error: unknown): error is ConclaveError =>
+  hasCode(error, "QUOTA_EXCEEDED", "DISK_FULL") ||
+  (hasCode(error, "BUSY") && ("items" in error.details || "isOutboxBlocked" in error.details));
+
+/** A job never waits for its own queue, because waiting jobs could take all slots of that queue's workers. */
+export const mayWaitFor = (origin: Origin, jobs: readonly { readonly queue: string }[]): boolean =>
+  jobs.every(({ queue }) => queue !== origin.queue) && origin.stops !== null;
+
+/**
+ * Sends a command, and repeats it while the cluster has no capacity for it.
+ *
+ * @param queue the queue of the waiting job, for the warning
+ * @param beforeDelay is called after each rejection
+ * @throws the errors of the command. A lack of capacity is thrown only if the wait is stopped
+ */
+export async function sendWhenItFits<R>(
+  environment: ClientEnvironment,
+  queue: string,
+  send: () => Promise<R>,
+  beforeDelay: () => Stops | Promise<Stops>,
+): Promise<R> {
+  const { clock, random, closed } = environment;
+  for (let waitedMs = 0; ; ) {
+    try {
+      return await send();
+    } catch (error) {
+      if (!isLackOfCapacity(error)) throw error;
+      const stops = await beforeDelay();
+      if (stops === null || stops.some(isAborted)) throw error;
+      warnOfQueue(environment, "job-waits-for-capacity", queue, `${WAITS} ${error.message}`);
+      // The jitter lets one waiting job after the other take the capacity that has become free.
+      const delayMs = delayAfter(waitedMs / 2, MIN_DELAY_MS, MAX_DELAY_MS) * (1 - random.next() / 2);
+      waitedMs += delayMs;
+      await sleep(clock, delayMs, closed, ...stops);
+      if (stops.some(isAborted)) throw error;
+    }
+  }
+}
