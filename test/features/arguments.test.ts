@@ -124,7 +124,15 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       count: 2,
       visibilityTimeoutMs: 100,
       maxAttempts: 1,
-      ...{ defaultAttempts: 1, labels: ["l"], needsRecords: true, processedBy: "w", throttle: rateLimit, at: 1 },
+      ...{
+        defaultAttempts: 1,
+        onlyParents: false,
+        labels: ["l"],
+        needsRecords: true,
+        processedBy: "w",
+        throttle: rateLimit,
+        at: 1,
+      },
     },
     extend: taken,
     progress: { ...taken, progress: bytes },
@@ -198,7 +206,9 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  ...["defaultAttempts", "labels", "needsRecords", "processedBy", "throttle", "at"].map((name) => `take.${name}`),
+  ...["defaultAttempts", "onlyParents", "labels", "needsRecords", "processedBy", "throttle", "at"].map(
+    (name) => `take.${name}`,
+  ),
   "release.slots.0.kept",
   "keepCall.call.root",
   "giveBack.delayMs",

@@ -123,16 +123,21 @@ export class WorkQueue<T> implements Queue<T> {
     return (await this.#take(options.signal)).start();
   }
 
-  #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
+  #take(signal: AbortSignal | undefined, onlyParents = false): Promise<TakenJob<T>> {
     const { defaultJobOptions: _, ...options } = this.#options;
-    return takeNext<T>(this.#client, { queue: this.name, ...options }, this.#caller, signal);
+    return takeNext<T>(
+      this.#client,
+      { queue: this.name, ...options, ...(onlyParents && { onlyParents }) },
+      this.#caller,
+      signal,
+    );
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment, reloads } = this.#client;
-    const take = (signal: AbortSignal, followsAck: boolean): Promise<TakenJob<T>> => {
+    const take = (signal: AbortSignal, followsAck: boolean, onlyParents: boolean): Promise<TakenJob<T>> => {
       if (followsAck) this.#caller.isDrained = false;
-      return this.#take(signal);
+      return this.#take(signal, onlyParents);
     };
     const completions = new Completions(this.#client, this.name);
     const source = { environment, reloads, queue: this.name, completions, take };

@@ -208,6 +208,7 @@ export const createQueueArgs = () => ({
     visibilityTimeoutMs: TTL,
     maxAttempts: v.nullable(POSITIVE),
     defaultAttempts: v.optional(POSITIVE),
+    onlyParents: FLAG,
     labels: v.optional(list(PREFIX, MAX_TAKE_COUNT)),
     needsRecords: v.optional(BOOLEAN),
     processedBy: v.optional(PREFIX),

@@ -78,12 +78,23 @@ export function availableJobs(queue: QueueState, context: Pick<Context, "elapsed
  */
 export function nextJob(queue: QueueState, context: Context): OpenJob | undefined {
   if (availableJobs(queue, context) === 0) return undefined;
-  const { turns, flows, lists, state } = queue;
+  const { turns, lists, state } = queue;
   const id = turns.get(turns.minKey() as number) as string;
   const job = lists.waiting.firstOf(id);
   if (job?.parent === undefined || !hasManyResults(state, context)) return job;
   updateGroup(queue, { ...groupRow(queue, id), turn: null }, context);
-  return lists.waiting.firstOf(flows.get(flows.minKey() as number) as string);
+  return nextOfOldestFlow(queue);
+}
+
+/** Returns the next job of the oldest flow, if that job is a parent, and can start now. */
+export function nextParent(queue: QueueState, context: Context): OpenJob | undefined {
+  const job = availableJobs(queue, context) === 0 ? undefined : nextOfOldestFlow(queue);
+  return job?.children === undefined ? undefined : job;
+}
+
+function nextOfOldestFlow({ flows, lists }: QueueState): OpenJob | undefined {
+  const position = flows.minKey();
+  return position === undefined ? undefined : lists.waiting.firstOf(flows.get(position) as string);
 }
 
 /** Records the start of a job for the rate limits. Returns the next row of its group, at the end of the order. */

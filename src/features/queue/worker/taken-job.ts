@@ -20,7 +20,7 @@ import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { MAX_PROGRESS_BYTES } from "../bounds.ts";
 import type { Pusher } from "../caller/push.ts";
-import { isLackOfCapacity, mayWaitFor, type Origin, sendWhenItFits } from "../capacity.ts";
+import { isLackOfCapacity, mayWaitFor, type Origin, type Stops, sendWhenItFits } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
@@ -58,6 +58,8 @@ export interface Owner<T> {
   readonly maxRunMs: number | undefined;
   /** Aborted when the worker begins to close. */
   readonly closing: AbortSignal;
+  /** Is told whether a job waits in `waitForChildren` for capacity. */
+  setBlocked(job: object, isBlocked: boolean): void;
 }
 
 export class TakenJob<T> implements Job<T>, Origin {
@@ -248,7 +250,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#owner?.closing;
   }
 
-  get stops(): Origin["stops"] {
+  get stops(): Stops {
     return this.#owner && [this.signal, this.ended, this.#owner.closing];
   }
 
@@ -444,12 +446,18 @@ export class TakenJob<T> implements Job<T>, Origin {
   async #waitForChildren(children: readonly ChildJob[]): Promise<void> {
     if (!Array.isArray(children) || children.length === 0) throw invalidArgument(NO_CHILDREN);
     const descendants = this.#pusher.toDescendants(children, this.#assigned);
-    const getStops = () => (mayWaitFor(this, descendants) ? this.stops : null);
+    const getStops = (): Stops => {
+      if (!mayWaitFor(this, descendants)) return null;
+      this.#owner?.setBlocked(this, true);
+      return this.stops;
+    };
     try {
       await sendWhenItFits(this.#client.environment, this.queue, () => this.#addChildren(descendants), getStops);
     } catch (error) {
       const isInterrupted = isLackOfCapacity(error) || hasCode(error, "ABORTED", "UNKNOWN_OUTCOME");
       throw (isInterrupted && this.interruption) || error;
+    } finally {
+      this.#owner?.setBlocked(this, false);
     }
   }
 
