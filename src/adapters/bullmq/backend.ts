@@ -66,7 +66,7 @@ const MAX_DATA_POINTS = 60;
 
 export class Backend extends Schedulers implements IQueueBackend {
   readonly #fetcher = new Fetcher(this.link, this.options, () => this.#held.size);
-  readonly #completions = new Completions(this.link.queues, this.queue, this.link.defer);
+  readonly #completions = new Completions(this.link.queues, this.queue, this.#fetcher, this.link.defer);
   readonly #held = new Map<string, Held>();
   /** The ids of the jobs that this worker has taken after they had stalled, until BullMQ asks for them. */
   readonly #stalled: string[] = [];

@@ -17,7 +17,7 @@ import {
 import { collect } from "../../features/queue/worker/completions.ts";
 import { toReason } from "../../features/queue/worker/failures.ts";
 import { prepareStart, type UnstartedJob } from "../../features/queue/worker/take.ts";
-import { TakeRequests } from "../../features/queue/worker/take-requests.ts";
+import { type Supply, TakeRequests } from "../../features/queue/worker/take-requests.ts";
 import { isMissingPayload } from "../../platform/codec/payload.ts";
 import { messageOf } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
@@ -89,7 +89,9 @@ function toFetched({ job }: ReceivedJob): readonly [Fetched, dataProblem: string
   }
 }
 
-export class Fetcher {
+export class Fetcher implements Supply {
+  /** Is kept only for one turn of the event loop, because `getNextJob` asks without waiting for a notification. */
+  drained: Supply["drained"] = null;
   readonly #link: QueueLink;
   readonly #options: Options;
   readonly #add: (request: Request, bytes: number) => void;
@@ -97,8 +99,6 @@ export class Fetcher {
   /** The number of requests without an answer. */
   #open = 0;
   #wait: Wait | null = null;
-  /** The token of the first slot for which the latest command had no job. It is kept for one turn of the event loop. */
-  #unfilled: { readonly label: string; readonly throttledMs: number } | null = null;
   /** Aborted by `interrupt`, and then replaced. */
   #interrupted = new AbortController();
 
@@ -118,8 +118,9 @@ export class Fetcher {
   /** Like `fetch`, for a call of `moveToActive`, with which a worker also fills its free slots. */
   fetchForSlot(label: string): Promise<Fetched> {
     const isNew = this.#ahead.isNew(label);
-    if (label === this.#unfilled?.label) return Promise.resolve(this.#unfilled);
-    return this.#request(label, isNew, isNew ? this.#ahead.take(label) : undefined);
+    const job = isNew ? this.#ahead.take(label) : undefined;
+    if (isNew && job === undefined && this.drained !== null) return Promise.resolve(this.drained);
+    return this.#request(label, isNew, job);
   }
 
   async #request(label: string, fillsSlots: boolean, job?: ReceivedJob): Promise<Fetched> {
@@ -149,6 +150,7 @@ export class Fetcher {
     wait.isAwaited = false;
     const hasJob = wait.share !== undefined && wait === this.#wait;
     if (hasJob) this.#ahead.expectNewToken();
+    this.drained = null;
     if (wait.error === undefined) return hasJob;
     if (wait === this.#wait) this.#wait = null;
     throw wait.error;
@@ -170,7 +172,7 @@ export class Fetcher {
 
   #startWait(): Wait {
     const { queue, queues } = this.#link;
-    const wait: Wait = { consumer: new TakeRequests(queues, queue), ended: new AbortController() };
+    const wait: Wait = { consumer: new TakeRequests(queues, queue, this), ended: new AbortController() };
     const { consumer, ended } = wait;
     consumer.wait(Math.min(this.#ahead.slots, MAX_TAKE_COUNT), ended.signal).then(
       (share) => {
@@ -204,7 +206,7 @@ export class Fetcher {
         const jobs = answered.map((job) => ({ job, consumer: consumer.receive() }));
         // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
         await new Promise<void>(this.#link.defer);
-        if (!hasMore) this.#leaveUnfilled(ahead[jobs.length - labels.length], throttledMs);
+        this.#link.defer(() => (this.drained = null));
         for (const [i, request] of requests.splice(0, jobs.length).entries())
           this.#deliver(jobs[i] as ReceivedJob, request);
         if (jobs.length > labels.length) this.#ahead.keep(jobs.slice(labels.length));
@@ -217,21 +219,12 @@ export class Fetcher {
     }
   }
 
-  /** Answers BullMQ's coming request for a slot in advance, because a command for it would only waste a log entry. */
-  #leaveUnfilled(label: string | undefined, throttledMs: number): void {
-    if (label === undefined) return;
-    this.#unfilled = { label, throttledMs };
-    this.#link.defer(() => {
-      this.#unfilled = null;
-    });
-  }
-
   /** Returns the consumer for the next command, and the most jobs that it should take. Uses up a notification. */
   #nextConsumer(): { readonly consumer: TakeRequests; readonly share: number } {
     const wait = this.#wait;
     const { queue, queues } = this.#link;
     if (wait?.share === undefined)
-      return { consumer: new TakeRequests(queues, queue), share: Number.POSITIVE_INFINITY };
+      return { consumer: new TakeRequests(queues, queue, this), share: Number.POSITIVE_INFINITY };
     this.#wait = null;
     return { consumer: wait.consumer, share: wait.share };
   }

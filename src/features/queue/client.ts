@@ -106,7 +106,7 @@ export class WorkQueue<T> implements Queue<T> {
     const attempts = maxAttempts === undefined ? WITHOUT_MAX_ATTEMPTS : { maxAttempts };
     this.#options = { visibilityTimeoutMs, ...attempts, defaultJobOptions };
     this.#pusher = new Pusher(client, { queue: name, maxItems, maxBytes }, defaultJobOptions).standFor(this);
-    this.#caller = { pusher: this.#pusher, isDrained: false, maxCalls: 1 };
+    this.#caller = { pusher: this.#pusher, drained: null, maxCalls: 1 };
     this.#reader = new JobReader(client, name);
   }
 
@@ -135,11 +135,8 @@ export class WorkQueue<T> implements Queue<T> {
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment, reloads } = this.#client;
-    const take = (signal: AbortSignal, followsAck: boolean, onlyParents: boolean): Promise<TakenJob<T>> => {
-      if (followsAck) this.#caller.isDrained = false;
-      return this.#take(signal, onlyParents);
-    };
-    const completions = new Completions(this.#client, this.name);
+    const take = (signal: AbortSignal, onlyParents: boolean) => this.#take(signal, onlyParents);
+    const completions = new Completions(this.#client, this.name, this.#caller);
     const source = { environment, reloads, queue: this.name, completions, take };
     return new FunctionWorker(source, run, options);
   }

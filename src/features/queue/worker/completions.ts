@@ -7,6 +7,7 @@ import { runSoon } from "../../../platform/runtime/clock.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { Ack } from "../records.ts";
+import type { Supply } from "./take-requests.ts";
 
 /** A completion whose result and progress are larger than this is sent by itself, to keep batches small. */
 const MAX_SHARED_BYTES = 2 * 1024;
@@ -34,17 +35,20 @@ export function collect<T>(send: (items: readonly T[]) => void, defer: Defer): (
 export class Completions {
   readonly #client: QueueClientOptions;
   readonly #queue: string;
+  readonly #supply: Supply;
   readonly #addAck: (ack: OpenAck, bytes: number) => void;
 
   /** @param defer ends a batch */
-  constructor(client: QueueClientOptions, queue: string, defer: Defer = runSoon) {
+  constructor(client: QueueClientOptions, queue: string, supply: Supply, defer: Defer = runSoon) {
     this.#addAck = collect((acks) => this.#send(acks), defer);
     this.#client = client;
     this.#queue = queue;
+    this.#supply = supply;
   }
 
   /** Acknowledges a job, in a batch if possible. Returns false if the worker has lost the job. */
   ack(ack: Ack): Promise<boolean> {
+    this.#supply.drained = null;
     const bytes = (ack.result?.byteLength ?? 0) + (ack.progress?.byteLength ?? 0);
     return new Promise((resolve, reject) => this.#addAck({ ack, resolve, reject }, bytes));
   }

@@ -17,7 +17,7 @@ import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
 import type { TakeAnswer } from "../machine/take.ts";
 import { type AssignedJob, needsConfirmation, type OfConsumer, type TakeOptions } from "../records.ts";
-import { TakeRequests } from "./take-requests.ts";
+import { type Supply, TakeRequests } from "./take-requests.ts";
 import { TakenJob } from "./taken-job.ts";
 
 /** The fraction of `visibilityTimeoutMs` that `#confirm` may take. The rest is left for giving the job back. */
@@ -33,13 +33,8 @@ const runsAlone = ({ hasStalled, isLast, attempt }: AssignedJob): boolean => has
 type Options = TakeOptions & Pick<OfConsumer, "queue">;
 
 /** The queue object through which a call of `take` is made. */
-export interface Caller {
+export interface Caller extends Supply {
   readonly pusher: Pusher;
-  /**
-   * True from a request that found too few jobs, until a request leaves jobs in the queue. During that time, a new
-   * consumer waits for a notification before it asks.
-   */
-  isDrained: boolean;
   /** The most calls that have shared a consumer, which is usually the `concurrency` of a worker. */
   maxCalls: number;
 }
@@ -77,16 +72,13 @@ class Consumer {
   /** The calls of `take` that have no job yet, the oldest first. */
   readonly #calls = new Set<Call>();
   readonly #ended = new AbortController();
-  /** True if the queue probably has no job for this consumer, so that a request would waste a log entry. */
-  #mustWait: boolean;
 
   constructor(client: QueueClientOptions, options: Options, key: string, caller: Caller) {
     this.#client = client;
     this.#options = options;
     this.#key = key;
     this.#caller = caller;
-    this.#mustWait = caller.isDrained;
-    this.#requests = new TakeRequests(client, options.queue);
+    this.#requests = new TakeRequests(client, options.queue, caller);
     client.openJobs.holders.add(this);
     this.#setOpen(true);
     runSoon(() => void this.#run());
@@ -135,8 +127,8 @@ class Consumer {
     const { environment } = this.#client;
     const { visibilityTimeoutMs } = this.#options;
     const { signal } = this.#ended;
-    while (this.#calls.size > 0) {
-      const share = this.#mustWait ? await this.#wait() : Number.POSITIVE_INFINITY;
+    for (let { mustWait } = this.#requests; this.#calls.size > 0; ) {
+      const share = mustWait ? await this.#wait() : Number.POSITIVE_INFINITY;
       signal.throwIfAborted();
       this.#setOpen(false);
       const askedMs = environment.clock.nowMs();
@@ -148,8 +140,7 @@ class Consumer {
       const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
       if (mustConfirm && !(await this.#confirm(answer))) continue;
       const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs, revision);
-      this.#mustWait = !hasMore || jobs.length >= share;
-      if (!this.#mustWait || this.#calls.size > 0) this.#caller.isDrained = this.#mustWait;
+      mustWait = !hasMore || jobs.length >= share;
       if (this.#calls.size === 0) this.#leave();
       else if (jobs.some(runsAlone)) {
         this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
@@ -160,7 +151,6 @@ class Consumer {
 
   #wait(): Promise<number> {
     const count = this.#caller.maxCalls; // Further calls can join during the wait.
-    this.#mustWait = false;
     this.#setOpen(this.#calls.size < MAX_TAKE_COUNT);
     return this.#requests.wait(count, this.#ended.signal);
   }

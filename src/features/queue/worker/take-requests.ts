@@ -14,20 +14,37 @@ const NO_MEMORY = "A worker gets no further job until an active job has ended.";
 
 type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count">;
 
+/**
+ * What a worker knows about its queue. One rule avoids requests that would only waste a log entry: after an answer that
+ * leaves no job, a worker waits for a notification before it asks again. An acknowledgement ends that state, because
+ * the next request shares its log entry.
+ */
+export interface Supply {
+  /** The most recent answer, if it has left no job. */
+  drained: Pick<TakeAnswer, "throttledMs"> | null;
+}
+
 export class TakeRequests {
   /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
   readonly id: string;
   readonly #client: QueueClientOptions;
   readonly #queue: string;
+  readonly #supply: Supply;
   /** The number of jobs that this consumer has delivered or given back. It is also the number of its next job. */
   #received = 0;
   /** The number of jobs that the cluster might have assigned to this consumer, and that no call has got yet. */
   #unanswered = 0;
 
-  constructor(client: QueueClientOptions, queue: string) {
+  constructor(client: QueueClientOptions, queue: string, supply: Supply) {
     this.id = client.environment.random.id();
     this.#client = client;
     this.#queue = queue;
+    this.#supply = supply;
+  }
+
+  /** See `Supply`. A request without an answer is always repeated, because the cluster might have assigned jobs. */
+  get mustWait(): boolean {
+    return this.#supply.drained !== null && this.#unanswered === 0;
   }
 
   /** Waits for a notification, and returns the most jobs to ask for. Another consumer might still get them first. */
@@ -49,6 +66,7 @@ export class TakeRequests {
     try {
       const answer = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));
       this.#unanswered = answer.jobs.length;
+      this.#supply.drained = answer.hasMore ? null : { throttledMs: answer.throttledMs };
       return answer;
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;

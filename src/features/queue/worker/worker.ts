@@ -49,8 +49,7 @@ const MAX_CONCURRENCY = 1_000;
 export interface WorkerSource<T> extends RunnerOptions {
   readonly queue: string;
   readonly reloads?: Reloads | undefined;
-  /** @param followsAck true if the request would share the log entry of an acknowledgement, and so costs nothing */
-  take(signal: AbortSignal, followsAck: boolean, onlyParents: boolean): Promise<TakenJob<T>>;
+  take(signal: AbortSignal, onlyParents: boolean): Promise<TakenJob<T>>;
 }
 
 /** The worker that `queue.work` returns. It has a *slot* for each job that it can run, which is a loop over jobs. */
@@ -219,7 +218,7 @@ export class FunctionWorker<T> implements QueueWorker {
     /** The completions of this slot that the cluster has not answered yet. There are at most two. */
     const completions = new ShortLivedSet<Promise<void>>();
     while (this.#slots <= this.#wantedSlots) {
-      const job = await this.#take(completions.size > 0);
+      const job = await this.#take();
       if (job === null) continue;
       for (let turn = this.#turns.wait("call"); turn !== null; turn = this.#turns.wait("call")) await turn;
       const result = await (this.#canStart(job) ? this.#runner.run(job) : this.#returnUnstarted(job));
@@ -244,11 +243,11 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   /** Takes a job, and starts extending it. Returns null if the slot might no longer be needed. Never rejects. */
-  async #take(followsAck: boolean): Promise<TakenJob<T> | null> {
+  async #take(): Promise<TakenJob<T> | null> {
     const { signal } = this.#taking;
     try {
       if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
-      const job = await this.#source.take(signal, followsAck, this.#blocked.size >= this.#concurrency);
+      const job = await this.#source.take(signal, this.#blocked.size >= this.#concurrency);
       this.#jobs.set(job, null);
       job.keep(this.#owner);
       return job;
