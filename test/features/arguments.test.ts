@@ -127,6 +127,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       ...{
         defaultAttempts: 1,
         onlyParents: false,
+        process: "p",
         labels: ["l"],
         needsRecords: true,
         processedBy: "w",
@@ -206,7 +207,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  ...["defaultAttempts", "onlyParents", "labels", "needsRecords", "processedBy", "throttle", "at"].map(
+  ...["defaultAttempts", "onlyParents", "process", "labels", "needsRecords", "processedBy", "throttle", "at"].map(
     (name) => `take.${name}`,
   ),
   "release.slots.0.kept",

@@ -166,6 +166,8 @@ export interface AttemptOptions extends Omit<TakeOptions, "maxAttempts" | "onlyP
    * The consumer's own name for the attempt. Another process that knows the name can look up the attempt, and end it.
    */
   readonly label?: string | undefined;
+  /** The `processName` of the consumer's client. The client states it, and the cluster does not verify it. */
+  readonly process?: string | undefined;
 }
 
 /** The part of a command that lets the times of a job follow the clock of its sender. */

@@ -32,6 +32,11 @@ export interface JobInfo<T> {
    * again if only this field changes.
    */
   readonly waitingFor: WaitingFor | null;
+  /**
+   * The host, the process id and the program of the client that has this active job, as that client states them. Null if
+   * the job is not active.
+   */
+  readonly process: string | null;
   /** The job's parent in a flow, or null. */
   readonly parent: { readonly queue: string; readonly id: string } | null;
   /** The number of the job's children, and how many of them have not finished. Null if the job has no children. */
@@ -255,7 +260,7 @@ const notFound = (id: string): ConclaveError =>
 
 function toJobInfo<T>(job: JobView): JobInfo<T> {
   const { id, name = "", group = null, state, waitingFor, isCancelling, priority, createdAt } = job;
-  const { attemptsMade, maxAttempts = null } = job;
+  const { attemptsMade, maxAttempts = null, process = null } = job;
   const { dueAt = null, processedAt = null, finishedAt = null } = job;
   const [data, dataProblem] = readData<T>(`data of job "${id}"`, job.data);
   const [result, resultProblem] = readData(`result of job "${id}"`, job.result);
@@ -270,7 +275,7 @@ function toJobInfo<T>(job: JobView): JobInfo<T> {
   const times = { createdAt, dueAt, processedAt, finishedAt };
   const parent = job.parent === undefined ? null : { queue: job.parent.queue, id: job.parent.id };
   const children = job.children === undefined ? null : { count: job.children.count, pending: job.children.pending };
-  const place = { state, waitingFor, isCancelling, parent, children, priority };
+  const place = { state, waitingFor, process, isCancelling, parent, children, priority };
   return {
     id,
     name,

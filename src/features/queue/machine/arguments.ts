@@ -15,6 +15,7 @@ import {
   NAME,
   number,
   PREFIX,
+  PROCESS,
   TTL,
   text,
 } from "../../shared/arguments.ts";
@@ -211,6 +212,7 @@ export const createQueueArgs = () => ({
     onlyParents: FLAG,
     labels: v.optional(list(PREFIX, MAX_TAKE_COUNT)),
     needsRecords: v.optional(BOOLEAN),
+    process: PROCESS,
     processedBy: v.optional(PREFIX),
     throttle: v.nullish(RATE_LIMIT),
     at: AT,

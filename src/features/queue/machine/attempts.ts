@@ -222,11 +222,11 @@ export type Start = AttemptOptions & Dated & Pick<OpenJob, "processedBy">;
 
 /** Gives a waiting job to a consumer, which must not have a job yet. Returns the job in its active state. */
 export function assign(queue: QueueState, job: OpenJob, consumer: string, options: Start, context: Context): OpenJob {
-  const { visibilityTimeoutMs, maxAttempts, defaultAttempts, label } = options;
+  const { visibilityTimeoutMs, maxAttempts, defaultAttempts, label, process } = options;
   const { processedBy = job.processedBy, at = context.loggedAt } = options;
   const [attempts, token] = [(job.attempts ?? 0) + 1, context.fencingToken()];
   const isUnconfirmed = needsConfirmation(stallRiskOf(job, attempts, options));
-  const taken = { consumer, token, visibilityTimeoutMs, maxAttempts, defaultAttempts, isUnconfirmed, label };
+  const taken = { consumer, token, visibilityTimeoutMs, maxAttempts, defaultAttempts, isUnconfirmed, label, process };
   const active = { ...job, taken, attempts, processedAt: at };
   if (job.starts !== undefined) active.starts = job.starts + 1;
   if (processedBy !== undefined) active.processedBy = processedBy;

@@ -117,7 +117,9 @@ export function sizeOfJob(job: OpenJob): number {
 
 /** Returns the memory that a job has only while it is active. */
 export const sizeOfAttempt = ({ taken }: OpenJob): number =>
-  taken === undefined ? 0 : ATTEMPT_BYTES + sizeOfText(taken.consumer) + shallowSizeOf(taken.label);
+  taken === undefined
+    ? 0
+    : ATTEMPT_BYTES + sizeOfText(taken.consumer) + shallowSizeOf(taken.label) + shallowSizeOf(taken.process);
 
 /** Returns the size of a finished job without its options. */
 export const sizeOfFinished = (job: FinishedJob): number =>

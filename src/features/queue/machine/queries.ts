@@ -245,6 +245,7 @@ function viewOf(state: State, queue: string, id: string, job: OpenJob | Finished
     ...{ id, serial, data, name, group, priority, progress, result, resultError, reason, stack },
     state: stateOfAny(job),
     waitingFor: open === undefined ? null : waitingFor(state.queues.get(queue) as QueueState, open),
+    process: taken?.process,
     cause: job.cause,
     isCancelling: taken?.isCancelled === true,
     maxAttempts:
@@ -266,9 +267,10 @@ const withoutLargeData = (job: JobView): JobView => ({
   ...{ data: ifBrief(job.data), progress: ifBrief(job.progress), result: ifBrief(job.result) },
 });
 
-const sizeOfView = ({ id, name, group, parent, data, progress, result, resultError, reason, stack }: JobView): number =>
+const sizeOfView = ({ id, name, group, parent, process, ...job }: JobView): number =>
   ITEM_BYTES +
-  sumOfBytes(id, name, group, parent?.queue, parent?.id, data, progress, result, resultError, reason, stack);
+  sumOfBytes(id, name, group, parent?.queue, parent?.id, process) +
+  sumOfBytes(job.data, job.progress, job.result, job.resultError, job.reason, job.stack);
 
 export function* namesOf({ queues, history }: State): Generator<string> {
   yield* queues.keys();

@@ -12,7 +12,7 @@ const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
 const NO_MEMORY = "A worker gets no further job until an active job has ended.";
 
-type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count">;
+type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "process">;
 
 /**
  * What a worker knows about its queue. One rule avoids requests that would only waste a log entry: after an answer that
@@ -61,7 +61,8 @@ export class TakeRequests {
   async ask(wanted: number, terms: Terms, options: CallOptions = {}): Promise<TakeAnswer> {
     const before = this.#unanswered;
     const count = Math.max(wanted, before);
-    const request = { ...terms, queue: this.#queue, consumer: this.id, first: this.#received, count };
+    const process = this.#client.environment.processName;
+    const request = { ...terms, queue: this.#queue, consumer: this.id, first: this.#received, count, process };
     this.#unanswered = count;
     try {
       const answer = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));

@@ -162,6 +162,7 @@ function jobTable(
       attemptsText(job),
       agoText(job[field] ?? job.createdAt, context),
       state === "waiting" ? waitText(job, summary) : NOTHING,
+      textOf(job.process ?? NOTHING),
       isCancelling ? { text: CANCELLING, isBad: true } : NOTHING,
       data === undefined ? "…" : textOf(data),
       (state === "failed" && failureCause) || NOTHING,
@@ -173,8 +174,8 @@ function jobTable(
     state === "waiting-children"
       ? "Jobs that wait for children"
       : `${state.replace(/^./, (first) => first.toUpperCase())} jobs`;
-  const columns = ["id", "name", "group", "attempts", time, "waits because", "note", "data", "cause", last];
-  return withoutEmpty(["group", "waits because", "note", "cause"], { title, columns, rows });
+  const columns = ["id", "name", "group", "attempts", time, "waits because", "process", "note", "data", "cause", last];
+  return withoutEmpty(["group", "waits because", "process", "note", "cause"], { title, columns, rows });
 }
 
 const jobs = listingCommand({
@@ -266,6 +267,7 @@ const job = listingCommand({
           ? { text: `${state}: ${CANCELLING}`, isBad: true }
           : { text: state, isBad: state === "failed" },
       ]),
+      ...field("process", found.process, (name) => textOf(name)),
       ...field("waits because", waitingFor, () => waitText(found, summary)),
       ...field("flow", flowText || null, (text) => ({ text, link: commandOf("flow", [queue, id]) })),
       row(["attempts", attemptsText(found)]),
