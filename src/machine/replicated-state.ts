@@ -133,6 +133,10 @@ export class ReplicatedState {
     return this.#machine.metrics();
   }
 
+  countJobs(queue: string): number {
+    return this.#machine.countJobs?.(queue, this.time.elapsedMs) ?? 0;
+  }
+
   get version(): ClusterVersion {
     return this.#version;
   }

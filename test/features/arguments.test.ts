@@ -184,7 +184,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     changePriority: { ...job, priority: 1, isFirst: true },
     releaseDeduplication: { ...job, job: "j" },
     deduplication: job,
-    available: { queue: "q" },
     throttle: { queue: "q", durationMs: 1 },
     announce: { queue: "q", text: "text" },
     detach: { ...job, parent: job },

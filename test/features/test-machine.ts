@@ -77,6 +77,11 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     );
   }
 
+  /** The number of a queue's jobs for which a leader would notify idle workers. */
+  countJobs(queue: string): number {
+    return this.#machines.countJobs(queue, this.nowMs);
+  }
+
   /** The encoded answer to a query, as a client receives it. */
   answerTo(call: MachineCall): Uint8Array {
     return this.#machines.query(encodeCall(this.#definition, call));

@@ -14,7 +14,6 @@ import type { IdleWorkers } from "../../machine/index.ts";
 import type { ConclaveError } from "../../platform/errors.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import type { Answer, Peer } from "../../transport/mailbox/index.ts";
-import { decodeCallResult, encodeCall, QUEUE_MACHINE } from "../../transport/protocol/machine-calls.ts";
 import type { NodeAnswer, WaitRequest } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
@@ -87,7 +86,7 @@ export class Waits implements IdleWorkers {
     const { polls } = this.#admission;
     this.#admission.checkLeadership();
     this.#admission.checkRead();
-    const available = this.#countJobs(name);
+    const available = this.#context.replicated.countJobs(name);
     try {
       polls.check(client);
     } catch (error) {
@@ -185,7 +184,7 @@ export class Waits implements IdleWorkers {
 
   /** Notifies one worker for each job that no worker is expected to take. A burst is split into equal shares. */
   #notify(queue: Queue): void {
-    const available = this.#countJobs(queue.name);
+    const available = this.#context.replicated.countJobs(queue.name);
     if (available === 0) return;
     const waits = takeTurns(queue, Math.max(available - queue.expectedJobs, queue.replacements));
     const deadlineMs = this.#context.clock.nowMs() + MAX_ANSWER_MS;
@@ -198,13 +197,6 @@ export class Waits implements IdleWorkers {
       this.#alarm.setFor(deadlineMs);
       wait.answer.ok(waits.length === 1 ? TAKE_ANY : { type: "notified", share });
     }
-  }
-
-  /** Returns the number of jobs that can start now. It is 0 for an invalid name, or while the machine is not active. */
-  #countJobs(queue: string): number {
-    const query = encodeCall(QUEUE_MACHINE, { type: "query", name: "available", args: { queue } });
-    const result = decodeCallResult(this.#context.replicated.query(query));
-    return result.type === "done" ? Number(result.value) : 0;
   }
 
   /** Forgets a wait and its notification. Returns its `answer`, or null if it was answered already. */

@@ -95,9 +95,9 @@ test("a drain whose timer throws expires, and the jobs of its queue start again"
   });
   const { id } = machine.command("sweep", DRAIN);
   assert.throws(() => machine.advance(0), /a bug/);
-  assert.is(machine.query("available", { queue: "q" }), 0);
+  assert.is(machine.countJobs("q"), 0);
   machine.advance(10_000);
-  assert.is(machine.query("available", { queue: "q" }), 2);
+  assert.is(machine.countJobs("q"), 2);
   assert.is(machine.command("continueOperation", { queue: "q", id }), null);
 });
 

@@ -34,7 +34,7 @@ export class TestQueues extends TestMachine<typeof queues.commands, typeof queue
 
   /** Returns the number of jobs for which a leader would notify idle workers, after the commands since the last call. */
   offeredJobs(): number {
-    return this.#reported.delete("q") ? this.query("available", { queue: "q" }) : 0;
+    return this.#reported.delete("q") ? this.countJobs("q") : 0;
   }
 
   /** Returns all transitions of the queue "q" so far, each as its type and the id of its job. */

@@ -226,7 +226,6 @@ export const createQueueArgs = () => ({
     progress: v.optional(BYTES),
     at: AT,
   }),
-  available: args({ queue: NAME }),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args({ queue: NAME, acks: list(fields(ACK), MAX_TAKE_COUNT) }),
   nack: args({

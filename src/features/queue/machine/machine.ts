@@ -8,13 +8,13 @@
  */
 
 import { defineChanges, defineMachine } from "../../../machine/typed/definition.ts";
-import { QUEUE_MACHINE } from "../../../transport/protocol/machine-calls.ts";
 import type { QueueChange } from "../transitions.ts";
 import { createQueueArgs } from "./arguments.ts";
 import { consumerCommands } from "./attempts.ts";
 import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import { deduplicationCommands } from "./deduplication.ts";
+import { availableJobs } from "./groups.ts";
 import { createQueueKinds } from "./kinds.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
@@ -33,7 +33,8 @@ import { wake } from "./wake.ts";
 
 /** The state machine of `client.queue`, and of the backend for BullMQ. */
 export const queues = defineMachine({
-  ...QUEUE_MACHINE,
+  name: "queues",
+  key: "queue",
   state: () => new State(),
   timerCommands: [
     "wake",
@@ -49,6 +50,10 @@ export const queues = defineMachine({
   // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
+  countJobs({ queues }, name, elapsedMs) {
+    const queue = queues.get(name);
+    return queue === undefined ? 0 : availableJobs(queue, { elapsedMs });
+  },
   args: createQueueArgs(),
   kinds: createQueueKinds(),
   commands: settling(

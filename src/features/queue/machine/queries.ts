@@ -25,7 +25,7 @@ import {
 } from "../records.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
-import { availableJobs, groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
+import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
 import { type Cursor, cursorOf } from "./job-list.ts";
 import { hasEnded } from "./schedules.ts";
 import { type Selection, select } from "./selection.ts";
@@ -124,12 +124,6 @@ const MAX_METRIC_VISITS = 1_000;
 
 export const queueQueries = {
   status: (state: State, { queue }: OfQueue, context: QueryContext): QueueStatus => statusOf(state, queue, context),
-
-  /** The number of jobs that can start now. The leader notifies idle workers by it, see `server/requests/waits.ts`. */
-  available({ queues }: State, { queue: name }: OfQueue, { nowMs }: QueryContext): number {
-    const queue = queues.get(name);
-    return queue === undefined ? 0 : availableJobs(queue, { elapsedMs: nowMs });
-  },
 
   /** The revision of the latest change. A subscriber follows the changes after it. */
   revision: (_state: State, _: OfQueue, { revision }: QueryContext): number => revision,

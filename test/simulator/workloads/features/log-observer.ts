@@ -243,7 +243,7 @@ export class LogObserver {
       snapshot: () => this.#payloads.snapshotOf(machines),
     };
     for (const queue of machine === "queues" ? this.#reportedQueues : []) {
-      this.offeredJobs.set(queue, reader.query("available", { queue }) as number);
+      this.offeredJobs.set(queue, machines.countJobs?.(queue, this.elapsedMs) ?? 0);
       this.#reportedQueues.delete(queue);
     }
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);
