@@ -174,7 +174,7 @@ function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown): Promi
       job.finish();
       resolve(toThrown(error));
     };
-    job.start(() => resolve({}));
+    job.start({ onAbandon: () => resolve({}) });
     try {
       Promise.resolve(job.runTraced(run)).then(onReturn, onThrow);
     } catch (error) {

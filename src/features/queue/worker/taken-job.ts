@@ -1,6 +1,7 @@
 /**
- * A job that a client has taken from a queue. `reservation.ts` tracks whether the client still has the job, and
- * `job-signal.ts` has the signal that the program sees.
+ * A job that a client has taken from a queue. It has two states, because a function can end its attempt and keep running,
+ * and an attempt can outlast its function: see `Run` and `Attempt`. `reservation.ts` tracks whether the client still has
+ * the job, and `job-signal.ts` has the signal that the program sees.
  *
  * A job that is lost or given back is gone at once. After a timeout or a cancellation, the client keeps the job until
  * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.
@@ -51,6 +52,42 @@ const NO_CHILDREN = "job.waitForChildren needs an array with at least one child.
 const CHILD_HAS_FAILED =
   "can't wait for more children, because a child that BullMQ has added has failed. Retry that child.";
 
+/**
+ * The state of the program's work on a job.
+ *
+ * - `taken`: the work has not begun.
+ * - `running`: a worker's function runs, or `take` has returned the job.
+ * - `overdue`: like `running`, but `maxRunMs` has passed.
+ * - `finished`: the worker's function has returned or thrown.
+ * - `abandoned`: the job was still in use `MAX_STOP_MS` after its interruption.
+ */
+type Run =
+  | { readonly state: "taken" | "finished" | "abandoned" }
+  | { readonly state: "running" | "overdue"; readonly timeoutAtMs: number; readonly watcher: Watcher | undefined };
+
+/** The side of a worker that waits for the job's function. */
+interface Watcher {
+  /** Is called if the function ignores an interruption, or hangs after it has ended the attempt. */
+  onAbandon(): void;
+  /** For a function in a thread, whose result can arrive late if this thread is busy. */
+  hasReturnedInTime?(): boolean;
+}
+
+/**
+ * The state of the calls that end the attempt.
+ *
+ * - `open`: no call has ended it. The job might be lost, though.
+ * - `completing`, `adding-children`: a command will end it, or make it `open` again by failing.
+ * - `completed`: the cluster has stored the result.
+ * - `returned`: the job was given back, and the attempt does not count.
+ * - `failed`: a failure was sent. `isReported` says whether the program has been told.
+ */
+type Attempt =
+  | { readonly state: "open" | "completing" | "returned" }
+  | { readonly state: "adding-children"; readonly thrown: Promise<Thrown | null> }
+  | { readonly state: "completed"; readonly result: EncodedResult }
+  | { readonly state: "failed"; readonly isReported: Promise<boolean> };
+
 /** The worker that runs a job. A job of `take` has none. */
 export interface Owner<T> {
   readonly failures: Failures<T>;
@@ -92,19 +129,10 @@ export class TakenJob<T> implements Job<T>, Origin {
   #span: JobSpan | null = null;
   #progress: ProgressSender | null = null;
   #log: LogSender | null = null;
-  #timeoutAtMs = NEVER;
+  #run: Run = { state: "taken" };
+  #attempt: Attempt = { state: "open" };
   /** Fires at `maxRunMs`, or `MAX_STOP_MS` after an interruption. */
   #timer: Timer | null = null;
-  /** Set while the function of a worker runs. */
-  #onAbandon: (() => void) | null = null;
-  #hasReturnedInTime: (() => boolean) | undefined;
-  #isAbandoned = false;
-  #completion: EncodedResult | null = null;
-  /** The number of unanswered commands that end the attempt only if they succeed. */
-  #openEnds = 0;
-  #openWait: Promise<Thrown | null> | null = null;
-  /** Set by the first call that ends the attempt. See `whenEnded`. */
-  #ending: Promise<boolean> | boolean | null = null;
 
   constructor(
     client: QueueClientOptions,
@@ -152,12 +180,8 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   waitForChildren(children: readonly ChildJob[]): Promise<void> {
     const waiting = this.#waitForChildren(children);
-    this.#openWait = waiting.then(() => null, toThrown);
-    return this.#signal.guard(
-      waiting.finally(() => {
-        this.#openWait = null;
-      }),
-    );
+    const reopen = this.#beginToEnd({ state: "adding-children", thrown: waiting.then(() => null, toThrown) });
+    return this.#signal.guard(waiting.finally(reopen));
   }
 
   extend(options: CallOptions = {}): Promise<void> {
@@ -223,19 +247,18 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#reservation.isCancelled;
   }
 
-  /** True if the job was still in use `MAX_STOP_MS` after its interruption. */
   get isAbandoned(): boolean {
-    return this.#isAbandoned;
+    return this.#run.state === "abandoned";
   }
 
   /** The result that the cluster has stored. Null unless the job is completed. */
   get completion(): EncodedResult | null {
-    return this.#completion;
+    return this.#attempt.state === "completed" ? this.#attempt.result : null;
   }
 
   /** Set while a call of `waitForChildren` is in progress. Resolves with the error of that call, or with null. */
   get openWait(): Promise<Thrown | null> | null {
-    return this.#openWait;
+    return this.#attempt.state === "adding-children" ? this.#attempt.thrown : null;
   }
 
   get queue(): string {
@@ -279,20 +302,14 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.#reservation.keep();
   }
 
-  /**
-   * Starts to count `maxRunMs`.
-   *
-   * @param onAbandon is called if a worker's function ignores an interruption, or hangs after it has ended the attempt
-   * @param hasReturnedInTime for a function in a thread, whose result can arrive late if this thread is busy
-   */
-  start(onAbandon: (() => void) | null = null, hasReturnedInTime?: () => boolean): this {
-    this.#onAbandon = onAbandon;
-    this.#hasReturnedInTime = hasReturnedInTime;
+  /** Starts to count `maxRunMs`. */
+  start(watcher?: Watcher): this {
     const maxRunMs = this.maxRunMs ?? NEVER;
+    const timeoutAtMs = maxRunMs === NEVER ? NEVER : this.#client.environment.clock.nowMs() + maxRunMs;
+    if (!this.isAbandoned) this.#run = { state: "running", timeoutAtMs, watcher };
     if (maxRunMs === NEVER || this.interruption !== null) return this;
-    this.#timeoutAtMs = this.#client.environment.clock.nowMs() + maxRunMs;
     this.#setTimer(maxRunMs, () => {
-      this.#timeoutAtMs = -NEVER; // A real timer can fire a fraction of a millisecond early.
+      this.#run = { state: "overdue", timeoutAtMs, watcher }; // A real timer can fire a fraction of a millisecond early.
       this.#update();
     });
     return this;
@@ -301,14 +318,14 @@ export class TakenJob<T> implements Job<T>, Origin {
   /** Records that the worker's function has ended. From now on, `signal` stays as it is. Returns its reason, or null. */
   finish(): ConclaveError | null {
     const interruption = this.#signal.suspend();
-    this.#onAbandon = null;
+    if (!this.isAbandoned) this.#run = { state: "finished" };
     this.#timer?.cancel();
     return interruption;
   }
 
   /** Waits for the call that has ended the attempt. Returns true if it has reported a failure. Never rejects. */
   async whenEnded(): Promise<boolean> {
-    return this.#ending ?? false;
+    return this.#attempt.state === "failed" && this.#attempt.isReported;
   }
 
   /** Returns the children with their results still encoded. @throws the reason of `ended` */
@@ -328,32 +345,29 @@ export class TakenJob<T> implements Job<T>, Origin {
    */
   async complete(outcome: EncodedResult, send: (ack: Ack) => Promise<boolean>, mayWait = true): Promise<void> {
     this.#signal.suspend();
-    this.#openEnds++;
-    let isDone = false;
+    const reopen = this.#beginToEnd({ state: "completing" });
     try {
-      isDone = await this.#sendResult(() => send(Object.assign(this.#toReport(), outcome)), mayWait);
+      const isDone = await this.#sendResult(() => send(Object.assign(this.#toReport(), outcome)), mayWait);
       this.#reservation.stop(isDone ? "finished" : "lost");
       if (!isDone) throw this.#error("LOST");
-      this.#ending ??= false;
-      this.#completion ??= outcome;
-      this.#span?.end("completed");
-    } finally {
-      this.#openEnds--;
-      if (!isDone) {
-        this.#signal.resume();
-        this.#update();
-      }
+    } catch (error) {
+      this.#signal.resume();
+      reopen();
+      throw error;
     }
+    // The acknowledgement has come first, even if the job was given back while it was on its way.
+    this.#attempt = { state: "completed", result: this.completion ?? outcome };
+    this.#span?.end("completed");
   }
 
   /** Fails the attempt, unless a call has already ended it, and reports the failure. Never rejects. */
-  fail(thrown: Thrown, cause?: "timeout"): Promise<boolean> | boolean {
-    this.#ending ??= this.#failAndReport(thrown, cause);
-    return this.#ending;
+  fail(thrown: Thrown, cause?: "timeout"): Promise<boolean> {
+    if (!this.#isDecided) this.#attempt = { state: "failed", isReported: this.#failAndReport(thrown, cause) };
+    return this.whenEnded();
   }
 
   /** Fails the attempt after a timeout or a cancellation. Returns null if the job has had neither. */
-  failIfStopped(): Promise<boolean> | boolean | null {
+  failIfStopped(): Promise<boolean> | null {
     const error = this.interruption;
     if (error?.code !== "TIMEOUT" && error?.code !== "ABORTED") return null;
     return this.fail({ error, reason: error.message }, error.code === "TIMEOUT" ? "timeout" : undefined);
@@ -370,9 +384,8 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #release(request: Pick<ReturnRequest, "hasStarted" | "delayMs">): Promise<void> {
-    this.#ending ??= false;
+    this.#setReturned();
     this.#reservation.stop("released");
-    this.#endReturnedSpan();
     const { queue, consumer } = this.#reservation.job;
     return this.#client.openJobs.giveBack({ queue, consumer, ...request });
   }
@@ -394,12 +407,8 @@ export class TakenJob<T> implements Job<T>, Origin {
   async #ack(given: AckOptions): Promise<void> {
     checkOptions("job.ack", given, ACK_OPTIONS);
     const { result, ...options } = given;
-    const { interruption } = this;
     // Otherwise the cluster decides. It completes a job that was cancelled, but is still active.
-    if (interruption?.code === "TIMEOUT" || this.#isAbandoned) {
-      await this.failIfStopped();
-      throw interruption ?? this.#error("LOST");
-    }
+    if (this.interruption?.code === "TIMEOUT" || this.isAbandoned) return this.#rejectLateCall();
     const outcome = result === undefined ? {} : { result: encodeData("result", result) };
     const send = async ({ queue, ...ack }: Ack): Promise<boolean> =>
       (await this.#client.machine().ack({ queue, acks: [ack] }, options))[0] === true;
@@ -411,7 +420,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     const { at: _at, delayMs: _delayMs, reason: givenReason, isUnrecoverable, ...options } = given;
     const givenMs = delayOf("job.nack", given, this.#client.environment.clock.timeMs());
     const stopped = this.failIfStopped();
-    if (stopped !== null || this.#isAbandoned) return void (await stopped);
+    if (stopped !== null || this.isAbandoned) return void (await stopped);
     if (isAborted(options.signal)) throw abortedError(options.signal);
     const reason = toReason(givenReason || NO_REASON);
     const thrown = { error: new ConclaveError("JOB_FAILED", reason), reason, isUnrecoverable };
@@ -421,23 +430,18 @@ export class TakenJob<T> implements Job<T>, Origin {
       if (isFinal) this.#getFailures().reportAttempt(this, thrown, true);
       return isFinal;
     });
-    this.#ending ??= reported.catch(() => false);
+    if (!this.#isDecided) this.#attempt = { state: "failed", isReported: reported.catch(() => false) };
     await reported;
   }
 
   async #moveToDelayed(when: DelayOptions | DateObject): Promise<void> {
     const nowMs = this.#client.environment.clock.timeMs();
     const [delayMs, options] = requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, nowMs);
-    const stopped = this.failIfStopped();
-    if (stopped !== null || this.#isAbandoned) {
-      await stopped;
-      throw this.interruption ?? this.#error("LOST");
-    }
+    if (this.failIfStopped() !== null || this.isAbandoned) return this.#rejectLateCall();
     if (isAborted(options.signal)) throw abortedError(options.signal);
-    this.#ending ??= false;
+    this.#setReturned();
     this.#reservation.stop("finished");
     this.#signal.suspend();
-    this.#endReturnedSpan();
     const { queue, consumer, progress } = this.#toReport();
     const request = { queue, consumer, progress, delayMs, hasStarted: true };
     if (!(await translateRejections(this.#client.machine().giveBack(request, options)))) throw this.#error("LOST");
@@ -466,34 +470,23 @@ export class TakenJob<T> implements Job<T>, Origin {
    * token is no longer valid once the children are added.
    */
   async #addChildren(descendants: readonly Descendant[]): Promise<void> {
-    const stopped = this.failIfStopped();
-    if (stopped !== null || this.#isAbandoned || this.hasEnded) {
-      await stopped;
-      throw this.interruption ?? this.#error("LOST");
-    }
+    if (this.failIfStopped() !== null || this.isAbandoned || this.hasEnded) return this.#rejectLateCall();
     const { environment, machine } = this.#client;
     // A call that times out would lose its answer. This call outlasts the reservation, so it gets the answer if the job
     // can.
     const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
     const send = () => machine().waitForChildren({ ...this.#toReport(), descendants }, options);
     this.#signal.suspend();
-    this.#openEnds++;
     try {
       const answer = await translateRejections(retryUntilAvailable(environment, send, this.ended));
       if (answer === "aborted") throw new ConclaveError("JOB_FAILED", `Job "${this.id}" ${CHILD_HAS_FAILED}`);
       if (answer === "cancelled") this.#reservation.cancel();
       this.#reservation.stop(answer === "waiting" ? "finished" : "lost");
-      if (answer !== "lost") {
-        this.#ending ??= false;
-        this.#endReturnedSpan();
-      }
+      if (answer !== "lost") this.#setReturned();
       if (answer !== "waiting") throw this.#error(this.isCancelled ? "ABORTED" : "LOST");
     } catch (error) {
       this.#signal.resume();
       throw error;
-    } finally {
-      this.#openEnds--;
-      this.#update();
     }
   }
 
@@ -513,13 +506,41 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.data = data;
   }
 
+  /** Rejects a call that comes too late to end the attempt, once a timeout or a cancellation is reported. */
+  async #rejectLateCall(): Promise<never> {
+    await this.failIfStopped();
+    throw this.interruption ?? this.#error("LOST");
+  }
+
+  get #isDecided(): boolean {
+    const { state } = this.#attempt;
+    return state === "completed" || state === "returned" || state === "failed";
+  }
+
+  /** Enters the state of a command that might fail. Returns a function that leaves it, unless the attempt is decided. */
+  #beginToEnd(attempt: Attempt): () => void {
+    if (this.#attempt.state === "open") this.#attempt = attempt;
+    return () => {
+      if (this.#attempt === attempt) this.#attempt = { state: "open" };
+      this.#update();
+    };
+  }
+
+  #setReturned(): void {
+    if (!this.#isDecided) this.#attempt = { state: "returned" };
+    if (this.isCancelled) this.#span?.end("failed", this.#error("ABORTED"));
+    else this.#span?.end("returned");
+  }
+
   #findInterruption(): ConclaveError | null {
     const { end, isCancelled } = this.#reservation;
     if (end === "finished") return null;
     if (isCancelled) return this.#error("ABORTED");
     if (end !== null) return this.#error(end === "lost" ? "LOST" : "RELEASED");
-    const isLate = this.#timeoutAtMs !== NEVER && this.#client.environment.clock.nowMs() >= this.#timeoutAtMs;
-    return isLate && this.#hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
+    const run = this.#run;
+    if (!("watcher" in run) || run.timeoutAtMs === NEVER) return null;
+    const isLate = run.state === "overdue" || this.#client.environment.clock.nowMs() >= run.timeoutAtMs;
+    return isLate && run.watcher?.hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
   }
 
   /** Reacts to a change of the reservation, and to the end of `maxRunMs`. */
@@ -528,10 +549,14 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (end !== null) this.#client.openJobs.holders.delete(this);
     const { interruption } = this;
     if (end === null) return;
-    if (this.#onAbandon === null) this.#timer?.cancel();
-    else if (interruption === null && this.#timeoutAtMs === -NEVER) this.#setTimer(MAX_STOP_MS, () => this.#abandon());
-    // An acknowledgement that is on its way might still complete the job.
-    if (end === "lost" && this.#openEnds === 0) this.#span?.end("lost", interruption ?? this.#error("LOST"));
+    if (this.#watcher === undefined) this.#timer?.cancel();
+    else if (interruption === null && this.#run.state === "overdue") this.#setTimer(MAX_STOP_MS, () => this.#abandon());
+    // While a command is on its way, it might still end the attempt.
+    if (end === "lost" && this.#attempt.state === "open") this.#span?.end("lost", interruption ?? this.#error("LOST"));
+  }
+
+  get #watcher(): Watcher | undefined {
+    return "watcher" in this.#run ? this.#run.watcher : undefined;
   }
 
   #setTimer(delayMs: number, fire: () => void): void {
@@ -540,9 +565,10 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #abandon(): void {
-    this.#isAbandoned = true;
+    const watcher = this.#watcher;
+    this.#run = { state: "abandoned" };
     void this.failIfStopped();
-    this.#onAbandon?.();
+    watcher?.onAbandon();
   }
 
   /** Returns true if it has reported the failure. A cancellation is not reported. */
@@ -582,11 +608,6 @@ export class TakenJob<T> implements Job<T>, Origin {
     const { job } = this.#reservation;
     const progress = this.#progress?.unstored;
     return progress ? { ...job, progress } : { ...job };
-  }
-
-  #endReturnedSpan(): void {
-    if (this.isCancelled) this.#span?.end("failed", this.#error("ABORTED"));
-    else this.#span?.end("returned");
   }
 
   #getFailures(): Failures<T> {

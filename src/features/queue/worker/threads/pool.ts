@@ -124,10 +124,10 @@ class JobThread {
     };
     const listeners = [onAbort(signal, update), closing && onAbort(closing, update)];
     [this.#job, this.#updateExpiry] = [job, update];
-    job.start(
-      () => this.stop(IGNORED_SIGNAL, signal.reason),
-      () => Atomics.load(stage, 0) === Stage.endedInTime,
-    );
+    job.start({
+      onAbandon: () => this.stop(IGNORED_SIGNAL, signal.reason),
+      hasReturnedInTime: () => Atomics.load(stage, 0) === Stage.endedInTime,
+    });
     update();
     try {
       const sent = { id, name, group, data, createdAt, attempt, maxAttempts, maxRunMs, fencingToken, expiry, stage };
