@@ -150,8 +150,8 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "withUncountedStart(job), request.delayMs",
-        replace: "job, request.delayMs",
+        find: "hasStarted ? withUncountedStart(job) :",
+        replace: "hasStarted ? job :",
       },
     ],
   },
@@ -230,7 +230,11 @@ export const JOB_MUTANTS: readonly Mutant[] = [
     features: ["queue-jobs"],
     caughtBy: ["jobs-exact"],
     edits: [
-      { file: "features/queue/machine/attempts.ts", find: "  cancelStalledAttempt(queue, consumer);\n", replace: "" },
+      {
+        file: "features/queue/machine/attempts.ts",
+        find: "if (!hasStarted) cancelStalledAttempt(queue, consumer);",
+        replace: "",
+      },
     ],
   },
 ];

@@ -104,8 +104,8 @@ export const JOB_ORDER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "{ ...withoutAttempt(job), taken: undefined }",
-        replace: "enqueued(withoutAttempt(job), 0, context)",
+        find: "if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);",
+        replace: "next = enqueued(next, delayMs ?? 0, context, at);",
       },
     ],
   },

@@ -202,8 +202,9 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/worker/child-results.ts",
-        find: "onUnavailable(delayMs);",
-        replace: "throw new Error(String(error));",
+        find: "waitForPayloads(environment, query, { signal });",
+        replace:
+          "query().catch((error) => Promise.reject(error.details?.isPayloadMissing ? new Error(String(error)) : error));",
       },
     ],
   },

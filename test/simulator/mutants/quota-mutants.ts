@@ -55,14 +55,6 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "lack-of-room-costs-attempt",
-    rule: "The attempt of a job that has lacked room does not count.",
-    profile: "calm",
-    features: ["full-queues"],
-    caughtBy: ["jobs-only-delayed"],
-    edits: [{ file: "features/queue/machine/attempts.ts", find: "lacksRoom === true || ", replace: "" }],
-  },
-  {
     name: "result-without-room-dropped",
     rule: "A result without room waits, and is not dropped.",
     profile: "calm",

@@ -41,8 +41,13 @@ export const RECIPE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/attempts.ts",
-        find: "job?.taken?.token !== token || job.taken.consumer !== consumer",
-        replace: "job?.taken === undefined || job.taken.token < token",
+        find: "const job = heldJob(queue, consumer);",
+        replace: "const job = queue.job(id);",
+      },
+      {
+        file: "features/queue/machine/attempts.ts",
+        find: "job?.id === id && job.taken.token === token",
+        replace: "job?.taken?.token >= token",
       },
     ],
   },

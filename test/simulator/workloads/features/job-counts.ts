@@ -20,7 +20,7 @@ export function countJobs({ log, count }: FeatureContext): void {
     }
     if (name === "waitForChildren" && results[0] === "waiting")
       count("jobsAdded", (args as Entry).descendants?.length ?? 0);
-    if (name === "ack" || name === "ackBulk") count("jobsCompleted", results.filter((one) => one === true).length);
+    if (name === "ack") count("jobsCompleted", results.filter((one) => one === true).length);
     if (name === "nack" && event.result.value !== null) count("jobAttemptsFailed");
   });
 }

@@ -42,7 +42,7 @@ type ObserverListener = (event: ObservedMachineEvent, machine: MachineReader) =>
 const findDefinition = (machine: string): Pick<AnyMachine, "name" | "key"> =>
   BUILT_IN_MACHINES.find(({ name }) => name === machine) ?? { name: machine };
 
-const NEVER_REJECTED = ["take", "extend", "leave", "progress", "nack", "moveToDelayed", "cancel", "retry", "sweep"];
+const NEVER_REJECTED = ["take", "extend", "giveBack", "progress", "nack", "cancel", "retry", "sweep"];
 const MAX_CHANGES = 1_000;
 const ROUNDING_MS = 1;
 

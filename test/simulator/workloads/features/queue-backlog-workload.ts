@@ -215,7 +215,7 @@ class BacklogWorkload implements FeatureWorkload {
       if (prng.chance(0.5) && (await this.#tryToAdd(job.ack({ result: this.#create(job.id, "result") })))) return;
       await (prng.chance(0.8) ? job.ack() : job.nack());
     } catch (error) {
-      if (hasCode(error, "RELEASED")) return; // The result of a child can't be read now.
+      if (hasCode(error, "RELEASED")) return; // The client has closed.
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#context.report("payloads-bounded", `a worker can't drain the queue: ${error.message}`);
     }

@@ -3,7 +3,7 @@
 import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
 import type { JobAnswer, JobCounts } from "../../../../src/features/queue/machine/queries.ts";
 import type { TakeAnswer } from "../../../../src/features/queue/machine/take.ts";
-import type { AssignedJob } from "../../../../src/features/queue/records.ts";
+import { type AssignedJob, consumerOf } from "../../../../src/features/queue/records.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
 import type { GrantLog } from "./grant-checker.ts";
@@ -13,7 +13,9 @@ import type { MachineReader, ObservedMachineEvent } from "./log-observer.ts";
 interface JobArgs {
   readonly queue?: string;
   readonly id?: string;
-  readonly token?: number;
+  readonly consumer?: string;
+  readonly first?: number;
+  readonly acks?: readonly { readonly id: string; readonly token: number }[];
 }
 
 /** Returns the name of a job as a grant. */
@@ -28,6 +30,8 @@ export class QueueLog implements GrantLog {
   readonly #completed = new Map<string, number | "failed">();
   /** The tokens with which each job was taken, oldest first. */
   readonly #tokens = new Map<string, number[]>();
+  /** The id of the job that each consumer has got most recently. */
+  readonly #consumers = new Map<string, string>();
   /** The tokens of jobs that were returned, or not acknowledged in time. */
   readonly #endedTokens = new Set<number>();
 
@@ -70,20 +74,24 @@ export class QueueLog implements GrantLog {
     if (count !== this.openJobs) this.#report(`contains ${count} jobs instead of ${this.openJobs}`);
   }
 
-  #commandApplied(command: string, { id = "", token = 0 }: JobArgs, result: unknown): void {
-    if (command === "take") for (const job of (result as TakeAnswer).jobs) this.#taken(job);
+  #commandApplied(command: string, { id = "", consumer = "", first = 0, acks = [] }: JobArgs, result: unknown): void {
+    for (const [i, job] of (command === "take" ? (result as TakeAnswer).jobs : []).entries()) {
+      this.#consumers.set(consumerOf(consumer, first + i), job.id);
+      this.#taken(job);
+    }
     if (result === false || result === null) return;
     for (const { id, isDuplicate } of command === "push" ? (result as Pushed[]) : []) {
       if (isDuplicate) continue;
       if (this.#pushed.has(id)) this.#report(`contains job ${id} twice`);
       this.#pushed.add(id);
     }
-    if (command === "ack") {
+    for (const { id, token } of acks.filter((_, i) => (result as boolean[])[i])) {
       const newest = this.#tokens.get(getJobName(id))?.at(-1) ?? 0;
       if (newest > token) this.#report(`accepts token ${token} for job ${id}, which was taken again with ${newest}`);
       this.#complete(id, token);
     }
-    if (command === "nack" || command === "moveToDelayed") this.#endGrant(id);
+    if (command === "nack") this.#endGrant(id);
+    if (command === "giveBack") this.#endGrant(this.#consumers.get(consumer) ?? "");
     if (result === "failed") this.#complete(id, "failed");
   }
 

@@ -63,9 +63,9 @@ export class CommandChecker {
 
   #checkAnswer(name: string, args: unknown, answer: unknown, machine: MachineReader): void {
     if (name === "obliterate" && answer === "done") this.#checkObliterated(args as OfJob, machine);
-    if (name !== "ack" && name !== "ackBulk") return;
-    const acks = name === "ack" ? [args as ArgsOf<"ack">] : (args as ArgsOf<"ackBulk">).acks;
-    for (const { id, serial = 0, token } of acks.filter((_, i) => [answer].flat()[i])) {
+    if (name !== "ack") return;
+    const { acks } = args as ArgsOf<"ack">;
+    for (const { id, serial = 0, token } of acks.filter((_, i) => (answer as boolean[])[i])) {
       const first = this.#completedBy.get(serial) ?? token;
       if (first !== token) this.#report("queue-exact", `the attempts ${first} and ${token} have completed job ${id}`);
       this.#completedBy.set(serial, token);

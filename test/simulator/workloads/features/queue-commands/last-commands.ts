@@ -1,7 +1,7 @@
 /** Ends all jobs that random commands have left. A job that can't end shows a deadlock, or a job that was forgotten. */
 
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
-import { consumerOf } from "../../../../../src/features/queue/records.ts";
+import { consumerOf, WITHOUT_LIMITS } from "../../../../../src/features/queue/records.ts";
 import { GROUPS, QUEUES, REPEATED, type Send, VISIBILITY_TIMEOUT_MS } from "./random-commands.ts";
 
 const CONSUMER = "last";
@@ -9,7 +9,7 @@ const CONSUMER = "last";
 /** Ends the limits, and all that adds further jobs. */
 export async function stopAdding(send: Send): Promise<void> {
   for (const queue of QUEUES) {
-    await send("setLimits", { queue, limits: {} });
+    await send("setLimits", { queue, limits: WITHOUT_LIMITS });
     for (const group of GROUPS) await send("setGroupLimits", { queue, group, limits: {} });
     for (const id of REPEATED)
       for (const name of ["unschedule", "removeJobScheduler"] as const) await send(name, { queue, id });
@@ -46,10 +46,10 @@ async function runJob(send: Send, queue: string): Promise<boolean> {
   };
   const [job] = (await send("take", request)).jobs;
   if (job === undefined) return false;
-  const attempt = { queue, id: job.id, serial: job.serial, consumer: consumerOf(CONSUMER, 0), token: job.token };
-  if (await send("ack", attempt)) return true;
-  if ((await send("waitForChildren", attempt)) === "aborted") {
-    await send("nack", { ...attempt, delayMs: 0, isUnrecoverable: true });
+  const attempt = { id: job.id, serial: job.serial, consumer: consumerOf(CONSUMER, 0), token: job.token };
+  if ((await send("ack", { queue, acks: [attempt] }))[0]) return true;
+  if ((await send("waitForChildren", { queue, ...attempt })) === "aborted") {
+    await send("nack", { queue, ...attempt, delayMs: 0, isUnrecoverable: true });
   }
   return true;
 }

@@ -13,6 +13,7 @@ import {
   DEPENDENCY_RULES,
   JOB_STATES,
   type OfTakenJob,
+  WITHOUT_LIMITS,
 } from "../../../../../src/features/queue/records.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { Prng } from "../../../engine/prng.ts";
@@ -56,11 +57,11 @@ type Used = Exclude<keyof Commands, Unused>;
 /** The frequency of each command. The compiler demands an entry for each new command. */
 // biome-ignore format: a table
 const WEIGHTS: Readonly<Record<Used, number>> = {
-  push: 21, take: 16, leave: 1, extend: 1, progress: 1,
-  ack: 6, ackBulk: 2, nack: 10, moveToDelayed: 1, waitForChildren: 6,
+  push: 21, take: 16, giveBack: 2, extend: 1, progress: 1,
+  ack: 8, nack: 10, waitForChildren: 6,
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
   retry: 5, cancel: 3, detach: 2, remove: 4, sweep: 5, continueOperation: 6, obliterate: 1,
-  pause: 1, resume: 1, setLimits: 1, setGroupLimits: 1, changeLimits: 1, throttle: 1, announce: 1,
+  pause: 1, resume: 1, setLimits: 2, setGroupLimits: 1, throttle: 1, announce: 1,
   schedule: 1, continueSchedule: 1, unschedule: 1, addSchedulerJob: 3, removeJobScheduler: 1,
 };
 /** Every run uses the commands with at least this weight. */
@@ -155,14 +156,19 @@ class Arguments {
         count: 1 + prng.below(2),
         maxAttempts: prng.pick([1, 2, null, null, null]),
         ...this.#some({ labels: ["label", "label"], needsRecords: true, throttle: RATE_LIMIT }),
+        ...this.#some({ onlyParents: true }, 0.1),
       }),
-      leave: () => (({ queue, consumer }) => ({ queue, consumer }))(this.#attempt()),
+      giveBack: () => {
+        const { queue, consumer } = this.#attempt();
+        return { queue, consumer, ...this.#some({ hasStarted: true, delayMs: this.#delay(), isFirst: true }, 0.5) };
+      },
       extend: () => this.#attempt(),
       progress: () => ({ ...this.#attempt(), progress: this.#bytes() }),
-      ack: () => ({ ...this.#report(), result: this.#bytes() }),
-      ackBulk: () => ({ queue, acks: this.#list(3, () => this.#report()).map(({ queue: _, ...ack }) => ack) }),
+      ack: () => {
+        const acks = this.#list(prng.pick([1, 1, 3]), () => ({ ...this.#report(), result: this.#bytes() }));
+        return { queue: acks[0]?.queue ?? queue, acks: acks.map(({ queue: _, ...ack }) => ack) };
+      },
       nack: () => ({ ...this.#report(), delayMs: this.#delay(), reason: "failed", isUnrecoverable: prng.chance(0.6) }),
-      moveToDelayed: () => ({ ...this.#report(), delayMs: this.#delay() }),
       waitForChildren: () => ({
         ...this.#report(),
         ...this.#some({ descendants: this.#descendants(false) }, 0.5),
@@ -190,9 +196,11 @@ class Arguments {
       obliterate: () => ({ queue, force: prng.chance(0.7) }),
       pause: () => ({ ...group(), durationMs: 300 }),
       resume: group,
-      setLimits: () => ({ queue, limits: { ...limits(), group: limits() } }),
+      setLimits: () => ({
+        queue,
+        limits: { ...this.#some(WITHOUT_LIMITS, 0.6), ...limits(), ...this.#some({ group: limits() }, 0.5) },
+      }),
       setGroupLimits: () => ({ queue, group: prng.pick(GROUPS), limits: limits() }),
-      changeLimits: () => ({ queue, limits: limits() }),
       throttle: () => ({ queue, durationMs: this.#delay(0.5) }),
       announce: () => ({ queue, text: "text" }),
       schedule: () => ({ ...repeated, ...this.#options(), everyMs: 500, missed: "last", data: "0", timeMs, limit: 3 }),

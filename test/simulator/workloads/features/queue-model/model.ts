@@ -4,6 +4,7 @@
  */
 
 import { decodeData } from "../../../../../src/features/queue/data.ts";
+import type { ReturnRequest } from "../../../../../src/features/queue/machine/attempts.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { Logged } from "../../../../../src/features/queue/machine/logs.ts";
 import type { OperationStatus, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
@@ -115,8 +116,8 @@ export class QueueModel {
     if (name === "push") {
       for (const [i, root] of rootsOf(args).entries()) this.#push(args.queue, root, (result as Pushed[])[i] as Pushed);
     } else if (name === "take") this.#take(queue, args, result as TakeAnswer);
-    else if (name === "ack" || name === "ackBulk") for (const ack of args.acks ?? [args]) this.#ack(ack);
-    else if (name === "leave") this.#leave(queue, args.consumer);
+    else if (name === "ack") for (const ack of args.acks) this.#ack(ack);
+    else if (name === "giveBack") this.#giveBack(queue, args);
     else if (name === "pause") queue.pause(args.group ?? null, args.durationMs);
     else if (name === "resume") queue.resume(args.group ?? null);
     else if (name === "setGroupLimits") queue.setLimits(args.group ?? "", args.limits);
@@ -164,10 +165,9 @@ export class QueueModel {
       const count = this.#isTaken(job, args) ? job.log.push(args.line) : undefined;
       this.#expect("jobs-exact", `the number of lines after ${what}`, (result as Logged | null)?.count, count);
     } else if (name === "waitForChildren") this.#expect("flows-exact", what, result, this.#waitForChildren(job, args));
-    else if (["nack", "moveToDelayed", "progress"].includes(name) && this.#isTaken(job, args)) {
+    else if (["nack", "progress"].includes(name) && this.#isTaken(job, args)) {
       if (args.progress !== undefined) steps.move(job, "progress", "active");
       if (name === "nack") this.#failAttempt(job, args);
-      if (name === "moveToDelayed") this.#postpone(job, args.delayMs);
     }
   }
 
@@ -178,13 +178,13 @@ export class QueueModel {
     if (queue === undefined) return timer === "history";
     const [longWork, job] = [this.#longWork.get(queue) as LongWork, this.jobs.get(id)];
     const kind = owner?.slice(0, -queue.name.length).trim();
-    if (kind === "") this.#leave(queue, id);
+    if (kind === "") this.#giveBack(queue, { consumer: id });
     else if (kind === "queue") longWork.wake(this.#emitted);
     else if (kind === "operation") longWork.drain(id, this.#emitted);
     else if (kind === "deduplication") this.#steps.identities.expire(id);
     else if (kind === "job" && job?.state === "active") {
       // The model does not know whether a stalled attempt counts. Other workloads check that.
-      if (this.#hasEmitted(job, "returned")) this.#giveBack(job);
+      if (this.#hasEmitted(job, "returned")) this.#giveBack(queue, { consumer: job.consumer });
       else this.#failAttempt(job, { delayMs: 0, cause: "stalled" });
     }
     return true;
@@ -226,19 +226,13 @@ export class QueueModel {
     this.#steps.move(job, "started", "active");
   }
 
-  #leave(queue: StartChecker, consumer: string): void {
+  /** Without a delay, the job keeps its position. */
+  #giveBack(queue: StartChecker, { consumer, delayMs, progress }: Omit<ReturnRequest, "queue">): void {
     const job = [...queue.jobs].find((one) => one.state === "active" && one.consumer === consumer);
-    if (job !== undefined) this.#giveBack(job);
-  }
-
-  /** A job that is given back keeps its position. */
-  #giveBack(job: ModelJob): void {
+    if (job === undefined) return;
+    if (progress !== undefined) this.#steps.move(job, "progress", "active");
     if (job.isCancelled) this.#steps.finishCancelled(job);
-    else this.#steps.move(job, "returned", "waiting");
-  }
-
-  #postpone(job: ModelJob, delayMs: number): void {
-    if (job.isCancelled) this.#steps.finishCancelled(job);
+    else if (delayMs === undefined) this.#steps.move(job, "returned", "waiting");
     else this.#steps.enqueue(job, "returned", delayMs);
     // Even a job of a flow goes to the end, because it could otherwise keep all other jobs from starting.
     if (delayMs === 0) job.position = this.#steps.nextOrder();
@@ -262,10 +256,9 @@ export class QueueModel {
   }
 
   /** The machine says whether the attempt was the last, because the model does not know which attempts have counted. */
-  #failAttempt(job: ModelJob, { delayMs, isUnrecoverable, lacksRoom, cause }: Failure): void {
+  #failAttempt(job: ModelJob, { delayMs, isUnrecoverable, cause }: Failure): void {
     const isFinal = isUnrecoverable === true || job.isOutdated;
     if (job.isCancelled) this.#steps.finishCancelled(job);
-    else if (lacksRoom) this.#steps.enqueue(job, "returned", delayMs);
     else if (isFinal || this.#hasEmitted(job, "failed")) {
       if (!isFinal && job.starts < (job.options.attempts ?? 1)) {
         this.#context.report("jobs-exact", `job ${job.id} has failed after only ${job.starts} attempts`);
