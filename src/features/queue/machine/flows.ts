@@ -74,14 +74,16 @@ export const hasManyResults = (state: State, context: Context): boolean =>
 export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
   job.parent !== undefined && positionOf(job) > 0 && hasManyResults(state, context) && !storesResults(state, job);
 
-/** Returns true if one of the next waiting jobs of a queue belongs to a flow that stores results. */
-export function hasJobOfBegunFlow({ state, lists: { waiting } }: QueueState): boolean {
-  for (
-    let job = waiting.first, visits = 0;
-    job !== undefined && visits < MAX_VISITS;
-    job = waiting.after(job), visits++
-  )
-    if (storesResults(state, job)) return true;
+/** Identifies the flow of a job by `Children.key` of its root. */
+export const flowKeyOf = (state: State, job: StoredJob): number | undefined =>
+  ([...ancestorsOf(state, job)].at(-1)?.[1] ?? job).children?.key;
+
+/** Returns true if one of the next waiting jobs of a queue belongs to a flow that stores results, except these flows. */
+export function hasJobOfBegunFlow({ state, lists }: QueueState, except: ReadonlySet<number | undefined>): boolean {
+  let job = lists.waiting.first;
+  for (let visits = 0; job !== undefined && visits < MAX_VISITS; visits++, job = lists.waiting.after(job)) {
+    if (storesResults(state, job) && !except.has(flowKeyOf(state, job))) return true;
+  }
   return false;
 }
 

@@ -9,7 +9,7 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import { type Ack, isKeptAsData, type OpenJob } from "../records.ts";
-import { hasJobOfBegunFlow, yieldsToOtherFlows } from "./flows.ts";
+import { flowKeyOf, hasJobOfBegunFlow, yieldsToOtherFlows } from "./flows.ts";
 import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
 import type { Context, QueueState } from "./state.ts";
 
@@ -21,8 +21,9 @@ const YIELDS =
 export class ResultClaims {
   /** The queues that store a result: for a kept job, or for a parent. */
   readonly #queues = new Set<string>();
+  /** The flows that these results begin, if they have to yield to other flows. */
+  readonly #yielding = new Set<number | undefined>();
   #attemptBytes = 0;
-  #mustYield = false;
 
   /** Call this before a job completes. */
   add({ state, name }: QueueState, job: OpenJob, ack: Partial<Ack>, context: Context): void {
@@ -30,7 +31,7 @@ export class ResultClaims {
     if ((ack.result ?? ack.resultError) === undefined) return;
     if (isKeptAsData(job, "completed")) this.#queues.add(name);
     if (job.parent !== undefined) this.#queues.add(job.parent.queue);
-    this.#mustYield ||= yieldsToOtherFlows(state, job, context);
+    if (yieldsToOtherFlows(state, job, context)) this.#yielding.add(flowKeyOf(state, job));
   }
 
   /**
@@ -47,12 +48,12 @@ export class ResultClaims {
       const growth = { bytes: bytes + this.#attemptBytes, payloadBytes };
       const shortage = context.findShortage("accepted", queue, growth);
       if (shortage !== null) throw new OverQuota(shortage);
-      if (!this.#mustYield) continue;
+      if (this.#yielding.size === 0) continue;
       // The results of the flows that have begun must have room to double.
       if (growth.bytes > 0) growth.bytes += state.childResultBytes;
       if (growth.payloadBytes > 0) growth.payloadBytes += state.childPayloadBytes;
       // A result that waits keeps a slot of its worker, so it must not wait for a flow that needs this slot.
-      if (context.findShortage("accepted", queue, growth) !== null && !hasJobOfBegunFlow(own))
+      if (context.findShortage("accepted", queue, growth) !== null && !hasJobOfBegunFlow(own, this.#yielding))
         throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
     }
   }
