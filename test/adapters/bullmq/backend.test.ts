@@ -97,7 +97,7 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
 
-test("a read error of a job's data or of its child's result costs no attempt, and holds up no other job", async () => {
+test("a read error of a job's data or of its child's result costs no attempt, and no function starts twice", async () => {
   await using system = await start();
   const { client, disk, queue, flows, work } = system;
   const large = "x".repeat(1_000);
@@ -111,7 +111,7 @@ test("a read error of a job's data or of its child's result costs no attempt, an
   const heal = failReads(disk);
   const run = async (job: Job) => (job.name === "parent" ? Object.values(await job.getChildrenValues())[0] : job.data);
   const results: unknown[] = [];
-  work(run, { maxStartedAttempts: 1 }).on("completed", (_, result) => [results.push(result), heal()]);
+  work(run, { maxStartedAttempts: 1, concurrency: 2 }).on("completed", (_, result) => [results.push(result), heal()]);
   await eventually("all jobs", () => results.length === 3);
   assert.equal(results, ["", large, large]);
 });
@@ -406,29 +406,57 @@ test.slow("when the quota is used up, add fails, and workers finish every job", 
   await queue.add("again", {});
 });
 
-test.slow(
-  "without room, a result, a job that adds a job, and a scheduler wait, and no job fails or stalls",
-  async () => {
-    await using system = await start({ diskQuotaBytes: 4 * 2 ** 20 });
-    const { queue, work, client } = system;
-    const large = "x".repeat(10_000);
-    await queue.upsertJobScheduler("hourly", { every: 3_600_000 }, { name: "tick", data: large });
-    const [, returning] = await queue.addBulk(["add", "return"].map((name) => ({ name, data: {} })));
-    for (let i = 0; i < 5; i++) await client.put(`filler/${i}`, new Uint8Array(900_000));
-    const [runs, errors, failures]: [string[], string[], unknown[]] = [[], [], []];
-    const run = async ({ name }: Job) =>
-      runs.push(name) && (name === "add" ? (await queue.add("next", large)).id : large);
-    work(run, { concurrency: 2, lockDuration: 1_000 })
-      .on("error", ({ message }) => errors.push(message))
-      .on("failed", (job) => failures.push(job?.name));
-    await eventually("three waits", () => errors.filter((text) => text.includes("loses no attempt")).length >= 3);
-    await client.deletePrefix("filler/");
-    await eventually("all jobs", async () => (await queue.getCompletedCount()) === 4);
-    assert.equal([failures, runs.filter((name) => name !== "add").sort()], [[], ["next", "return", "tick"]]);
-    for (const job of await queue.getCompleted()) assert.equal([job.attemptsMade, job.stalledCounter], [1, 0]);
-    assert.equal([(await queue.getJob(returning?.id ?? ""))?.returnvalue, await queue.getDelayedCount()], [large, 1]);
-  },
-);
+test.slow("without capacity, a result and a scheduler wait, and a job that adds a job fails", async () => {
+  await using system = await start({ diskQuotaBytes: 4 * 2 ** 20 });
+  const { queue, work, client } = system;
+  const large = "x".repeat(10_000);
+  await queue.upsertJobScheduler("hourly", { every: 3_600_000 }, { name: "tick", data: large });
+  const [, returning] = await queue.addBulk(["add", "return"].map((name) => ({ name, data: {} })));
+  for (let i = 0; i < 5; i++) await client.put(`filler/${i}`, new Uint8Array(900_000));
+  const [runs, errors, failures]: [string[], string[], unknown[]] = [[], [], []];
+  const run = async ({ name }: Job) =>
+    runs.push(name) && (name === "add" ? (await queue.add("next", large)).id : large);
+  work(run, { concurrency: 2, lockDuration: 1_000 })
+    .on("error", ({ message }) => errors.push(message))
+    .on("failed", (job, error) => failures.push([job?.name, Object(error).code]));
+  await eventually("three waits", () => errors.filter((text) => text.includes("repeatable job")).length >= 3);
+  await client.deletePrefix("filler/");
+  await eventually("all jobs", async () => (await queue.getCompletedCount()) === 2);
+  assert.equal([failures, runs.sort()], [[["add", "QUOTA_EXCEEDED"]], ["add", "return", "tick"]]);
+  for (const job of await queue.getCompleted()) assert.equal([job.attemptsMade, job.stalledCounter], [1, 0]);
+  assert.equal([(await queue.getJob(returning?.id ?? ""))?.returnvalue, await queue.getDelayedCount()], [large, 1]);
+});
+
+test.slow("a worker that closes gives back a job whose result waits, without a failure", async () => {
+  await using system = await start({ diskQuotaBytes: 4 * 2 ** 20 });
+  const { queue, work, client, calls } = system;
+  const { id = "" } = await queue.add("a", {});
+  for (let i = 0; i < 5; i++) await client.put(`filler/${i}`, new Uint8Array(900_000));
+  const worker = work(async () => "x".repeat(10_000));
+  await eventually("the wait", () => calls.includes("extend"));
+  await worker.close();
+  const job = await queue.getJob(id);
+  assert.equal([await job?.getState(), job?.attemptsMade, job?.attemptsStarted], ["waiting", 0, 1]);
+});
+
+test.slow("a full queue drains if each job adds its next step to it", async () => {
+  await using system = await start({ diskQuotaBytes: 4 * 2 ** 20 });
+  const { queue, work } = system;
+  const add = (name: string) => queue.add(name, "x".repeat(100_000), { removeOnComplete: true });
+  const worker = work(async ({ name }) => void (name === "first" ? await add("second") : done++), { autorun: false });
+  let [added, done] = [0, 0];
+  while ((await codeOf(add("first"))) === "succeeds") added++;
+  void worker.run();
+  await eventually("all jobs", () => done === added);
+});
+
+test.slow("a job with a parent has capacity in a full queue", async () => {
+  await using system = await start({ diskQuotaBytes: 4 * 2 ** 20 });
+  const { queue } = system;
+  const [{ id = "" }, large] = [await queue.add("parent", {}), "x".repeat(100_000)];
+  while ((await codeOf(queue.add("a", large))) === "succeeds");
+  await queue.add("child", large, { parent: { id, queue: queue.qualifiedName } });
+});
 
 for (const [quota, bytes] of [
   ["quotaBytes", 4 * 2 ** 20],

@@ -271,6 +271,18 @@ slow("serializable transactions that add jobs do not conflict with each other", 
   assert.equal(await waitingIn(queue), [1, 1]);
 });
 
+slow("a push with `from` waits behind a committed job that waits for capacity", async () => {
+  const { client, transact } = await start();
+  const [small, senders] = [client.queue("full", { maxItems: 1 }), client.queue("senders")];
+  await transact((transaction) => small.pushBulk([{ data: "a" }, { data: "b" }], { transaction }));
+  await using _worker = senders.work((from) => client.queue("full").push("late", { from }));
+  const id = await senders.push(0, { attempts: 1 });
+  await eventually("the wait", () => warnings.some((text) => text.startsWith('Queue "senders": Active jobs wait')));
+  await (await small.take()).ack();
+  await senders.result(id);
+  assert.equal([(await small.take()).data, (await small.take()).data], ["b", "late"]);
+});
+
 slow("while a committed job waits for room, no push overtakes it, and calls for it say where it is", async () => {
   const { client, schema, sql, transact } = await start();
   const [small, large] = [client.queue("full", { maxItems: 1 }), client.queue("full")];

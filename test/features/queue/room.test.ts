@@ -1,9 +1,9 @@
-/** Jobs in a cluster that has no room: they wait, and lose neither an attempt nor their result. */
+/** Jobs in a cluster that has no capacity: they wait in place or fail, and their functions never start again for free. */
 
 // @full-tier
 
 import * as assert from "uvu/assert";
-import { type Job, type JobOptions, type Queue, UnrecoverableError } from "../../../src/index.ts";
+import type { Job, JobOptions, PushOptions, Queue } from "../../../src/index.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { outcomeOf } from "../../support/secure-cluster.ts";
@@ -59,14 +59,16 @@ for (const name of ["parents", "children"]) {
       const parents = cluster.client.queue("parents");
       const ids = await fill(parents, "x".repeat(40_000), { name: "parent" });
       const children = Array.from({ length: 8 }, () => ({ queue: name, data: "x".repeat(2_000) }));
-      let done = 0;
+      let [starts, done] = [0, 0];
       const run = async (job: Job<unknown>) => {
         if (job.name !== "parent") return sleep(10).then(() => "x".repeat(10_000));
+        starts++;
         return (await job.getChildren()).length > 0 ? done++ : job.waitForChildren(children);
       };
       await using _parents = parents.work(run, { concurrency: 3 });
       await using _children = cluster.client.queue("children").work(run, { concurrency: 3 });
       while (done < ids.length) await sleep(1_000);
+      assert.is(starts, 2 * ids.length);
     },
   );
 }
@@ -78,32 +80,114 @@ test("a full queue drains if each job pushes another job into it, while other ca
   const ids = await fill(queue);
   const [pushed, checked] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   let followUps = 0;
-  await using _worker = queue.work(async ({ name }) => {
-    if (name === "next") return void followUps++;
-    await queue.pushBulk([{ data: LARGE, name: "next" }]);
+  await using _worker = queue.work(async (job) => {
+    if (job.name === "next") return void followUps++;
+    await queue.pushBulk([{ data: LARGE, name: "next" }], { from: job });
     pushed.resolve();
     await checked.promise;
   });
   await pushed.promise;
-  assert.is(await codeOf(queue.push(LARGE)).finally(checked.resolve), "QUOTA_EXCEEDED");
+  const error = await queue
+    .push(LARGE)
+    .catch((error) => error)
+    .finally(checked.resolve);
+  assert.is(error.code, "QUOTA_EXCEEDED");
+  assert.match(error.message, "pass it as `from`");
   await eventually("all jobs", () => followUps === ids.length);
 });
 
-test("a job that adds more jobs than another queue holds waits for that queue, and does not add them again and again", async () => {
-  await using cluster = await start();
-  collectWarnings("campaigns");
-  const [campaigns, mails] = [
-    cluster.client.queue("campaigns", ONE_ATTEMPT),
-    cluster.client.queue("mails", { maxItems: 2 }),
-  ];
-  const sent: unknown[] = [];
-  await using _mails = mails.work(({ data }) => sleep(100).then(() => sent.push(data)));
-  await using _campaigns = campaigns.work(async () => {
-    for (let i = 0; i < 5; i++) await mails.push(i);
+type FanOut = (mails: Queue<unknown>, all: readonly unknown[], options: PushOptions) => Promise<unknown>;
+const FAN_OUTS: Readonly<Record<string, FanOut>> = {
+  "one push after the other": async (mails, all, options) => {
+    for (const data of all) await mails.push(data, options);
+  },
+  "concurrent pushes": (mails, all, options) => Promise.all(all.map((data) => mails.push(data, options))),
+  pushBulk: (mails, all, options) =>
+    mails.pushBulk(
+      all.map((data) => ({ data })),
+      options,
+    ),
+};
+
+for (const [name, fanOut] of Object.entries(FAN_OUTS)) {
+  test(`a fan-out with \`from\` and ${name} runs once, although it exceeds the quota or maxItems`, async () => {
+    await using cluster = await start();
+    collectWarnings("campaigns");
+    const campaigns = cluster.client.queue("campaigns", ONE_ATTEMPT);
+    for (const [options, text] of [
+      [{}, LARGE],
+      [{ maxItems: 2 }, ""],
+    ] as const) {
+      const mails = cluster.client.queue<unknown>("mails", {
+        ...options,
+        defaultJobOptions: { removeOnComplete: true },
+      });
+      const readers = Array.from({ length: 90 }, (_, i) => i);
+      const sent: unknown[] = [];
+      await using _mails = mails.work(({ data }) => sleep(50).then(() => sent.push((data as unknown[])[0])));
+      await using _campaigns = campaigns.work((from) =>
+        fanOut(
+          mails,
+          readers.map((i) => [i, text]),
+          { from },
+        ),
+      );
+      await campaigns.result(await campaigns.push(0));
+      await eventually("the last mail", () => sent.length >= readers.length);
+      assert.equal(sent, readers);
+    }
   });
-  await campaigns.result(await campaigns.push(0));
-  await eventually("the last mail", () => sent.includes(4));
-  assert.equal(sent, [0, 1, 0, 1, 2, 3, 4]);
+}
+
+test("a wait for capacity ends at maxRunMs, cancel, close, timeoutMs and a signal, and uses the attempt", async () => {
+  await using cluster = await start();
+  collectWarnings("waiting");
+  const [queue, other] = [cluster.client.queue("waiting", ONE_ATTEMPT), cluster.client.queue("other")];
+  const calls: Record<string, (from: Job<unknown>) => Promise<unknown>> = {
+    push: (from) => other.push(LARGE, { from }),
+    children: (job) => job.waitForChildren([{ queue: other, data: LARGE }]),
+    timeout: (from) => other.push(LARGE, { from, timeoutMs: 500 }),
+    signal: (from) => other.push(LARGE, { from, signal: AbortSignal.timeout(500) }),
+  };
+  const ids = ["push", "children"].flatMap((name) => ["maxRunMs", "cancel", "close"].map((end) => `${name} ${end}`));
+  const toJob = (id: string) => ({ id, data: 0, ...(id.endsWith("maxRunMs") && { maxRunMs: 500 }) });
+  await queue.pushBulk([...ids, "timeout", "signal"].map(toJob));
+  await fillCluster(cluster);
+  const codes: string[] = [];
+  const run = async (job: Job<unknown>) => {
+    const call = calls[job.id.split(" ")[0] ?? ""]?.(job);
+    await call?.catch(({ code }) => codes.push(`${job.id}: ${code}`)).then(() => call);
+  };
+  const worker = queue.work(run, { concurrency: 10, onError() {} });
+  await sleep(LONG_MS);
+  assert.equal(codes.splice(0).sort(), [
+    "children maxRunMs: TIMEOUT",
+    "push maxRunMs: TIMEOUT",
+    "signal: ABORTED",
+    "timeout: TIMEOUT",
+  ]);
+  await Promise.all(["push cancel", "children cancel"].map((id) => queue.cancel(id)));
+  await eventually("the cancellations", () => codes.length === 2);
+  assert.equal(codes.splice(0).sort(), ["children cancel: ABORTED", "push cancel: ABORTED"]);
+  await worker.close();
+  assert.equal(codes.sort(), ["children close: QUOTA_EXCEEDED", "push close: QUOTA_EXCEEDED"]);
+  assert.is((await queue.getJobCounts()).failed, 8);
+});
+
+test("while a pushBulk waits for capacity, the same client can still read and drain that queue", async () => {
+  await using cluster = await start();
+  const warnings = collectWarnings("waiting");
+  const [queue, other] = [cluster.client.queue("waiting"), cluster.client.queue("other", { maxItems: 1 })];
+  await using _worker = queue.work((from) =>
+    other.pushBulk(
+      ["a", "b"].map((id) => ({ id, data: 0 })),
+      { from },
+    ),
+  );
+  const id = await queue.push(0);
+  await eventually("the wait", () => warnings.length > 0);
+  assert.equal([(await other.getJob("a"))?.state, await other.drain()], ["waiting", 1]);
+  assert.equal(await queue.result(id), ["a", "b"]);
 });
 
 test("results wait for room with a warning, and their jobs run once", async () => {
@@ -118,53 +202,57 @@ test("results wait for room with a warning, and their jobs run once", async () =
   await using _worker = queue.work(run, { concurrency: 3 });
   await sleep(LONG_MS);
   assert.is((await queue.getJobCounts()).active, 3);
-  assert.match(warnings[0] ?? "", /wait for room to store their results.*raise `diskQuotaBytes`/);
+  assert.match(warnings[0] ?? "", /wait for capacity to store their results.*raise `diskQuotaBytes`/);
   await makeRoom();
   for (const id of ids) assert.ok((await queue.result(id)) === LARGE);
   assert.ok((await (await parents.take()).getChildrenValues())[0] === LARGE);
   assert.equal(runs, ["return", "ack", "child"]);
 });
 
-test("a job keeps its attempt if its result has no room when its worker closes, or when it is disposed", async () => {
+test("a worker that closes gives back a job whose result waits, and a job of take never waits", async () => {
   await using cluster = await start();
   const warnings = collectWarnings("closed");
-  const queue = cluster.client.queue("closed", ONE_ATTEMPT);
-  await queue.push(0, { removeOnComplete: false });
+  const [queue, other] = [cluster.client.queue("closed", ONE_ATTEMPT), cluster.client.queue("other")];
+  const id = await queue.push(0, { removeOnComplete: false });
   await fillCluster(cluster);
   const worker = queue.work(() => LARGE);
   await eventually("the wait", () => warnings.length > 0);
   await worker.close();
   {
     await using job = await queue.take();
-    assert.is(await codeOf(job.ack({ result: LARGE })), "QUOTA_EXCEEDED");
+    const calls = [() => job.ack({ result: LARGE }), () => other.push(LARGE, { from: job })];
+    for (const call of calls) assert.equal([job.attempt, await codeOf(call())], [1, "QUOTA_EXCEEDED"]);
   }
-  assert.is((await queue.take()).attempt, 1);
+  assert.is((await queue.getJob(id))?.state, "failed");
 });
 
-test("a job whose function fails for a lack of room runs again, unless the program forbids that", async () => {
+test("a function that throws for a lack of capacity has used an attempt, and onError gets the error", async () => {
   await using cluster = await start();
   const { client } = cluster;
-  const warnings = collectWarnings("waiting");
-  const [queue, once] = [client.queue("waiting", ONE_ATTEMPT), client.queue("once", { maxAttempts: 1 })];
+  const queue = client.queue("failing", { defaultJobOptions: { attempts: 2 } });
   const [other, bounded] = [client.queue("other"), client.queue("bounded", { maxItems: 1 })];
   const functions: Record<string, (job: Job<unknown>) => Promise<unknown>> = {
-    push: () => other.push(LARGE),
-    wrapped: () => other.push(LARGE).catch((cause) => Promise.reject(new Error("not added", { cause }))),
+    "without from": () => other.push(LARGE),
+    "own queue": (from) => queue.push(LARGE, { from }),
+    "child in own queue": (from) => other.push(0, { from, children: [{ queue, data: LARGE }] }),
+    "own children": (job) => job.waitForChildren([{ data: LARGE }, { queue: other, data: 0 }]),
     update: (job) => job.updateData(LARGE),
     bounded: () => bounded.push(0),
-    final: () => other.push(LARGE).catch((cause) => Promise.reject(new UnrecoverableError("no", { cause }))),
   };
   const ids = await queue.pushBulk(Object.keys(functions).map((id) => ({ id, data: 0 })));
-  await Promise.all([bounded.push(0), once.push(0, { id: "push" })]);
-  const makeRoom = await fillCluster(cluster);
-  const run = (job: Job<unknown>) => functions[job.id]?.(job);
-  await using _worker = queue.work(run, { onError() {} });
-  await using _once = once.work(run, { onError() {} });
+  await bounded.push(0);
+  await fillCluster(cluster);
+  const errors: string[] = [];
+  const onError = (error: unknown, job: Job<unknown> | null) => errors.push(`${job?.id}: ${Object(error).code}`);
+  await using _worker = queue.work((job) => functions[job.id]?.(job), { onError });
+  for (const id of ids) assert.is(await codeOf(queue.result(id)), "JOB_FAILED");
   await sleep(LONG_MS);
-  await Promise.all([makeRoom(), bounded.drain()]);
-  const outcomes = await Promise.all([...ids.map((id) => queue.result(id)), once.result("push")].map(outcomeOf));
-  assert.equal(outcomes, [...Array(4).fill("done"), "JOB_FAILED", "JOB_FAILED"]);
-  assert.match(warnings.join(), /without losing an attempt.*raise `diskQuotaBytes`.*raise `maxItems`/);
+  const expected = ids.map((id) => `${id}: ${id === "bounded" ? "BUSY" : "QUOTA_EXCEEDED"}`);
+  assert.equal(errors, [...expected, ...expected]);
+  assert.is(
+    await codeOf(other.push(0, { from: { id: "a", fencingToken: 1, signal: AbortSignal.abort() } })),
+    "INVALID_ARGUMENT",
+  );
 });
 
 test("without any room, jobs fail with shorter errors, are retried, and complete", async () => {
@@ -183,22 +271,28 @@ test("without any room, jobs fail with shorter errors, are retried, and complete
   assert.is(await queue.result(id), "x".repeat(10_000));
 });
 
-test.virtual.slow("a fast queue begins only the flows that a slow queue has room to finish", async () => {
-  await using cluster = await start();
-  const options = { visibilityTimeoutMs: 5_000, defaultJobOptions: { attempts: 1 } };
-  const open = (name: string) => cluster.client.queue(name, options);
-  const [parents, fast, slow] = [open("parents"), open("fast"), open("slow")];
-  const children = [fast, fast, slow].map((queue) => ({ queue, data: null, attempts: 1 }));
-  const ids = await parents.pushBulk(Array.from({ length: 30 }, () => ({ data: null, children })));
-  const result = "x".repeat(QUOTA_BYTES / 40);
-  collectWarnings("fast");
-  const returned = Promise.withResolvers<void>();
-  await fast.subscribe(({ type }) => type === "returned" && returned.resolve());
-  await using _fast = fast.work(() => result, { concurrency: 4 });
-  await returned.promise;
-  await using _slow = slow.work(() => result);
-  await using _parents = parents.work(async (job) => (await job.getChildrenValues()).length);
-  assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(30).fill(3));
-});
+for (const name of ["parents", "fast"]) {
+  test.virtual.slow(
+    `a fast queue begins only the flows that a slow queue can finish, with parents in "${name}"`,
+    async () => {
+      await using cluster = await start();
+      const open = (name: string) => cluster.client.queue(name, ONE_ATTEMPT);
+      const [parents, fast, slow] = [open(name), open("fast"), open("slow")];
+      const children = [fast, fast, slow].map((queue) => ({ queue, data: null, attempts: 1 }));
+      const ids = await parents.pushBulk(Array.from({ length: 60 }, () => ({ name: "parent", data: null, children })));
+      collectWarnings("fast");
+      let starts = 0;
+      const run = async (job: Job<unknown>) =>
+        ++starts && (job.name === "parent" ? (await job.getChildrenValues()).length : "x".repeat(QUOTA_BYTES / 40));
+      await using _fast = fast.work(run, { concurrency: 4 });
+      await sleep(10 * LONG_MS);
+      assert.is((await fast.getJobCounts()).active, 8);
+      await using _slow = slow.work((job) => sleep(500).then(() => run(job)));
+      await using _parents = open("parents").work(run);
+      assert.equal(await Promise.all(ids.map((id) => parents.result(id))), Array(60).fill(3));
+      assert.is(starts, 4 * ids.length);
+    },
+  );
+}
 
 test.run();

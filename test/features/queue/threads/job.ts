@@ -2,7 +2,7 @@
 
 import process from "node:process";
 import { threadId } from "node:worker_threads";
-import type { ChildJob, Job } from "../../../../src/client.ts";
+import { type ChildJob, connect, type Job } from "../../../../src/client.ts";
 
 class UnrecoverableError extends Error {}
 
@@ -24,6 +24,11 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     data: (await job.getChildrenValues<Job<unknown> | undefined>()).map((value) => value?.data),
     states: (await job.getChildren()).map(({ state }) => state),
   }),
+  /** Adds three jobs to a queue that holds only one. The data is the URL of a node. */
+  async fanOut(from) {
+    await using client = await connect({ nodes: [String(from.data)] });
+    for (const data of [1, 2, 3]) await client.queue("mails", { maxItems: 1 }).push(data, { from });
+  },
   /** Adds two children, after two invalid calls. Logs the errors of those calls. */
   async grow(job) {
     const values = await job.getChildrenValues<Job<unknown>>();

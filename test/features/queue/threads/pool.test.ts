@@ -2,9 +2,13 @@
 
 import * as assert from "uvu/assert";
 import { type Client, hasCode, type Job, type Queue } from "../../../../src/client.ts";
+import { join } from "../../../../src/index.ts";
+import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
+import { realEnvironment } from "../../../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../../../src/tools/testing/index.ts";
 import { eventually } from "../../../support/network.ts";
 import { suite } from "../../../support/suite.ts";
+import { freePort } from "../../../support/systems.ts";
 import { collectWarnings } from "../../../support/warnings.ts";
 
 const test = suite("queue: threads");
@@ -211,5 +215,18 @@ test("`onError` can close the worker that has stopped", () =>
     });
     await promise;
   }));
+
+test.slow("a push with `from` waits in a thread too, until the worker closes", async () => {
+  const url = `ws://127.0.0.1:${await freePort()}`;
+  const environment = { ...realEnvironment, disk: new MemoryDisk() };
+  await using node = await join({ id: "a", peers: { a: url }, dataDir: "data", environment, thread: false });
+  const [queue, mails] = [node.client.queue("pdf"), node.client.queue("mails")];
+  const worker = queue.work(MODULE, { onError() {} });
+  const id = await queue.push(url, { name: "fanOut", attempts: 1 });
+  await (await mails.take()).ack();
+  assert.is((await mails.take()).data, 2);
+  await worker.close();
+  assert.match((await queue.getJob(id))?.failedReason ?? "", 'no room for more jobs in the queue "mails"');
+});
 
 test.run();
