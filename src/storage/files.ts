@@ -28,7 +28,7 @@ function remedyOf(error: unknown): string {
 }
 
 export const diskFull = (what: string, cause: unknown): ConclaveError =>
-  new ConclaveError("DISK_FULL", `${what}: ${messageOf(cause)}`, { cause });
+  new ConclaveError("DISK_FULL", `${what}: ${messageOf(cause)}. Free some space, or enlarge the disk.`, { cause });
 
 /** Returns the error for a snapshot that does not fit. @param found the free bytes, or the error of a write */
 export function noRoomError(neededBytes: number, found: number | Error): ConclaveError {
