@@ -25,6 +25,7 @@ import { checkJoinOptions, configOf, type JoinHooks, type JoinOptions } from "./
 import { isReplica, prepareReplica, type ReplicaOptions } from "./replica.ts";
 import { leaveAtStop } from "./stop.ts";
 import { hasStorage, joinStorage, type StorageOptions } from "./storage.ts";
+import { throwIfUnhandled } from "./unhandled-failure.ts";
 
 /**
  * Runs a node of a cluster in this process, together with any directory (name server) that the configuration assigns to
@@ -129,7 +130,7 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
       environment,
       readSecret,
       onFatal: (error) => {
-        // The program keeps running without its node, so the failure must not go unnoticed.
+        // A program that handles `stopped` might keep running without its node.
         if (options.onEvent === undefined) warn("node-stopped", `Node ${id} has stopped: ${error.message}`);
         stop(error);
       },
@@ -145,8 +146,8 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
       await (await starting).close();
     } finally {
       listeners?.remove();
+      stop(null);
     }
-    stop(null);
   };
   const closeOnce = (): Promise<void> => {
     isStopped = true;
@@ -183,13 +184,20 @@ async function joinCluster(given: JoinOptions, config: Config, hooks: JoinHooks)
     const last = node.status();
     return isStopped ? { ...last, role: "stopped", leader: null } : last;
   };
+  let isWatched = false;
+  void stopped.then(
+    (error) => error && throwIfUnhandled(environment.clock, error, () => isWatched || closing !== null),
+  );
   return nameCallers({
     id,
     client,
     get isLeader() {
       return status().role === "leader";
     },
-    stopped,
+    get stopped() {
+      isWatched = true;
+      return stopped;
+    },
     status,
     handleRequest: (gateway ?? node.sharedServer)?.handleRequest ?? (() => false),
     close: closeOnce,

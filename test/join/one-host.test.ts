@@ -183,8 +183,9 @@ test("a process whose folder was replaced does not run a node in the new one", a
   const first = await joinSeparately(dataDir);
   await using second = await joinSeparately(dataDir);
   fs.copyFileSync(path.join(other, "one-host", "id"), path.join(dataDir, "one-host", "id"));
+  const { stopped } = second;
   await first.close();
-  assert.match((await second.stopped)?.message ?? "", /was deleted or replaced/);
+  assert.match((await stopped)?.message ?? "", /was deleted or replaced/);
   assert.is(second.status().failure?.code, "DATA_FOREIGN");
   await until(() => warnings.some((text) => /can't run the node: .*was deleted or replaced/.test(text)));
 });
