@@ -214,9 +214,11 @@ export class Wal {
     await this.#flushing;
     await this.#compacting.catch(() => {});
     try {
-      if (isUsable && hasCode(this.#failure, "CLOSED")) await this.#finishSegment();
-      await this.#pendingSegment?.close();
-      await this.#file?.close();
+      try {
+        if (isUsable && hasCode(this.#failure, "CLOSED")) await this.#finishSegment();
+      } finally {
+        await Promise.all([this.#pendingSegment?.close(), this.#file?.close()]);
+      }
     } catch (error) {
       throw diskFailed(`The log in ${this.#data.folder} can't be closed`, error);
     } finally {

@@ -82,14 +82,14 @@ async function runAndKill(trial: Trial, run: KillableOperation["run"], maxSteps:
 }
 
 /** `conclave inspect` must not mistake the remains of a kill for damage. It does not read tables. */
-async function checkInspection({ database, withFiles }: TestStorage): Promise<void> {
+export async function checkInspection({ database, withFiles }: TestStorage): Promise<void> {
   if (database !== undefined) return;
   const found = await withFiles(async (disk, folder) => (await findIdentity(disk, folder)) && inspect(disk, folder));
   assert.not(found?.damage, `inspect reports ${JSON.stringify(found?.damage)}`);
 }
 
 /** Checks that n1 can lead, has all jobs, takes more jobs, and keeps no unfinished file. */
-async function checkNode(trial: Trial): Promise<void> {
+export async function checkNode(trial: Trial): Promise<void> {
   await lead(trial);
   await trial.checkJobs();
   await trial.addJobs(1);

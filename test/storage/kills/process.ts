@@ -9,7 +9,7 @@ const forever = (): Promise<never> => new Promise(() => {});
 
 /** After `kill`, no timer fires, and no operation starts or returns. So no code of the process can clean up. */
 export class KillableProcess {
-  /** Called before each change of the storage. If it kills the process, the change does not happen. */
+  /** Called before each change of the storage. If it throws, or kills the process, the change does not happen. */
   onStep: (step: string) => void = () => {};
   /** The functions that release the timers, files, locks and connections, as the operating system would. */
   readonly releases = new Set<() => unknown>();

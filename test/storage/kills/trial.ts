@@ -1,9 +1,17 @@
 /** The nodes and the jobs of one attempt of an operation. The node n1 has the storage under test. */
 
 import * as assert from "uvu/assert";
-import { type Client, type ClusterNode, type JoinOptions, join, saveBackup } from "../../../src/index.ts";
+import {
+  type Client,
+  type ClusterNode,
+  type ConclaveError,
+  type JoinOptions,
+  join,
+  saveBackup,
+} from "../../../src/index.ts";
 import { MIN_LOG_BYTES } from "../../../src/platform/limits.ts";
 import { sleep } from "../../../src/platform/runtime/async/abort.ts";
+import { withResolvers } from "../../../src/platform/runtime/async/resolvers.ts";
 import { MemoryDisk } from "../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Disk, Environment } from "../../../src/platform/runtime/environment.ts";
 import { MemoryNetwork } from "../../../src/platform/runtime/network/memory-network.ts";
@@ -37,6 +45,7 @@ export class Trial {
   readonly #disks = new Map<string, Disk>();
   /** Whether each job has to exist. A job is not listed while the answer to a call for it is missing. */
   readonly #jobs = new Map<string, boolean>();
+  readonly #failed = withResolvers<ConclaveError>();
   #lastId = 0;
 
   constructor(storage: TestStorage) {
@@ -44,9 +53,19 @@ export class Trial {
     this.backup = `${storage.folder}/backup`;
   }
 
+  /** Resolves when a node of n1 has stopped with an error. */
+  get failed(): Promise<ConclaveError> {
+    return this.#failed.promise;
+  }
+
+  get isRunning(): boolean {
+    return (this.#nodes.get("n1")?.status().role ?? "stopped") !== "stopped";
+  }
+
   async start(id = "n1", options: StartOptions = {}): Promise<void> {
     const [process, name] = [new KillableProcess(), `${id}#${++this.#lastId}`];
     this.#processes.set(id, process);
+    this.#nodes.delete(id);
     process.releases.add(() => this.network.breakOff(name));
     const isTested = id === "n1";
     const disk = isTested ? this.storage.disk : (this.#disks.get(id) ?? new MemoryDisk());
@@ -63,7 +82,19 @@ export class Trial {
     const joined = storage
       ? join({ ...common, storage, config: { limits } })
       : join({ ...common, id, url: urlOf(id), config, dataDir: this.storage.folder });
-    this.#nodes.set(id, await joined);
+    const node = await joined;
+    if (isTested) void node.stopped.then((error) => error && this.#failed.resolve(error));
+    this.#nodes.set(id, node);
+  }
+
+  /** Checks that n1, which has failed, has reported that, and that it leaves no file, lock or timer behind. */
+  async checkEnd(): Promise<void> {
+    const node = this.#nodes.get("n1");
+    await node?.close().catch(() => {});
+    await node?.stopped;
+    await sleep(realEnvironment.clock, 100); // `until` ends in this time.
+    const [_network, ...others] = this.#processes.get("n1")?.releases ?? [];
+    assert.is(others.length, 0, `not released: ${others}`);
   }
 
   node(id = "n1"): ClusterNode {
@@ -82,6 +113,7 @@ export class Trial {
     const { clock } = this.environment;
     for (const endMs = clock.nowMs() + 60_000; !(await isDone()); await sleep(clock, 50)) {
       assert.ok(clock.nowMs() < endMs, `waited in vain for ${what}: ${this.events.slice(-5)}`);
+      assert.ok(this.isRunning, `n1 has stopped before ${what}`);
     }
   }
 
