@@ -45,7 +45,7 @@ export async function registerProcess(folder: string, id: string): Promise<() =>
   const claim = await claimOwnership(folder, socketOf(id)).catch(() => null);
   if (claim === null) return async () => {};
   await fsp.writeFile(fileOf(folder, id), JSON.stringify(claim.owner)).catch(() => {});
-  return () => removeFiles(folder, id).then(() => claim.end().catch(() => {}));
+  return () => removeFiles(folder, id).then(() => claim.end());
 }
 
 export class FolderProcesses implements ProcessWatch {

@@ -25,6 +25,7 @@ import { standardClock } from "../clock.ts";
 import { getPidNamespace, readBootId, readSystemFile } from "../process/host.ts";
 import { isPermitted, requirePermissions } from "../process/permissions.ts";
 import { warn } from "../process/warning.ts";
+import { hasSystemCode } from "./folders.ts";
 
 /** The process that holds the lock, as the lock file describes it. */
 export interface Owner {
@@ -96,19 +97,24 @@ export function requireLockPermissions(): void {
 }
 
 /**
- * Makes this process, or worker thread, the owner of a folder until `end` is called.
+ * Makes this process, or worker thread, the owner of a folder until `end` is called. With `keepsFile`, the closed
+ * socket remains as the proof of that end.
  *
  * @param socket the name of the socket to create, which ends with ".socket"
- * @throws ConclaveError `CONFIG_INVALID`
+ * @throws ConclaveError `CONFIG_INVALID`, or the error of the system for a full disk
  */
 export async function claimOwnership(
   folder: string,
   socket: string,
-): Promise<{ readonly owner: Owner; end(): Promise<void> }> {
+): Promise<{ readonly owner: Owner; end(keepsFile?: boolean): Promise<void> }> {
   requireLockPermissions();
   ownStart ??= processStart(process.pid);
   const waiting = new Set<net.Socket>();
-  const server = await createSocket(folder, socket, waiting).catch(() => null);
+  const server = await createSocket(folder, socket, waiting).catch((error: unknown) => {
+    // A full disk does not mean that the file system has no sockets.
+    if (hasSystemCode(error, ["ENOSPC", "EDQUOT"])) throw error;
+    return null;
+  });
   const owner: Owner = {
     host: getHostName(),
     pid: process.pid,
@@ -127,13 +133,13 @@ export async function claimOwnership(
       `After a crash, the lock of ${folder} has to be deleted by hand: no socket can be created there. ${remedy}`,
     );
   }
-  const end = async (): Promise<void> => {
+  const end = async (keepsFile = false): Promise<void> => {
     if (server === null) return;
     await new Promise((resolve) => {
       server.close(resolve);
       for (const connection of waiting) connection.destroy();
     });
-    await fsp.rm(path.join(folder, socket), { force: true });
+    if (!keepsFile) await fsp.rm(path.join(folder, socket), { force: true }).catch(() => {});
   };
   return { owner, end };
 }

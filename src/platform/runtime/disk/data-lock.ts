@@ -74,7 +74,9 @@ export async function lockFolder(folder: string): Promise<DataLock> {
   // Use a random id, because processes in several containers that share a folder can have the same process id.
   const id = nanoid();
   const draft = path.join(folder, `${LOCK_FILE}.${id}`);
-  const { owner, end } = await claimOwnership(folder, `${LOCK_FILE}.${id}.socket`);
+  const { owner, end: endClaim } = await claimOwnership(folder, `${LOCK_FILE}.${id}.socket`);
+  // On some file systems, a full disk even prevents deletions. A lock file that remains is stale only with its socket.
+  const end = async (): Promise<void> => endClaim(await isNamedInLock(folder, id));
   try {
     // The lock file is created as a hard link to this complete draft, so that no process reads a partial lock file.
     await fsp.writeFile(draft, "");
@@ -88,6 +90,8 @@ export async function lockFolder(folder: string): Promise<DataLock> {
         await promisify(fs.close)(descriptor);
         // If the folder was deleted and created again, the file belongs to another process.
         if ((await readIfPresent(file).catch(() => content)) === content) await remove(file);
+      } catch (error) {
+        if (owner.socket === null) throw error; // Otherwise closing the socket releases the lock.
       } finally {
         await end();
       }
@@ -107,8 +111,16 @@ export async function lockFolder(folder: string): Promise<DataLock> {
     await end();
     throw error;
   } finally {
-    await remove(draft);
+    await remove(draft).catch(() => {}); // A draft locks nothing.
   }
+}
+
+/** Whether a lock file contains the id of an owner. */
+async function isNamedInLock(folder: string, id: string): Promise<boolean> {
+  for (const generation of await listGenerations(folder).catch(() => [])) {
+    if ((await readIfPresent(pathOf(folder, generation)).catch(() => null))?.includes(id)) return true;
+  }
+  return false;
 }
 
 /**

@@ -27,7 +27,7 @@ const IN_USE_DELAYS_MS = [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000, 1_000, 1_
 
 const isWindows = (): boolean => process.platform === "win32";
 
-const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
+export const hasSystemCode = (error: unknown, codes: readonly string[]): boolean =>
   isError(error) && "code" in error && codes.includes(String(error.code));
 
 /**
