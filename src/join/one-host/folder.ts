@@ -85,6 +85,7 @@ export class HostFolder implements NodeLock<HeldFolder> {
       await makePrivate(given);
       const folder = await fsp.realpath(given);
       const id = (await readId(folder)) ?? (await createFiles(folder));
+      await realEnvironment.disk.syncFolder(folder); // The process that has created `id` might have failed since.
       await checkOwner(path.join(folder, "id"));
       return new HostFolder(folder, id);
     });
@@ -250,15 +251,17 @@ const readId = (folder: string): Promise<string | null> =>
  * no process reads a partial file.
  */
 async function createFiles(folder: string): Promise<string> {
-  await fsp.writeFile(path.join(folder, ".gitignore"), "*\n");
+  await fsp.writeFile(path.join(folder, ".gitignore"), "*\n", { flush: true });
   const id = realEnvironment.random.id();
   const draft = path.join(folder, `id.${id}`);
   try {
-    await fsp.writeFile(draft, id);
+    await fsp.writeFile(draft, id, { flush: true });
     await fsp.link(draft, path.join(folder, "id"));
     return id;
   } catch (error) {
-    return (await readId(folder)) ?? Promise.reject(error);
+    const other = await readId(folder);
+    if (other === null) throw error;
+    return other;
   } finally {
     await retryWhileInUse(() => fsp.rm(draft, { force: true }));
   }
