@@ -42,7 +42,10 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
         ...["Queue", ...summary],
         "id | name | attempts | finished | data | cause | reason",
         "ann | welcome | 1 of 1 | 5 s ago | { to: 'ann' } | error | no mailbox",
-        ...["id | name | attempts | started | data | progress", "cem | – | 1 of 5 | 5 s ago | c | 40"],
+        ...[
+          "id | name | attempts | started | process | data | progress",
+          "cem | – | 1 of 5 | 5 s ago | PROCESS | c | 40",
+        ],
         ...[
           "id | name | attempts | created | waits because | data | reason",
           `dan | – | 0 | 5 s ago | ${FOR_WORKER} | d | –`,
@@ -51,6 +54,7 @@ test("queues and jobs show the jobs in each state, and job shows one of them", (
         ...["id | name | attempts | finished | data | result", "bob | – | 1 | 5 s ago | b | 250"],
       ],
     );
+    assert.ok((await run("job mails cem")).includes("process | PROCESS"));
     assert.equal(
       (await run("job mails ann")).map((line) => line.replace(/\S+Z /, "")),
       [
