@@ -174,6 +174,21 @@ test("a wait for capacity ends at maxRunMs, cancel, close, timeoutMs and a signa
   assert.is((await queue.getJobCounts()).failed, 8);
 });
 
+test("a cancelled job adds none of the jobs that wait for their turn, although capacity becomes free", async () => {
+  await using cluster = await start();
+  collectWarnings("turns");
+  const [queue, other] = [cluster.client.queue("turns"), cluster.client.queue("other", { maxItems: 1 })];
+  const calls: Promise<unknown>[] = [];
+  await using _worker = queue.work((from) => {
+    calls.push(...[1, 2, 3, 4].map((data) => outcomeOf(other.push(data, { from }))));
+    return Promise.all(calls);
+  });
+  const id = await queue.push(0);
+  await sleep(LONG_MS);
+  await Promise.all([queue.cancel(id), other.drain()]);
+  assert.equal(await Promise.all(calls), ["done", "ABORTED", "ABORTED", "ABORTED"]);
+});
+
 test("while a pushBulk waits for capacity, the same client can still read and drain that queue", async () => {
   await using cluster = await start();
   const warnings = collectWarnings("waiting");

@@ -7,7 +7,7 @@ import { validateArgs } from "../../../machine/typed/validate-args.ts";
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument, messageOf } from "../../../platform/errors.ts";
 import { checkOptions } from "../../../platform/options.ts";
-import { sleep } from "../../../platform/runtime/async/abort.ts";
+import { isAborted, sleep } from "../../../platform/runtime/async/abort.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { delayOf, toTimeMs } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
@@ -152,19 +152,14 @@ export class Pusher {
     const { environment, callOrder } = this.#client;
     const { queue } = this.#target;
     const add = async (batch: readonly NewJob[], signal: AbortSignal | undefined): Promise<void> => {
-      const stops = batch.length === 1 ? [...(origin.stops ?? []), signal] : null;
+      const stops = [...(origin.stops ?? []), signal];
+      const send = () => this.#send(batch, options);
       try {
-        onAdded(
-          await sendWhenItFits(
-            environment,
-            origin.queue,
-            () => this.#send(batch, options),
-            () => stops,
-          ),
-        );
+        if (stops.some(isAborted)) throw error;
+        onAdded(await sendWhenItFits(environment, origin.queue, send, () => (batch.length === 1 ? stops : null)));
       } catch (error) {
         if (!isLackOfCapacity(error)) throw error;
-        if (stops !== null) throw endReason(signal ? endReason(error, signal) : error, origin.signal);
+        if (stops.some(isAborted)) throw endReason(signal ? endReason(error, signal) : error, origin.signal);
         // A whole batch might never fit, for example beyond `maxItems`.
         const middle = Math.ceil(batch.length / 2);
         for (const half of [batch.slice(0, middle), batch.slice(middle)]) await add(half, signal);
