@@ -16,6 +16,7 @@ import { type ClusterNode, hasCode, join } from "../../src/index.ts";
 import { messageOf } from "../../src/platform/errors.ts";
 import { findOwner } from "../../src/platform/runtime/disk/data-lock.ts";
 import { warningOutput } from "../../src/platform/runtime/process/warning.ts";
+import { allowFailure } from "../support/machines.ts";
 import { eventually } from "../support/network.ts";
 import { suite } from "../support/suite.ts";
 
@@ -80,11 +81,9 @@ Server.prototype.listen = function (this: Server, ...args: unknown[]) {
 };
 
 /** Makes each `join` act like that of another process. */
-async function joinSeparately(dataDir: string): Promise<ClusterNode> {
+function joinSeparately(dataDir: string): Promise<ClusterNode> {
   Reflect.deleteProperty(globalThis, Symbol.for("conclave.oneHost"));
-  const node = await join({ oneHost: true, dataDir });
-  void node.stopped;
-  return node;
+  return join({ oneHost: true, dataDir }).then(allowFailure);
 }
 
 const listOpenFiles = (): string[] =>

@@ -244,9 +244,10 @@ test.slow("a page reaches the cluster through a process whose own node has faile
   const [own, other] = servers;
   assert.ok(own !== undefined && other !== undefined);
   await eventually("three voters", () => servers.every(({ node }) => /leader|follower/.test(node.status().role)));
+  const { stopped } = own.node;
   renameSync(Reflect.get(all[0] ?? {}, "dataDir"), path.join(root, "moved"));
   await other.node.client.put("a", "1", { timeoutMs: 60_000 });
-  await own.node.stopped;
+  await stopped;
   const page = await openPage(own.url, other.node.client.accessToken({ ...GRANT, allow: { keys: ["a"] } }));
   assert.is((await page.get("a"))?.value, "1");
   await Promise.all(servers.map(({ node }) => node.close()));
@@ -263,8 +264,9 @@ for (const thread of [false, true]) {
       const readReadiness = async (): Promise<string> =>
         (await fetch(`http://127.0.0.1:${port}/conclave/readyz`)).text();
       await eventually("the readiness", async () => (await readReadiness()) === "ok\n");
+      const { stopped } = node;
       await others[0]?.node.client.cluster.change([{ type: "remove", id: node.id }], { timeoutMs: 60_000 });
-      await node.stopped;
+      await stopped;
       await node.client.put("a", "1", { timeoutMs: 60_000 });
       assert.is(await readReadiness(), "not ready: it has stopped with REMOVED\n");
       await Promise.all([node, ...others.map((one) => one.node)].map((one) => one.close()));

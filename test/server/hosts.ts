@@ -46,7 +46,6 @@ export class Hosts {
     };
     const environment = { ...realEnvironment, network, disk, memoryBytes: this.memoryBytes.get(host) };
     const node = await joinWithMachines({ id: host, dataDir: "/data", onEvent: () => {}, environment, ...options });
-    void node.stopped; // Tests ask for the failure with `failureOf`.
     this.#running.set(host, node);
     return node;
   }

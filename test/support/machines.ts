@@ -17,11 +17,20 @@ export const hooksOf = (machines: readonly AnyMachine[], highestVersion?: number
   machine: new Machines(new KeyValueMachine(), [...BUILT_IN_MACHINES, ...machines], highestVersion),
 });
 
-export const joinWithMachines = ({
+/** Reads `stopped`, so that the failure of a node does not end the process of the test. */
+export function allowFailure(node: ClusterNode): ClusterNode {
+  void node.stopped;
+  return node;
+}
+
+export function joinWithMachines({
   machines,
   ...options
-}: WithMachines<JoinOptions | ReplicaOptions>): Promise<ClusterNode> =>
-  machines === undefined ? join(options) : joinWithHooks({ ...options, thread: false }, hooksOf(machines));
+}: WithMachines<JoinOptions | ReplicaOptions>): Promise<ClusterNode> {
+  const joined =
+    machines === undefined ? join(options) : joinWithHooks({ ...options, thread: false }, hooksOf(machines));
+  return joined.then(allowFailure);
+}
 
 export const clusterWithMachines = ({
   machines = [],

@@ -15,6 +15,7 @@ import { type ClusterNode, connect, createSecret, join, type StorageOptions, sav
 import { messageOf } from "../../../src/platform/errors.ts";
 import { connectByOptions } from "../../../src/tools/cli/processes/connect.ts";
 import { whenAborted } from "../../features/clients.ts";
+import { allowFailure } from "../../support/machines.ts";
 import { codeOf, eventually } from "../../support/network.ts";
 import { sharedPostgres } from "../../support/postgres.ts";
 import { suite } from "../../support/suite.ts";
@@ -43,7 +44,7 @@ async function createStore() {
     schema,
     sql,
     start: (options: Options = {}, database: Parameters<typeof postgres>[0] = server.url) =>
-      join({ storage: postgres(database, { schema }), ...options }),
+      join({ storage: postgres(database, { schema }), ...options }).then(allowFailure),
     /** Returns a function that takes the tables back to the present. */
     async saveTables(): Promise<() => Promise<unknown>> {
       await sql(
