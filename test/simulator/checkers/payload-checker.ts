@@ -88,9 +88,8 @@ export class PayloadChecker {
     const bytes = sumOf(unwritten.filter(({ id }) => !observed.excused.has(id)).map(({ byteLength }) => byteLength));
     if (index !== observed.index) this.#checkUnwritten(host, bytes - addedBytes);
     observed.index = index;
-    const quotaBytes = host.node?.status().diskQuotaBytes ?? Number.POSITIVE_INFINITY;
+    const quotaBytes = this.#readQuota(host);
     const diskBytes = machine.bytes + machine.payloadBytes;
-    if (quotaBytes !== DEFAULT_DISK_QUOTA_BYTES) this.#maxQuotaBytes = Math.max(this.#maxQuotaBytes, quotaBytes);
     const maxBytes = Math.max(this.#maxQuotaBytes || DEFAULT_DISK_QUOTA_BYTES, quotaBytes);
     if (growth > HISTORY_SHARE * maxBytes + MAX_TIMER_BYTES && diskBytes > (quotaBytes === 0 ? 0 : maxBytes)) {
       this.#report("payloads-bounded", `${host.id} grows to ${diskBytes} bytes, with a disk quota of ${quotaBytes}`);
@@ -103,7 +102,13 @@ export class PayloadChecker {
   }
 
   handleRejected(host: Host): void {
-    if (this.#hasAnySnapshotFailed && host.node?.status().diskQuotaBytes === 0) this.zeroQuotaRejections++;
+    if (host.node !== null && this.#readQuota(host) === 0 && this.#hasAnySnapshotFailed) this.zeroQuotaRejections++;
+  }
+
+  #readQuota(host: Host): number {
+    const quotaBytes = host.node?.status().diskQuotaBytes ?? Number.POSITIVE_INFINITY;
+    if (quotaBytes !== DEFAULT_DISK_QUOTA_BYTES) this.#maxQuotaBytes = Math.max(this.#maxQuotaBytes, quotaBytes);
+    return quotaBytes;
   }
 
   handleDamage(host: Host, damage: Damage): void {
