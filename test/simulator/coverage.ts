@@ -20,6 +20,8 @@ export const NO_COVERAGE = {
   jobsEvicted: 0,
   /** Jobs that have failed because faults had damaged every copy of their data. */
   jobsDamaged: 0,
+  /** Jobs that have added more jobs to another queue than fit into it. */
+  fanOuts: 0,
   /** Starts of jobs in flows while memory was short. */
   turnsForFlows: 0,
   /** Commands that left work to a later command: of `drain`, `retryAll`, `pushBulk`, and a queue's timer. */

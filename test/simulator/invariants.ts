@@ -98,6 +98,8 @@ export const INVARIANTS = {
   "queue-exact": "A job stays in its queue until it has finished or is discarded. It finishes only once.",
   "jobs-exact":
     "A job has the attempts, the progress and the result that its clients gave it, and is kept as they asked.",
+  "starts-bounded":
+    "A function starts at most as often as its attempts, its crashes, the closes of its workers and its own delays allow.",
   "group-order":
     "An ordered job starts only when the earlier jobs of its group have finished. No job starts before a more urgent job of its group.",
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
@@ -176,8 +178,10 @@ export const INVARIANTS = {
 
   // The cluster
   "quota-respected": "The state stays within the quota, and a command without room changes nothing.",
-  "jobs-only-delayed":
-    "A lack of room costs no job an attempt or its result, and a full queue of jobs that add jobs drains by itself.",
+  "backlog-drains":
+    "A result waits until it fits. A full backlog of flows, or of jobs that each add a few jobs, drains without failures.",
+  "fan-outs-complete":
+    "A job that adds jobs to another queue with `from` waits for capacity, and adds each job once. It never waits for its own queue.",
   "quota-shared": "While one name floods, others can grow, and deletions, locks, workers, caches and limiters go on.",
   "directory-monotonic": "The directory never announces a leader of an older term than before.",
   "no-unexpected-error": "No process of the cluster throws an unexpected error, or stops without a reason.",

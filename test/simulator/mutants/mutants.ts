@@ -3,6 +3,7 @@
 import { ACCESS_MUTANTS } from "./access-mutants.ts";
 import { ACTOR_EXECUTOR_MUTANTS } from "./actor-executor-mutants.ts";
 import { ACTOR_MUTANTS } from "./actor-mutants.ts";
+import { CAPACITY_MUTANTS } from "./capacity-mutants.ts";
 import { COMPARISON_MUTANTS } from "./comparison-mutants.ts";
 import { DEADLINE_MUTANTS } from "./deadline-mutants.ts";
 import { ELECTION_MUTANTS } from "./election-mutants.ts";
@@ -55,6 +56,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RECIPE_MUTANTS,
   ...DEADLINE_MUTANTS,
   ...QUOTA_MUTANTS,
+  ...CAPACITY_MUTANTS,
   ...LEASE_MUTANTS,
   ...FEATURE_MUTANTS,
   ...JOB_MUTANTS,

@@ -36,7 +36,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     rule: "The jobs that a running job adds have room in a full queue.",
     profile: "calm",
     features: ["full-queues"],
-    caughtBy: ["jobs-only-delayed"],
+    caughtBy: ["backlog-drains"],
     edits: [{ file: "machine/quota.ts", find: '"follow-up": 0.9', replace: '"follow-up": 0.75' }],
   },
   {
@@ -44,7 +44,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     rule: "In a full queue, children start before further parents add theirs.",
     profile: "calm",
     features: ["full-queues"],
-    caughtBy: ["jobs-only-delayed"],
+    caughtBy: ["backlog-drains"],
     rare: "The children of waiting parents have to use up all room. features/queue/room.test.ts detects it.",
     edits: [
       {
@@ -59,13 +59,14 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     rule: "A result without room waits, and is not dropped.",
     profile: "calm",
     features: ["full-queues"],
-    caughtBy: ["jobs-only-delayed"],
+    caughtBy: ["backlog-drains"],
     edits: [
       {
         file: "features/queue/worker/runner.ts",
         find: 'hasCode(error, "TOO_LARGE")',
         replace: 'hasCode(error, "TOO_LARGE", "QUOTA_EXCEEDED")',
       },
+      { file: "features/queue/worker/taken-job.ts", find: "waits && !this.isCancelled ?", replace: "false ?" },
     ],
   },
   {

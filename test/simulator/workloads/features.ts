@@ -17,6 +17,7 @@ import { createClientWorkload } from "./features/client-workload.ts";
 import { createCounterWorkload } from "./features/counter-workload.ts";
 import { createCronWorkload } from "./features/cron-workload.ts";
 import { createExpiringKeyWorkload } from "./features/expiring-key-workload.ts";
+import { FanOutWorkload } from "./features/fan-out-workload.ts";
 import {
   type CreateFeatureWorkload,
   type FeatureContext,
@@ -68,6 +69,7 @@ export const EXCLUSIVE: readonly string[] = [
   "actor-rows",
   "adversary",
   "backups",
+  "fan-outs",
   "full-queues",
   "page-users",
   "pages",
@@ -109,6 +111,7 @@ const OTHER_WORKLOADS: Readonly<Record<string, CreateFeatureWorkload>> = {
   counters: createCounterWorkload,
   cron: createCronWorkload,
   "expiring-keys": createExpiringKeyWorkload,
+  "fan-outs": (context) => new FanOutWorkload(context),
   "full-queues": (context) => new FullQueueWorkload(context),
   "invalid-calls": createInvalidCallWorkload,
   locks: createLockWorkload,
@@ -224,10 +227,9 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     faultKinds: workloads[0]?.faultKinds,
     prefersLoneNode: workloads[0]?.prefersLoneNode,
     prefersSlowTiming: workloads[0]?.prefersSlowTiming,
-    probe:
-      features.includes("quota") || features.includes("full-queues")
-        ? (client, options) => client.delete("liveness", options)
-        : keyValue.probe,
+    probe: features.some((name) => ["fan-outs", "full-queues", "quota"].includes(name))
+      ? (client, options) => client.delete("liveness", options)
+      : keyValue.probe,
     groups: workloads.length > 0 ? [users] : [],
     clientsAtRisk: () => workloads.flatMap((workload) => workload.clientsAtRisk?.() ?? []),
     getExcusedMs: () => workloads.reduce((sum, workload) => sum + (workload.getExcusedMs?.() ?? 0), 0),

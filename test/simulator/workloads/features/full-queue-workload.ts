@@ -1,99 +1,102 @@
 /**
- * Clients keep a queue at its memory quota or its disk quota. Its jobs add children or push further jobs, and return
- * results. Other data takes the remaining room for a while. No job may lose an attempt or its result, and the queue has
- * to drain by itself.
+ * Clients keep a queue at its memory quota or its disk quota. Its jobs add children or push further jobs, or have
+ * children in another queue. No job may lose its result, and the queue has to drain by
+ * itself. A job is allowed to fail for lack of capacity only if other data grows.
  */
 
-import type { Job, Queue } from "../../../../src/client.ts";
+import type { ChildJob, Job, Queue, QueueWorker } from "../../../../src/client.ts";
 import type { Ack } from "../../../../src/features/queue/records.ts";
-import { defineMachine } from "../../../../src/machine/typed/definition.ts";
-import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
+import { ballast, diskBytesFor, type Limit, quotaFor } from "./ballast.ts";
 import { type FeatureContext, type FeatureWorkload, isExpected } from "./feature.ts";
 import type { ObservedMachineEvent } from "./log-observer.ts";
-import type { LoggedTransition } from "./queue-model/transition-log.ts";
+import { StartCounter } from "./start-counter.ts";
 
 const QUEUE = "full";
-/** Crashes of clients cost attempts, but never all of them. Kept jobs need room for their results. */
-const OPTIONS = { visibilityTimeoutMs: 1_000, maxAttempts: 1_000, defaultJobOptions: { removeOnComplete: 2 } };
-const QUOTA_BYTES = 160 * 1024;
-const LARGE_QUOTA_BYTES = 64 * 1024 * 1024;
-/** The nodes choose a disk quota of about `QUOTA_BYTES` for this size. */
-const DISK_BYTES = 540 * 1024;
+const CHILDREN = "full children";
+/** Kept jobs need capacity for their results. */
+const OPTIONS = { visibilityTimeoutMs: 1_000, defaultJobOptions: { removeOnComplete: 2, removeOnFail: true } };
 const DATA = "d".repeat(800);
 const RESULT = "r".repeat(1_200);
 const NAMES = ["grandparent", "parent", "pusher", "plain", "plain"];
 const BULK = 3;
 const WAIT_MS = 500;
 const MAX_DRAIN_MS = 25_000;
-
-class Ballast extends Tables {
-  readonly rows = this.addTable<{ readonly id: string; readonly bytes: number }>({ sizeOf: ({ bytes }) => bytes });
-}
-
-/** Takes a share of the quota, but no space in messages and snapshots. */
-const ballast = defineMachine({
-  name: "ballast",
-  state: () => new Ballast(),
-  kinds: { resize: "accepted" },
-  commands: {
-    resize: ({ rows }, share: number) => rows.put(NO_NAME, { id: "", bytes: Math.floor(share * QUOTA_BYTES) }),
-  },
-});
-/** A few jobs fill the room that the first size leaves. Their results then have no room beside the second size. */
+const FULL_DISK_CHANCE = 0.25;
+/** A few jobs fill the capacity that the first size leaves. Their results then do not fit beside the second size. */
 const BALLAST = { usual: 0.55, large: 0.62 };
 
-const getQueue = ({ client }: Worker): Queue<string> => client.queue<string>(QUEUE, OPTIONS);
+const getQueue = ({ client }: Worker, name = QUEUE): Queue<string> => client.queue<string>(name, OPTIONS);
+
+const createChildren = (worker: Worker): ChildJob[] =>
+  Array(2).fill({ data: "", queue: getQueue(worker, CHILDREN), attempts: 1, removeOnComplete: true });
 
 export class FullQueueWorkload implements FeatureWorkload {
   readonly machines = [ballast];
+  readonly faultKinds: FeatureWorkload["faultKinds"];
   readonly #context: FeatureContext;
-  readonly #isOnDisk: boolean;
+  readonly #starts: StartCounter;
+  readonly #limit: Limit;
+  /** With two queues, each job is added with children in the second queue, or adds them when it runs. */
+  readonly #queues: readonly string[];
+  /** Without ballast, results are small, so that the share for follow-ups suffices for all running jobs. */
+  readonly #usesBallast: boolean;
   #isFull = false;
   #hasBallast = false;
-  /** The number of jobs that are not finished, according to the log. */
-  #backlog = 0;
 
   constructor(context: FeatureContext) {
+    const { prng } = context;
     this.#context = context;
-    this.#isOnDisk = context.prng.chance(0.5);
-    context.transitions.on((event, emitted) => {
-      for (const transition of emitted) this.#checkTransition(transition);
-      this.#checkResults(event);
-    });
+    this.#starts = new StartCounter(context);
+    this.#limit = prng.pick<Limit>(["memory", "disk"]);
+    this.#queues = prng.chance(0.35) ? [QUEUE, CHILDREN] : [QUEUE];
+    this.#usesBallast = this.#queues.length > 1 || prng.chance(0.5);
+    this.faultKinds = prng.chance(FULL_DISK_CHANCE) ? ["full-disk"] : [];
+    context.log.on("queues", (event) => this.#checkResults(event));
   }
 
   quotaOf(): number {
-    return this.#isOnDisk ? LARGE_QUOTA_BYTES : QUOTA_BYTES;
+    return quotaFor(this.#limit);
   }
 
   diskBytesOf(): number | undefined {
-    return this.#isOnDisk ? DISK_BYTES : undefined;
+    return diskBytesFor(this.#limit);
   }
 
   async work(worker: Worker): Promise<void> {
     const { client, prng } = worker;
-    if (!this.#hasBallast) await client.machine(ballast).resize(BALLAST.usual);
+    if (this.#usesBallast && !this.#hasBallast) await client.machine(ballast).resize(BALLAST.usual);
     this.#hasBallast = true;
     if (!this.#isFull || prng.chance(0.6)) return this.#fill(worker);
-    if (prng.chance(0.2)) await this.#tryToAdd(client.machine(ballast).resize(prng.pick(Object.values(BALLAST))));
-    await using _running = this.#startWorker(worker);
-    await worker.sleep(prng.skewed(0, WAIT_MS));
+    if (this.#usesBallast && prng.chance(0.3))
+      await this.#tryToAdd(client.machine(ballast).resize(prng.pick(Object.values(BALLAST))));
+    // Parents run less often, so that the results of their children pile up.
+    const name = prng.chance(0.25) ? QUEUE : this.#queues.at(-1);
+    await using _running = this.#startWorker(worker, name);
+    await worker.sleep(prng.skewed(0, 4 * WAIT_MS));
   }
 
   async findUnreleased(worker: Worker): Promise<string | null> {
-    await worker.client.machine(ballast).resize(BALLAST.usual);
-    await using _running = this.#startWorker(worker);
-    for (let i = 0; i < MAX_DRAIN_MS / WAIT_MS && this.#backlog > 0; i++) await worker.sleep(WAIT_MS);
-    if (this.#backlog > 0) this.#context.report("jobs-only-delayed", `${this.#backlog} jobs of a full queue never end`);
+    const { transitions, report } = this.#context;
+    const countOpen = (): number => transitions.countOpen(QUEUE) + transitions.countOpen(CHILDREN);
+    if (this.#usesBallast) await worker.client.machine(ballast).resize(BALLAST.usual);
+    const running = this.#queues.map((name) => this.#startWorker(worker, name));
+    for (let i = 0; i < MAX_DRAIN_MS / WAIT_MS && countOpen() > 0; i++) await worker.sleep(WAIT_MS);
+    if (countOpen() > 0) report("backlog-drains", `${countOpen()} jobs of a full queue never end`);
+    await Promise.all(running.map((one) => one.close()));
     return null;
   }
 
   async #fill(worker: Worker): Promise<void> {
     const { prng } = worker;
-    // Each different `maxRunMs` takes memory for the options of its job.
-    const addJob = () => getQueue(worker).push(DATA, { name: prng.pick(NAMES), maxRunMs: 1e9 + prng.below(1e6) });
+    const flows = [{ name: "splitter" }, { name: "plain", children: createChildren(worker) }];
+    const addJob = () =>
+      getQueue(worker).push(DATA, {
+        ...(this.#queues.length > 1 ? prng.pick(flows) : { name: prng.pick(NAMES) }),
+        attempts: 1 + prng.below(2),
+        maxRunMs: 1e9 + prng.below(1e6), // Each different value takes memory for the options of its job.
+      });
     await this.#tryToAdd(Promise.all(Array.from({ length: BULK }, addJob)));
   }
 
@@ -102,38 +105,38 @@ export class FullQueueWorkload implements FeatureWorkload {
       await call;
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-      this.#context.count(this.#isOnDisk ? "diskQuotaRejections" : "quotaRejections");
+      this.#context.count(this.#limit === "disk" ? "diskQuotaRejections" : "quotaRejections");
       this.#isFull = true;
     }
   }
 
-  #startWorker(worker: Worker): AsyncDisposable {
-    const queue = getQueue(worker);
-    const run = async (job: Job<string>): Promise<string> => {
-      if (job.name === "pusher") await queue.push(DATA, { id: `after ${job.id}`, name: "plain" });
-      else if (job.name !== "plain" && (await job.getChildren()).length === 0) {
-        await job.waitForChildren([{ data: DATA, name: job.name === "parent" ? "plain" : "parent" }]);
+  #startWorker(worker: Worker, name = QUEUE): QueueWorker {
+    const { report, getZeroQuotaRejections } = this.#context;
+    const queue = getQueue(worker, name);
+    const addJobs = async (job: Job<string>): Promise<void> => {
+      if (job.name === "pusher") await queue.push(DATA, { id: `after ${job.id}`, name: "plain", from: job });
+      else if (name === QUEUE && job.name !== "plain" && (await job.getChildren()).length === 0) {
+        const child = { data: "", name: job.name === "parent" ? "plain" : "parent" };
+        await job.waitForChildren(job.name === "splitter" ? createChildren(worker) : [child]);
       }
-      return RESULT;
     };
-    // Only a lack of room reaches the worker as an error.
-    const runOrReturn = (job: Job<string>) =>
-      run(job).catch((error: unknown) =>
-        isExpected(error) ? job.moveToDelayed({ delayMs: 0 }) : Promise.reject(error),
-      );
-    return queue.work(runOrReturn, { onError: () => {} });
-  }
-
-  #checkTransition({ id, type, cause }: LoggedTransition): void {
-    this.#backlog += Number(type === "added") - Number(type === "completed");
-    if (cause === "error") this.#context.report("jobs-only-delayed", `job ${id} has lost an attempt`);
+    const run = async (job: Job<string>): Promise<string> => {
+      const rejectionsBefore = getZeroQuotaRejections();
+      await addJobs(job).catch((error: unknown) => {
+        const mayBeFull = this.#usesBallast || getZeroQuotaRejections() > rejectionsBefore;
+        const isAllowed = hasCode(error, "QUOTA_EXCEEDED") ? mayBeFull : isExpected(error) || job.signal.aborted;
+        if (!isAllowed) report("backlog-drains", `job ${job.id} fails: ${error}`);
+        throw error;
+      });
+      return this.#usesBallast ? RESULT : "";
+    };
+    return this.#starts.work(worker, queue, run, { onError: () => {} });
   }
 
   #checkResults(event: ObservedMachineEvent): void {
-    if (event.type !== "command" || !event.name.startsWith("ack")) return;
-    const args = event.args as Ack & { readonly acks?: readonly Ack[] };
-    for (const { id, result } of args.acks ?? [args]) {
-      if (result === undefined) this.#context.report("jobs-only-delayed", `job ${id} has lost its result`);
+    if (event.type !== "command" || event.name !== "ack") return;
+    for (const { id, result } of (event.args as { readonly acks: readonly Ack[] }).acks) {
+      if (result === undefined) this.#context.report("backlog-drains", `job ${id} has lost its result`);
     }
   }
 }

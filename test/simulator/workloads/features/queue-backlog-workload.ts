@@ -14,6 +14,7 @@ import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload } from "./feature.ts";
 import { createLargeText } from "./large-texts.ts";
 import { repeatTake } from "./repeated-take.ts";
+import { StartCounter } from "./start-counter.ts";
 
 const QUEUE = "backlog";
 /** Jobs never use up their attempts, so only damage lets them fail. */
@@ -50,6 +51,7 @@ class BacklogWorkload implements FeatureWorkload {
   readonly faultKinds: FeatureWorkload["faultKinds"];
   readonly prefersLoneNode: boolean;
   readonly #context: FeatureContext;
+  readonly #starts: StartCounter;
   readonly #jobs = new Map<string, ObservedJob>();
   /** The sizes of the disks, by node; null if the nodes do not know them. */
   readonly #disks: Map<string, number> | null;
@@ -64,6 +66,7 @@ class BacklogWorkload implements FeatureWorkload {
   constructor(context: FeatureContext) {
     const { prng, log } = context;
     this.#context = context;
+    this.#starts = new StartCounter(context);
     this.faultKinds = prng.chance(DAMAGE_CHANCE) ? ["payload-damage"] : [];
     this.#disks = prng.chance(SMALL_DISK_CHANCE) ? new Map() : null;
     this.#shrunkShare = prng.pick([1, 0.5]);
@@ -106,7 +109,7 @@ class BacklogWorkload implements FeatureWorkload {
   async findUnreleased(worker: Worker): Promise<string | null> {
     const queue = getQueue(worker);
     {
-      await using _running = queue.work((job) => this.#start(job), { concurrency: 2 });
+      await using _running = this.#starts.work(worker, queue, (job) => this.#start(job), { concurrency: 2 });
       for (let before = Number.POSITIVE_INFINITY; this.#backlog > 0 && this.#backlog < before; ) {
         before = this.#backlog;
         await worker.sleep(WAIT_MS);
@@ -229,7 +232,8 @@ class BacklogWorkload implements FeatureWorkload {
       if (prng.chance(0.6)) return this.#create(job.id, "result");
       throw Object.assign(new Error("failed"), { stack: this.#create(job.id, "stack") });
     };
-    await using _running = getQueue(worker).work(run, { concurrency: 2, backoff: WAIT_MS, onError: () => {} });
+    const options = { concurrency: 2, backoff: WAIT_MS, onError: () => {} };
+    await using _running = this.#starts.work(worker, getQueue(worker), run, options);
     await worker.sleep(prng.skewed(0, WAIT_MS / 5));
   }
 

@@ -19,6 +19,7 @@ import { QueueModel } from "./queue-model/model.ts";
 import type { ModelJob } from "./queue-model/model-job.ts";
 import { MAX_DURATION_MS } from "./queue-model/start-checker.ts";
 import { Subscribers } from "./queue-model/subscribers.ts";
+import { StartCounter } from "./start-counter.ts";
 
 const OPTIONS = { visibilityTimeoutMs: 600 };
 const GROUPS = ["a", "b", "c"];
@@ -117,6 +118,7 @@ class GroupWorkload implements FeatureWorkload {
   readonly #mix: Mix;
   readonly #model: QueueModel;
   readonly #subscribers: Subscribers;
+  readonly #starts: StartCounter;
   readonly #orderedShare: number;
   readonly #resultPrefix: string;
   /** The share of data and results that are large enough to go to the disk. */
@@ -130,6 +132,7 @@ class GroupWorkload implements FeatureWorkload {
     this.#mix = mix;
     this.#model = new QueueModel(context, mix.queues);
     this.#subscribers = new Subscribers(context, this.#model);
+    this.#starts = new StartCounter(context);
     this.#orderedShare = context.prng.pick([0.1, 0.1, 0.5, 0.9]);
     this.#payloadShare = context.prng.pick([0, 0.3]);
     this.#resultPrefix = `result in ${mix.queues[0]} of job `;
@@ -217,7 +220,9 @@ class GroupWorkload implements FeatureWorkload {
     const onError = (error: unknown, job: Job<unknown> | null): void => {
       if (job === null) this.#context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${error}`);
     };
-    return this.#mix.queues.map((name) => getQueue(worker, name).work(run, { concurrency, onError }));
+    return this.#mix.queues.map((name) =>
+      this.#starts.work(worker, getQueue(worker, name), run, { concurrency, onError }),
+    );
   }
 
   async #workForAWhile(worker: Worker): Promise<void> {

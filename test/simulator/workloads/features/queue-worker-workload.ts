@@ -4,6 +4,7 @@ import type { Job, Queue, QueueEvent, QueueWorker } from "../../../../src/client
 import { hasCode } from "../../../../src/platform/errors.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, hasAllowedClock, isExpected } from "./feature.ts";
+import { StartCounter } from "./start-counter.ts";
 
 const QUEUE = "work";
 const OPTIONS = { visibilityTimeoutMs: 600, maxAttempts: 3 };
@@ -35,6 +36,7 @@ const getQueue = ({ client }: Worker): Queue<string> => client.queue<string>(QUE
 
 export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   const { log } = context;
+  const starts = new StartCounter(context);
   const jobs = new Map<string, ObservedJob>();
   const report = (id: string, detail: string): void => context.report("queue-exact", `job ${id} ${detail}`);
   /** The tokens of the attempts that have started. */
@@ -88,7 +90,7 @@ export const createQueueWorkerWorkload: CreateFeatureWorkload = (context) => {
   };
 
   const startWorker = (worker: Worker, runJob: (job: Job<string>) => unknown): QueueWorker =>
-    getQueue(worker).work(runJob, {
+    starts.work(worker, getQueue(worker), runJob, {
       concurrency: 1 + worker.prng.below(3),
       backoff: { type: "exponential", delayMs: BACKOFF_MS },
       onError: (error, job) => {

@@ -87,6 +87,11 @@ export class TransitionLog {
     });
   }
 
+  /** Returns the number of unfinished jobs of a queue. */
+  countOpen(queue: string): number {
+    return this.#openJobs.get(queue) ?? 0;
+  }
+
   #read(machine: MachineReader): LoggedTransition[] {
     const changes = machine.getChanges<QueueChange>(this.#revision + 1);
     this.#revision = changes.at(-1)?.revision ?? this.#revision;
@@ -109,12 +114,12 @@ export class TransitionLog {
       this.#context.report("job-events", `job ${id} of ${queue} is ${known}, and "${type}" from ${from} to ${to}`);
     }
     this.#states.set(serial, to);
-    this.#openJobs.set(queue, (this.#openJobs.get(queue) ?? 0) + countOpen(to) - countOpen(from));
+    this.#openJobs.set(queue, this.countOpen(queue) + countOpen(to) - countOpen(from));
   }
 
   #checkEnds(queue: string, machine: MachineReader): void {
     const counts = machine.query("counts", { queue }) as JobCounts;
-    const [open, expected] = [OPEN_STATES.reduce((sum, one) => sum + counts[one], 0), this.#openJobs.get(queue) ?? 0];
+    const [open, expected] = [OPEN_STATES.reduce((sum, one) => sum + counts[one], 0), this.countOpen(queue)];
     if (open === expected) return;
     this.#context.report("job-events", `${queue} has ${open} unfinished jobs, but ${expected} by its events`);
   }
