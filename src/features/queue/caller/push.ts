@@ -73,7 +73,7 @@ export class Pusher {
 
   async push(data: unknown, options: PushOptions): Promise<string> {
     checkOptions("queue.push", options, PUSH_OPTIONS);
-    const origin = toOrigin(options);
+    checkOrigin(options);
     const job = this.#toNewJob("queue.push", data, options, this.#readTimeMs());
     if (options.transaction !== undefined) {
       await this.#addToOutbox(options.transaction, options, [options], [[job]]);
@@ -83,17 +83,13 @@ export class Pusher {
     const { queue } = this.#target;
     const pushing = callOrder.start(queue, options, () => this.#send([job], options), this.#subjectsOf([options]));
     if (hasKnownId(options)) callOrder.track(queue, [options.children ? "" : job.id], pushing);
-    let id = "";
-    const onAdded = ([pushed]: readonly Pushed[]): void => {
-      id = idOf(pushed as Pushed, options);
-    };
-    await pushing.then(onAdded, (error: unknown) => this.#waitToAdd(error, [job], origin, options, onAdded));
-    return id;
+    const [pushed] = await pushing.catch((error: unknown) => this.#waitToAdd(error, [job], [], options));
+    return idOf(pushed as Pushed, options);
   }
 
   async pushBulk(jobs: readonly BulkJob<unknown>[], options: PushBulkOptions): Promise<string[]> {
     checkOptions("queue.pushBulk", options, PUSH_BULK_OPTIONS);
-    const origin = toOrigin(options);
+    checkOrigin(options);
     if (!Array.isArray(jobs))
       throw invalidArgument("The jobs of queue.pushBulk must be an array of { data, ...options }.");
     const all = [...jobs]; // Copies the array, because the caller can change it while this call waits.
@@ -106,27 +102,22 @@ export class Pusher {
     encoding.catch(() => {}); // The error is thrown when the call has its turn.
     const { callOrder } = this.#client;
     const { queue } = this.#target;
-    const ids: string[] = [];
-    const onAdded = (pushed: readonly Pushed[]): void => {
-      for (const one of pushed) ids.push(idOf(one, all[ids.length] ?? {}));
-    };
+    const pushed: Pushed[] = [];
     // Sends one batch at a time, so that no batch is added after an earlier batch has failed.
     const sendAll = async (release: () => void): Promise<void> => {
       const batches = await encoding;
       for (const batch of batches) {
         const sending = this.#send(batch, options);
         if (batch === batches.at(-1)) release();
-        onAdded(await sending);
+        pushed.push(...(await sending));
       }
     };
     const pushing = callOrder.startSeveral(queue, options, sendAll, this.#subjectsOf(all));
     if (all.some(hasKnownId)) callOrder.track(queue, [""], pushing);
-    await pushing
-      .catch(async (error) =>
-        this.#waitToAdd(error, (await encoding).flat().slice(ids.length), origin, options, onAdded),
-      )
-      .catch((error: unknown) => Promise.reject(toBulkError(error, ids)));
-    return ids;
+    const toIds = (): string[] => pushed.map((one, i) => idOf(one, all[i] ?? {}));
+    return pushing
+      .catch(async (error: unknown) => this.#waitToAdd(error, (await encoding).flat(), pushed, options))
+      .then(toIds, (error: unknown) => Promise.reject(toBulkError(error, toIds())));
   }
 
   #send(jobs: readonly NewJob[], options: PushBulkOptions): Promise<readonly Pushed[]> {
@@ -138,25 +129,20 @@ export class Pusher {
    * Adds the rejected follow-up work of a job, as capacity becomes free. Other calls for the queue overtake these jobs,
    * because they might free the capacity. The waiting calls of one job take turns, so that only one of them retries.
    *
+   * @param pushed has the answers for the first jobs, which were added. It gets the further answers, and is returned
    * @throws the error, unless it is a lack of capacity for which the job may wait
    */
-  async #waitToAdd(
-    error: unknown,
-    jobs: readonly NewJob[],
-    origin: Origin | undefined,
-    options: PushBulkOptions,
-    onAdded: (pushed: readonly Pushed[]) => void,
-  ): Promise<void> {
-    if (origin === undefined || !isLackOfCapacity(error)) throw error;
-    if (!mayWaitFor(origin, [this.#target, ...jobs.flatMap(({ descendants = [] }) => descendants)])) throw error;
+  async #waitToAdd(error: unknown, all: NewJob[], pushed: Pushed[], options: PushBulkOptions): Promise<Pushed[]> {
+    const [jobs, origin] = [all.slice(pushed.length), options.from as Origin | undefined];
+    const targets = [this.#target, ...jobs.flatMap(({ descendants = [] }) => descendants)];
+    if (origin === undefined || !isLackOfCapacity(error) || !mayWaitFor(origin, targets)) throw error;
     const { environment, callOrder } = this.#client;
     const { queue } = this.#target;
     const add = async (batch: readonly NewJob[], signal: AbortSignal | undefined): Promise<void> => {
       const stops = [...(origin.stops ?? []), signal];
-      const send = () => this.#send(batch, options);
+      const send = () => (stops.some(isAborted) ? Promise.reject(error) : this.#send(batch, options));
       try {
-        if (stops.some(isAborted)) throw error;
-        onAdded(await sendWhenItFits(environment, origin.queue, send, () => (batch.length === 1 ? stops : null)));
+        pushed.push(...(await sendWhenItFits(environment, origin.queue, send, () => (batch.length > 1 ? null : stops))));
       } catch (error) {
         if (!isLackOfCapacity(error)) throw error;
         if (stops.some(isAborted)) throw endReason(signal ? endReason(error, signal) : error, origin.signal);
@@ -165,9 +151,10 @@ export class Pusher {
         for (const half of [batch.slice(0, middle), batch.slice(middle)]) await add(half, signal);
       }
     };
-    const addInTurn = (signal: AbortSignal | undefined): Promise<void> => {
-      const addAll = async (): Promise<void> => {
+    const addInTurn = (signal: AbortSignal | undefined): Promise<Pushed[]> => {
+      const addAll = async (): Promise<Pushed[]> => {
         for (const batch of toBatches(jobs)) await add(batch, signal);
+        return pushed;
       };
       return callOrder.startSeveral(queue, signal ? { signal } : {}, addAll, [`from ${origin.fencingToken}`]);
     };
@@ -328,9 +315,8 @@ export class Pusher {
 }
 
 /** @throws ConclaveError `INVALID_ARGUMENT` */
-function toOrigin({ from }: PushBulkOptions): Origin | undefined {
-  if (from === undefined || "stops" in from) return from as unknown as Origin | undefined;
-  throw invalidArgument("`from` must be the job that a function of `work`, or `take`, has got.");
+function checkOrigin({ from }: PushBulkOptions): void {
+  if (from && !("stops" in from)) throw invalidArgument("`from` must be a job that `work` or `take` has given you.");
 }
 
 /** Keeps `at`, because the outbox would take the delay until a time that is decades away for a mistake. */
