@@ -1,13 +1,12 @@
 /** The parts of a client that the code in `caller` and `worker` uses. */
 
-import type { ClientOf } from "../../client/machine-client.ts";
 import type { Waits } from "../../client/waits.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Reloads } from "../reloads.ts";
 import type { CallOrder } from "./caller/call-order.ts";
 import type { JobWatches } from "./caller/job-watches.ts";
-import type { queues } from "./machine/machine.ts";
+import type { QueueAccess } from "./feed.ts";
 import type { NewJob, PushTarget } from "./machine/producers.ts";
 import type { OpenJobs } from "./worker/open-jobs.ts";
 
@@ -23,17 +22,15 @@ export interface Outbox {
 /** A job for the outbox. It has either `at` or `delayMs`, as a row of plain SQL does. */
 export type JobRow = Omit<NewJob, "delayMs"> & { readonly at?: number; readonly delayMs?: number };
 
-export interface QueueClientOptions {
+export interface QueueClientOptions extends QueueAccess {
   /** Set only if the cluster keeps its state in PostgreSQL. */
   readonly outbox?: Outbox | undefined;
   /** Set only if processes share a node. */
   readonly reloads?: Reloads | undefined;
-  readonly environment: ClientEnvironment;
   readonly waits: Waits;
   readonly openJobs: OpenJobs;
   readonly callOrder: CallOrder;
   readonly jobWatches: JobWatches;
-  machine(): ClientOf<typeof queues>;
 }
 
 /**

@@ -7,9 +7,10 @@ import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import type { queues } from "./machine/machine.ts";
 import type { QueueChange, Transition } from "./transitions.ts";
-import { waitForPayloads } from "./unavailable.ts";
+import { readWhenAvailable } from "./unavailable.ts";
 
-export interface FeedClient {
+/** The part of a client with which the machine of queues is called. */
+export interface QueueAccess {
   readonly environment: ClientEnvironment;
   machine(): ClientOf<typeof queues>;
 }
@@ -34,13 +35,13 @@ const MAX_WAITING = 32;
 
 /** Returns the revision of the latest change. Waits while the cluster is unavailable. */
 export const readRevision = (
-  { environment, machine }: FeedClient,
+  { environment, machine }: QueueAccess,
   queue: string,
   signal: AbortSignal,
 ): Promise<number> => retryUntilAvailable(environment, () => machine().revision({ queue }, { signal }), signal);
 
 /** Yields each change once and in order. @throws ConclaveError `ABORTED`, `CLOSED`, `FORBIDDEN` */
-export async function* followChanges(client: FeedClient, request: FeedRequest): AsyncGenerator<FeedItem, void> {
+export async function* followChanges(client: QueueAccess, request: FeedRequest): AsyncGenerator<FeedItem, void> {
   const { queue, topic = queue, signal } = request;
   for (let after = request.afterRevision; ; ) {
     try {
@@ -68,7 +69,7 @@ export async function* followChanges(client: FeedClient, request: FeedRequest): 
  * Like `followChanges`, but also reads the results that are too large for their transitions, several at once. A
  * transition keeps `isLarge` only if its result is gone.
  */
-export async function* followEvents(client: FeedClient, request: FeedRequest): AsyncGenerator<FeedItem, void> {
+export async function* followEvents(client: QueueAccess, request: FeedRequest): AsyncGenerator<FeedItem, void> {
   const changes = followChanges(client, request);
   const waiting: { readonly item: Promise<FeedItem>; readonly events: number }[] = [];
   let next: ReturnType<typeof changes.next> | undefined;
@@ -100,7 +101,7 @@ const lacksResult = (transition: Transition): boolean => transition[7]?.isLarge 
 
 /** Never rejects. */
 async function addResults(
-  { environment, machine }: FeedClient,
+  { environment, machine }: QueueAccess,
   item: FeedItem,
   signal: AbortSignal,
 ): Promise<FeedItem> {
@@ -110,8 +111,7 @@ async function addResults(
     const [type, id, serial, name, from, to, attempt] = transition;
     // A retry, and a later job with the same id, have another serial number, so this never reads their results.
     const query = () => machine().job({ queue: change.queue, id, serial, isBrief: true }, { ...OWN_REQUEST, signal });
-    const read = () => waitForPayloads(environment, query, { signal });
-    const value = (await retryUntilAvailable(environment, read, signal).catch(() => null))?.job?.result;
+    const value = (await readWhenAvailable(environment, query, signal).catch(() => null))?.job?.result;
     return value === undefined ? transition : [type, id, serial, name, from, to, attempt, { value }];
   };
   const transitions = await Promise.all(change.transitions.map((one) => (lacksResult(one) ? addResult(one) : one)));

@@ -3,6 +3,7 @@
 import { DEFAULT_TIMEOUT_MS } from "../../client/call.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { busy, hasCode } from "../../platform/errors.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
@@ -26,3 +27,7 @@ export async function waitForPayloads<T>(
     }
   }
 }
+
+/** Repeats a query until the cluster and its payloads are available. @throws ConclaveError `ABORTED`; final errors */
+export const readWhenAvailable = <T>(environment: ClientEnvironment, query: () => Promise<T>, signal: AbortSignal) =>
+  retryUntilAvailable(environment, () => waitForPayloads(environment, query, { signal }), signal);

@@ -24,7 +24,7 @@ function setUp() {
     job: async ({ id }: { id: string }) => ({ job: { isCancelling: id === "missed" } }),
   };
   const environment = { clock: standardClock, random: standardRandom };
-  const cancellations = new Cancellations(environment as never, () => machine as never);
+  const cancellations = new Cancellations({ environment, machine: () => machine } as never);
   const cancelled: number[] = [];
   const add = (token: number, revision: number, id = ""): Reservation => {
     const delivery = { revision, requestedMs: standardClock.nowMs() };

@@ -7,7 +7,7 @@ import { abortedError } from "../../../client/errors.ts";
 import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import { joinNames } from "../../shared/checks.ts";
-import { type FeedClient, type FeedRequest, followChanges } from "../feed.ts";
+import { type FeedRequest, followChanges, type QueueAccess } from "../feed.ts";
 import type { Transition } from "../transitions.ts";
 
 type Source = Pick<FeedRequest, "queue" | "topic">;
@@ -48,11 +48,11 @@ interface Run {
 }
 
 export class JobWatches {
-  readonly #client: FeedClient;
+  readonly #client: QueueAccess;
   /** By the name of the queue. Null stands for all queues. */
   readonly #watches = new Map<string | null, QueueWatch>();
 
-  constructor(client: FeedClient) {
+  constructor(client: QueueAccess) {
     this.#client = client;
   }
 
@@ -71,13 +71,13 @@ export class JobWatches {
 }
 
 class QueueWatch {
-  readonly #client: FeedClient;
+  readonly #client: QueueAccess;
   readonly #source: Source;
   /** By the joined names of queue and job. */
   readonly #listeners = new Map<string, Set<Listener>>();
   #run: Run | null = null;
 
-  constructor(client: FeedClient, source: Source) {
+  constructor(client: QueueAccess, source: Source) {
     this.#client = client;
     this.#source = source;
   }

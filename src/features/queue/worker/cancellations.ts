@@ -3,17 +3,15 @@
  * held for `WATCH_AFTER_MS`. Short jobs and idle clients therefore cost the cluster nothing.
  */
 
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { hasCode } from "../../../platform/errors.ts";
-import { Backoff, retryUntilAvailable } from "../../../platform/retry.ts";
+import { Backoff } from "../../../platform/retry.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import { ShortLivedMap } from "../../../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment, Timer } from "../../../platform/runtime/environment.ts";
-import { followChanges } from "../feed.ts";
-import type { queues } from "../machine/machine.ts";
+import type { Timer } from "../../../platform/runtime/environment.ts";
+import { followChanges, type QueueAccess } from "../feed.ts";
 import type { OfTakenJob } from "../records.ts";
 import { CANCEL_TOPIC } from "../transitions.ts";
-import { waitForPayloads } from "../unavailable.ts";
+import { readWhenAvailable } from "../unavailable.ts";
 
 const WATCH_AFTER_MS = 50;
 /** The watch outlasts the last job by up to this time, so that a series of jobs shares it. */
@@ -34,8 +32,7 @@ interface Watch {
 }
 
 export class Cancellations {
-  readonly #environment: ClientEnvironment;
-  readonly #machine: () => ClientOf<typeof queues>;
+  readonly #client: QueueAccess;
   /** By their fencing tokens, in the order of their delivery. */
   readonly #reservations = new ShortLivedMap<number, Reservation>();
   /** The revisions of the latest cancellations, by fencing token. A cancellation can arrive before its job. */
@@ -43,9 +40,8 @@ export class Cancellations {
   #watch: Watch | null = null;
   #timer: Timer | null = null;
 
-  constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
-    this.#environment = environment;
-    this.#machine = machine;
+  constructor(client: QueueAccess) {
+    this.#client = client;
   }
 
   add(reservation: Reservation): void {
@@ -85,7 +81,7 @@ export class Cancellations {
 
   #setTimer(delayMs: number): void {
     // The timer and the watch outlast the job that starts them, so they must not keep its async context alive.
-    this.#timer ??= withoutContext(() => this.#environment.clock.setTimer(delayMs, () => this.#update()));
+    this.#timer ??= withoutContext(() => this.#client.environment.clock.setTimer(delayMs, () => this.#update()));
   }
 
   /** Starts or ends the watch, as the jobs need it. */
@@ -94,7 +90,7 @@ export class Cancellations {
     const [oldest] = this.#reservations.values();
     if (oldest === undefined) this.stop();
     else if (this.#watch === null) {
-      const remainingMs = oldest.delivery.requestedMs + WATCH_AFTER_MS - this.#environment.clock.nowMs();
+      const remainingMs = oldest.delivery.requestedMs + WATCH_AFTER_MS - this.#client.environment.clock.nowMs();
       if (remainingMs > 0) this.#setTimer(remainingMs);
       else void this.#follow(oldest.job.queue);
     }
@@ -107,16 +103,11 @@ export class Cancellations {
     const watch = { afterRevision: revision, ended: new AbortController() };
     const { signal } = watch.ended;
     this.#watch = watch;
-    const backoff = new Backoff(this.#environment);
-    const client = { environment: this.#environment, machine: this.#machine };
+    const backoff = new Backoff(this.#client.environment);
     while (!signal.aborted) {
       try {
-        for await (const next of followChanges(client, {
-          queue,
-          topic: CANCEL_TOPIC,
-          afterRevision: revision,
-          signal,
-        })) {
+        const request = { queue, topic: CANCEL_TOPIC, afterRevision: revision, signal };
+        for await (const next of followChanges(this.#client, request)) {
           revision = next.revision;
           if (next.change.type === "cancel") this.cancel(next.change.token, revision);
           if (next.change.type !== "gap") continue;
@@ -136,9 +127,8 @@ export class Cancellations {
    */
   #check(reservation: Reservation, signal: AbortSignal): void {
     const { queue, id, serial } = reservation.job;
-    const query = () => this.#machine().job({ queue, id, serial, isBrief: true }, { signal });
-    const read = () => waitForPayloads(this.#environment, query, { signal });
-    retryUntilAvailable(this.#environment, read, signal).then(
+    const query = () => this.#client.machine().job({ queue, id, serial, isBrief: true }, { signal });
+    readWhenAvailable(this.#client.environment, query, signal).then(
       ({ job }) => job?.isCancelling === true && reservation.cancel(),
       () => {}, // The next extension of the job finds out.
     );

@@ -1,14 +1,11 @@
 /** Reads the results of a job's children, for `job.getChildren` and `job.getChildrenValues`. */
 
 import { OWN_REQUEST } from "../../../client/call.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { hasCode } from "../../../platform/errors.ts";
-import { retryUntilAvailable } from "../../../platform/retry.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { decodeData, readData, resultNotStored } from "../data.ts";
-import type { queues } from "../machine/machine.ts";
+import type { QueueAccess } from "../feed.ts";
 import type { ChildLink, ChildOutcome, OfJob } from "../records.ts";
-import { waitForPayloads } from "../unavailable.ts";
+import { readWhenAvailable } from "../unavailable.ts";
 
 /** A finished child of a running job, as `job.getChildren` returns it. */
 export interface ChildResult<R> {
@@ -28,25 +25,18 @@ export interface ChildResult<R> {
 /** A child as the cluster sends it. */
 export type SentChild = ChildLink & ChildOutcome;
 
-/**
- * Reads the children of a job, page by page. Waits while the node can't read a result. Returns null if the
- * job has finished.
- *
- * @throws the reason of the signal
- */
+/** Reads the children of a job, page by page. Returns null if the job has finished. @throws the reason of the signal */
 export async function fetchChildren(
-  environment: ClientEnvironment,
-  machine: ClientOf<typeof queues>,
+  { environment, machine }: QueueAccess,
   parent: OfJob & { readonly serial: number },
   signal: AbortSignal,
 ): Promise<SentChild[] | null> {
   const children: SentChild[] = [];
   const query = () =>
-    machine.children({ ...parent, first: children.length, withResults: true }, { ...OWN_REQUEST, signal });
-  const read = () => waitForPayloads(environment, query, { signal });
+    machine().children({ ...parent, first: children.length, withResults: true }, { ...OWN_REQUEST, signal });
   try {
     for (;;) {
-      const answer = await retryUntilAvailable(environment, read, signal);
+      const answer = await readWhenAvailable(environment, query, signal);
       if (answer === null || answer.isFinished || answer.counts.pending > 0) return null;
       for (const { outcome, ...link } of answer.page) children.push({ ...(outcome as ChildOutcome), ...link });
       if (children.length === answer.count) return children;

@@ -5,11 +5,9 @@
 
 import { waitAtMost } from "../../../client/lease.ts";
 import { MAX_CLOSE_MS } from "../../../client/leases.ts";
-import type { ClientOf } from "../../../client/machine-client.ts";
 import { ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
-import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
+import type { QueueAccess } from "../feed.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
-import type { queues } from "../machine/machine.ts";
 import { Cancellations } from "./cancellations.ts";
 
 const RELEASE_TIMEOUT_MS = 5_000;
@@ -18,8 +16,7 @@ export class OpenJobs {
   /** True once the client has begun to close. It must not ask for jobs then. */
   isClosing = false;
   readonly cancellations: Cancellations;
-  readonly #environment: ClientEnvironment;
-  readonly #machine: () => ClientOf<typeof queues>;
+  readonly #client: QueueAccess;
   /** Everything that `close` has to release: the taken jobs, and the consumers that wait for jobs. */
   readonly holders = new ShortLivedSet<{ release(): unknown }>();
   /** The consumers that further calls of `take` can join, by queue and options. See `consumer.ts`. */
@@ -27,10 +24,9 @@ export class OpenJobs {
   /** The `giveBack` commands that the cluster has not answered yet. */
   readonly #releases = new Set<Promise<unknown>>();
 
-  constructor(environment: ClientEnvironment, machine: () => ClientOf<typeof queues>) {
-    this.#environment = environment;
-    this.#machine = machine;
-    this.cancellations = new Cancellations(environment, machine);
+  constructor(client: QueueAccess) {
+    this.#client = client;
+    this.cancellations = new Cancellations(client);
   }
 
   /**
@@ -38,7 +34,8 @@ export class OpenJobs {
    * still returns to its queue at its visibility timeout.
    */
   async giveBack(request: ReturnRequest): Promise<void> {
-    const released = this.#machine()
+    const released = this.#client
+      .machine()
       .giveBack(request, { timeoutMs: RELEASE_TIMEOUT_MS })
       .catch(() => {});
     this.#releases.add(released);
@@ -51,6 +48,8 @@ export class OpenJobs {
     this.isClosing = true;
     for (const holder of [...this.holders]) holder.release();
     this.cancellations.stop();
-    return this.#releases.size === 0 ? null : waitAtMost(this.#environment, MAX_CLOSE_MS, Promise.all(this.#releases));
+    return this.#releases.size === 0
+      ? null
+      : waitAtMost(this.#client.environment, MAX_CLOSE_MS, Promise.all(this.#releases));
   }
 }

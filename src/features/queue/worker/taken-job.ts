@@ -100,6 +100,7 @@ export interface Owner<T> {
 }
 
 export class TakenJob<T> implements Job<T>, Origin {
+  readonly queue: string;
   readonly id: string;
   readonly name: string;
   readonly group: string | null;
@@ -143,6 +144,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   ) {
     const { data, ...rest } = assigned;
     const { id, serial, token } = rest;
+    this.queue = consumer.queue;
     this.id = id;
     this.name = assigned.name ?? "";
     this.group = assigned.group ?? null;
@@ -261,10 +263,6 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#attempt.state === "adding-children" ? this.#attempt.thrown : null;
   }
 
-  get queue(): string {
-    return this.#reservation.job.queue;
-  }
-
   get maxRunMs(): number | undefined {
     return this.#assigned.maxRunMs ?? this.#owner?.maxRunMs;
   }
@@ -287,7 +285,7 @@ export class TakenJob<T> implements Job<T>, Origin {
    * can't start it, because one request to the cluster fetches the jobs of many callers.
    */
   startTrace(): this {
-    this.#span = JobSpan.start(this.#reservation.job.queue, this.#assigned);
+    this.#span = JobSpan.start(this.queue, this.#assigned);
     return this;
   }
 
@@ -331,8 +329,8 @@ export class TakenJob<T> implements Job<T>, Origin {
   /** Returns the children with their results still encoded. @throws the reason of `ended` */
   async fetchChildren(): Promise<readonly SentChild[]> {
     if (this.#assigned.hasChildren !== true) return [];
-    const parent = { queue: this.#reservation.job.queue, id: this.id, serial: this.#assigned.serial };
-    const children = await fetchChildren(this.#client.environment, this.#client.machine(), parent, this.ended);
+    const parent = { queue: this.queue, id: this.id, serial: this.#assigned.serial };
+    const children = await fetchChildren(this.#client, parent, this.ended);
     if (children === null) throw this.#error("LOST");
     return children;
   }
@@ -611,7 +609,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #getFailures(): Failures<T> {
-    return this.#owner?.failures ?? new Failures(this.#client.environment, this.#reservation.job.queue);
+    return this.#owner?.failures ?? new Failures(this.#client.environment, this.queue);
   }
 
   #error(code: Interruption): ConclaveError {
