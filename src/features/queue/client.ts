@@ -63,15 +63,7 @@ import {
   toSentOptions,
 } from "./options.ts";
 import type { Queue, Schedule } from "./queue.ts";
-import {
-  DEFAULT_ATTEMPTS,
-  type JobLimits,
-  type OfJob,
-  type QueueLimits,
-  type TakeOptions,
-  WITHOUT_LIMITS,
-  withoutUndefined,
-} from "./records.ts";
+import { DEFAULT_ATTEMPTS, type JobLimits, type OfJob, type QueueLimits, type TakeOptions } from "./records.ts";
 import { parseRepetition, toContinuation, toRepetition } from "./repetition.ts";
 import { Completions } from "./worker/completions.ts";
 import type { Caller } from "./worker/consumer.ts";
@@ -291,8 +283,8 @@ export class WorkQueue<T> implements Queue<T> {
   async setLimits(limits: QueueLimits, options: CallOptions = {}): Promise<void> {
     checkOptions("queue.setLimits", limits, QUEUE_LIMITS);
     checkOptions("queue.setLimits", options, CALL_OPTIONS);
-    const all = { ...WITHOUT_LIMITS, ...withoutUndefined(limits) };
-    return this.#machine.setLimits({ queue: this.name, limits: all }, options);
+    const { concurrency = null, rateLimit = null, group = {} } = limits;
+    return this.#machine.setLimits({ queue: this.name, limits: { concurrency, rateLimit, group } }, options);
   }
 
   async setGroupLimits(group: string | number, limits: JobLimits, options: CallOptions = {}): Promise<void> {

@@ -90,9 +90,6 @@ export interface QueueLimits extends JobLimits {
   readonly group?: JobLimits | undefined;
 }
 
-/** The argument with which the command `setLimits` removes all limits. */
-export const WITHOUT_LIMITS: QueueLimits = { concurrency: null, rateLimit: null, group: {} };
-
 /**
  * The reason why a job is not running.
  *

@@ -4,11 +4,10 @@
 
 import * as assert from "uvu/assert";
 import type { AssignedJob, JobLimits, QueueLimits } from "../../../src/features/queue/records.ts";
-import { WITHOUT_LIMITS } from "../../../src/features/queue/records.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { codeOf } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS } from "./test-queues.ts";
+import { EMPTY, TestQueues, VISIBILITY_TIMEOUT_MS, WITHOUT_LIMITS } from "./test-queues.ts";
 
 const test = suite("queue: groups");
 

@@ -8,7 +8,7 @@ import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
 import { type AssignedJob, JOB_STATES, WITHOUT_LIMITS } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
-import { DEFAULTS, LIMITS, TestQueues } from "./test-queues.ts";
+import { DEFAULTS, LIMITS, TestQueues, WITHOUT_LIMITS } from "./test-queues.ts";
 
 const test = suite("queue: indexes");
 

@@ -17,6 +17,7 @@ export const VISIBILITY_TIMEOUT_MS = 1_000;
 export const TAKE_OPTIONS = { first: 0, count: 1, visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 2 };
 export const DEFAULTS = { retention: DEFAULT_RETENTION };
 export const LIMITS = { maxItems: 1_000, maxBytes: 1_000_000 };
+export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: {} };
 
 /** The machine, with methods for commands on the queue "q". */
 export class TestQueues extends TestMachine<typeof queues.commands, typeof queues.queries> {

@@ -212,14 +212,10 @@ export class JobReader<T> {
 
   /** @throws ConclaveError `JOB_NOT_FOUND`, `ABORTED`, `CLOSED` */
   async #readExisting(request: Omit<JobRequest, "queue">, signal: AbortSignal | undefined): Promise<ExistingJob> {
-    const { job, revision } = await this.#readWhenAvailable(request, signal);
+    const read = () => this.#read({ queue: this.#queue, ...request }, signal === undefined ? {} : { signal });
+    const { job, revision } = await retryUntilAvailable(this.#client.environment, read, signal);
     if (job === null) throw notFound(request.id);
     return { job, revision };
-  }
-
-  #readWhenAvailable(request: Omit<JobRequest, "queue">, signal: AbortSignal | undefined): Promise<JobAnswer> {
-    const read = () => this.#read({ queue: this.#queue, ...request }, signal === undefined ? {} : { signal });
-    return retryUntilAvailable(this.#client.environment, read, signal);
   }
 
   #read(request: JobRequest, options: ReadOptions): Promise<JobAnswer> {

@@ -154,14 +154,8 @@ const FLAG = v.optional(BOOLEAN);
 /** A time in milliseconds since 1970, up to the end of the range of dates. */
 const TIME = integer(0, 8.64e15);
 const AT = v.optional(TIME);
-const REPORT = {
-  ...TAKEN_JOB,
-  progress: v.optional(BYTES),
-  at: AT,
-  keep: v.optional(KEEP),
-  workerKeep: v.optional(KEEP),
-  isFirst: FLAG,
-};
+const RETURN = { progress: v.optional(BYTES), at: AT, isFirst: FLAG };
+const REPORT = { ...TAKEN_JOB, ...RETURN, keep: v.optional(KEEP), workerKeep: v.optional(KEEP) };
 const { queue: _, ...ACK } = { ...REPORT, result: v.optional(BYTES), resultError: REASON };
 const SCHEDULE = { queue: NAME, id: NAME };
 const CURSOR = fields({
@@ -218,14 +212,7 @@ export const createQueueArgs = () => ({
     at: AT,
   }),
   extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
-  giveBack: args({
-    ...CONSUMER,
-    hasStarted: FLAG,
-    delayMs: v.optional(DURATION),
-    isFirst: FLAG,
-    progress: v.optional(BYTES),
-    at: AT,
-  }),
+  giveBack: args({ ...CONSUMER, ...RETURN, hasStarted: FLAG, delayMs: v.optional(DURATION) }),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args({ queue: NAME, acks: list(fields(ACK), MAX_TAKE_COUNT) }),
   nack: args({

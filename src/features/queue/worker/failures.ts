@@ -6,7 +6,7 @@ import { describeThrown, formatStack } from "../../../platform/stack.ts";
 import { warnOfQueue } from "../context.ts";
 import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toBackoff } from "../options.ts";
-import type { Backoff } from "../records.ts";
+import type { Backoff, Failure } from "../records.ts";
 import type { Job } from "./job.ts";
 import { UnrecoverableError } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";
@@ -15,11 +15,10 @@ const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
 const DOUBLING: Backoff = { type: "exponential", delayMs: 1_000 };
 
 /** A value that has made an attempt fail. */
-export interface Thrown {
+export interface Thrown extends Pick<Failure, "stack" | "isUnrecoverable"> {
   readonly error: unknown;
   readonly reason: string;
-  readonly stack?: string | undefined;
-  readonly isUnrecoverable?: boolean | undefined;
+  readonly cause?: "timeout" | undefined;
 }
 
 export const toThrown = (error: unknown): Thrown => ({

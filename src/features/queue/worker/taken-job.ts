@@ -359,8 +359,8 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   /** Fails the attempt, unless a call has already ended it, and reports the failure. Never rejects. */
-  fail(thrown: Thrown, cause?: "timeout"): Promise<boolean> {
-    if (!this.#isDecided) this.#attempt = { state: "failed", isReported: this.#failAndReport(thrown, cause) };
+  fail(thrown: Thrown): Promise<boolean> {
+    if (!this.#isDecided) this.#attempt = { state: "failed", isReported: this.#failAndReport(thrown) };
     return this.whenEnded();
   }
 
@@ -368,7 +368,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   failIfStopped(): Promise<boolean> | null {
     const error = this.interruption;
     if (error?.code !== "TIMEOUT" && error?.code !== "ABORTED") return null;
-    return this.fail({ error, reason: error.message }, error.code === "TIMEOUT" ? "timeout" : undefined);
+    return this.fail({ error, reason: error.message, cause: error.code === "TIMEOUT" ? "timeout" : undefined });
   }
 
   /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
@@ -422,8 +422,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (isAborted(options.signal)) throw abortedError(options.signal);
     const reason = toReason(givenReason || NO_REASON);
     const thrown = { error: new ConclaveError("JOB_FAILED", reason), reason, isUnrecoverable };
-    const delayMs = givenMs ?? this.#getFailures().delayMs(this, this.#assigned.backoff, thrown);
-    const reported = this.#sendFailure(thrown, { delayMs }, options).then((state) => {
+    const reported = this.#sendFailure(thrown, options, givenMs).then((state) => {
       const isFinal = state === "failed" && !this.isCancelled;
       if (isFinal) this.#getFailures().reportAttempt(this, thrown, true);
       return isFinal;
@@ -570,27 +569,22 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   /** Returns true if it has reported the failure. A cancellation is not reported. */
-  async #failAndReport(thrown: Thrown, cause: "timeout" | undefined): Promise<boolean> {
-    const failures = this.#getFailures();
+  async #failAndReport(thrown: Thrown): Promise<boolean> {
     // If the cluster does not answer, another worker gets the job after its visibility timeout.
     const options = { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
-    const delayMs = this.isCancelled ? 0 : failures.delayMs(this, this.#assigned.backoff, thrown);
-    const state = await this.#sendFailure(thrown, { delayMs, cause }, options).catch(() => null);
+    const state = await this.#sendFailure(thrown, options, this.isCancelled ? 0 : undefined).catch(() => null);
     if (this.isCancelled) return false;
     // Without an answer, the error might not be stored, and the attempt might have been the final one.
-    failures.reportAttempt(this, thrown, state === "failed" || state === null);
+    this.#getFailures().reportAttempt(this, thrown, state === "failed" || state === null);
     return true;
   }
 
   /** Returns the new state of the job, or null if this client had already lost the job. */
-  async #sendFailure(
-    thrown: Thrown,
-    { delayMs, cause }: { readonly delayMs: number; readonly cause?: "timeout" | undefined },
-    options: CallOptions,
-  ): Promise<JobState | null> {
+  async #sendFailure(thrown: Thrown, options: CallOptions, givenMs: number | undefined): Promise<JobState | null> {
+    const delayMs = givenMs ?? this.#getFailures().delayMs(this, this.#assigned.backoff, thrown);
     this.#reservation.stop("finished");
     this.#signal.suspend();
-    const { reason, stack, isUnrecoverable } = thrown;
+    const { reason, stack, isUnrecoverable, cause } = thrown;
     const failure = { reason: toReason(reason), stack, isUnrecoverable, cause, delayMs: toDuration(delayMs) };
     let state: JobState | null = null;
     try {

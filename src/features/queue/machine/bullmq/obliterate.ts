@@ -1,6 +1,6 @@
 /** The command that deletes a queue. */
 
-import { JOB_STATES, type OfJob, WITHOUT_LIMITS } from "../../records.ts";
+import { JOB_STATES, type OfJob } from "../../records.ts";
 import { releaseKey } from "../deduplication.ts";
 import { groupRow, updateGroup } from "../groups.ts";
 import { manageCommands } from "../manage.ts";
@@ -25,7 +25,11 @@ export function obliterate(
   if (queue.lists.active.size > 0 && !request.force) return "has-active";
   for (const _ of deleteAll(queue, context)) if (state.batch.isFull) return "more";
   state.numbers.delete(queue.name, "");
-  manageCommands.setLimits(state, { queue: queue.name, limits: WITHOUT_LIMITS }, context);
+  manageCommands.setLimits(
+    state,
+    { queue: queue.name, limits: { concurrency: null, rateLimit: null, group: {} } },
+    context,
+  );
   queue.update({ pause: null, throttle: null });
   return "done";
 }

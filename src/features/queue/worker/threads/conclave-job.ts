@@ -14,7 +14,7 @@ import { trackExitOwner } from "../../../../platform/runtime/thread/exit-owner.t
 import { describeThrown, formatStack } from "../../../../platform/stack.ts";
 import { requireDelay, toWhen } from "../../../../platform/when.ts";
 import { MAX_PROGRESS_BYTES } from "../../bounds.ts";
-import type { Origin } from "../../capacity.ts";
+import type { Origin, Stops } from "../../capacity.ts";
 import { decodeData, encodeData, encodeResult } from "../../data.ts";
 import type { ChildJob } from "../../options.ts";
 import { DELAY_OPTIONS } from "../../options.ts";
@@ -61,8 +61,10 @@ function createSignal({ id, maxRunMs, expiry }: SentJob): JobSignal {
   });
 }
 
+type Progress = { set(value: Uint8Array): void; flush(): void };
+
 /** Returns the sender of a job's progress. It throttles reports, so that a tight loop can't flood the main thread. */
-function createProgress(fencingToken: number): { set(value: Uint8Array): void; flush(): void } {
+function createProgress(fencingToken: number): Progress {
   let [startMs, count] = [clock.nowMs(), 0];
   let unsent: Uint8Array | null = null;
   let timer: Timer | null = null;
@@ -104,13 +106,7 @@ function encodeChild(child: ChildJob): ChildJob {
   throw invalidArgument("In a thread, the `queue` of a child must be a name, because the main thread adds the child.");
 }
 
-/** @param returned is aborted when the function has ended */
-function createJob(
-  sent: SentJob,
-  signal: JobSignal,
-  progress: ReturnType<typeof createProgress>,
-  returned: AbortSignal,
-): Job<unknown> {
+function createJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Stops): Job<unknown> {
   const { queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken } = sent;
   let hasEnded = false;
   const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
@@ -150,9 +146,8 @@ function createJob(
     warn: (text, detail) => warn("job-log", `Job "${id}" ${text}`, detail),
   });
   const job: Job<unknown> & Origin = {
-    ...{ queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken },
+    ...{ queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken, stops },
     signal: signal.signal,
-    stops: [signal.signal, returned, closing.signal],
     data: decodeData("data", sent.data),
     progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
     log: (line) => log.add(line),
@@ -188,7 +183,8 @@ const functions: ThreadFunctions = {
     const progress = createProgress(sent.fencingToken);
     const ended = new AbortController();
     try {
-      const returned = await stages.run(stage, run, createJob(sent, signal, progress, ended.signal));
+      const job = createJob(sent, signal, progress, [signal.signal, ended.signal, closing.signal]);
+      const returned = await stages.run(stage, run, job);
       // A function that has seen the abort might have returned a partial result. The main thread might not have noticed
       // yet that the job is lost, so it would complete the job.
       const interruption = signal.suspend();
