@@ -34,7 +34,6 @@ import type { Machine } from "./connection.ts";
 import { bullError } from "./errors.ts";
 import { EventStream } from "./events.ts";
 import { type Fetched, Fetcher, toAttempt, toLockMs } from "./fetcher.ts";
-import { addWorker } from "./follow-ups.ts";
 import { Getters } from "./getters.ts";
 import { Producer } from "./producer.ts";
 import { Schedulers } from "./schedulers.ts";
@@ -42,6 +41,8 @@ import { type Retention, toDelayMs, toFailure, toKeepJobs, toQueueName } from ".
 
 /** A job with its id, the time for which the rate limit lets none start, and the time of the next delayed job. */
 type NextJob = [job: JobJson | null, id: string | null, throttledMs: number, dueAt: 0];
+
+type FailureReport = Omit<Report & Failure, keyof OfTakenJob | "cause">;
 
 /** An attempt of this worker. The options are those that the cluster has stored. */
 interface Held extends Partial<Record<"removeOnComplete" | "removeOnFail", Retention>> {
@@ -81,7 +82,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   constructor(client: Client, name: string, options: Options, isWorker: boolean) {
     super(client, name, options, isWorker);
     if (!isWorker) return;
-    addWorker(this.link, this.#held);
+    this.link.addWorker(this.#held);
     this.ready = this.appear(this.clientName(options.name ? `:w:${options.name}` : ""));
     if ((options.metrics?.maxDataPoints ?? 0) > MAX_DATA_POINTS) {
       this.link.warn(
@@ -285,8 +286,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     for (let missing: { readonly resultError: string } | null = null; ; ) {
       try {
         const outcome = missing ?? (json === undefined ? {} : { result: encodeJson("result", json) });
-        const acking = this.#completions.ack({ ...request, ...outcome });
-        const isDone = await translateRejections(acking);
+        const isDone = await translateRejections(this.#completions.ack({ ...request, ...outcome }));
         if (isDone && missing !== null) this.emit("error", resultNotStored(request.id, missing.resultError));
         return isDone;
       } catch (error) {
@@ -296,8 +296,11 @@ export class Backend extends Schedulers implements IQueueBackend {
     }
   }
 
-  async #nack(failure: Report & Omit<Failure, "cause">): Promise<boolean> {
-    return (await this.link.queues.machine().nack(failure)) !== null;
+  /** Ends an attempt that has failed. */
+  #nack(id: string, token: string, operation: string, toReport: (held: Held) => FailureReport): Promise<void> {
+    return this.#end(id, token, operation, async (machine, held) => {
+      return (await this.link.sendInBatch(() => machine.nack({ ...held.attempt, ...toReport(held) }))) !== null;
+    });
   }
 
   /** Ends an attempt without counting it. */
@@ -330,16 +333,14 @@ export class Backend extends Schedulers implements IQueueBackend {
     fields?: Record<string, string>,
   ): Promise<{ result: NextJob | undefined; finishedOn: number }> {
     const end = { ...toFailure({ ...fields, failedReason }), delayMs: 0, isUnrecoverable: true, at: programTimeMs() };
-    const ending = this.#end(id, token, "moveToFinished", (_, held) => {
-      const request = { ...held.attempt, ...end, ...this.#keepOf(held, "removeOnFail", retention) };
-      return this.link.sendInBatch(() => this.#nack(request));
-    });
+    const toReport = (held: Held) => ({ ...end, ...this.#keepOf(held, "removeOnFail", retention) });
+    const ending = this.#nack(id, token, "moveToFinished", toReport);
     return { result: await this.#endAndFetch(ending, id, token, fetchesNext), finishedOn: end.at };
   }
 
   retryJob(id: string, lifo: boolean, token = ANY_TOKEN, options: RetryJobOpts = {}): Promise<void> {
     const failure = { ...toFailure(options.fieldsToUpdate), delayMs: 0, isFirst: Boolean(lifo) };
-    return this.#end(id, token, "retryJob", (_, { attempt }) => this.#nack({ ...attempt, ...failure }));
+    return this.#nack(id, token, "retryJob", () => failure);
   }
 
   /** Ends an attempt that has failed and has a back-off, or one that the job has ended itself with `skipAttempt`. */
@@ -347,9 +348,7 @@ export class Backend extends Schedulers implements IQueueBackend {
     const end = { delayMs: toDelayMs(delay), at: Math.floor(at) };
     const ending = options.skipAttempt
       ? this.#giveBack(id, token, "moveToDelayed", { ...end, hasStarted: true })
-      : this.#end(id, token, "moveToDelayed", (_, { attempt }) =>
-          this.link.sendInBatch(() => this.#nack({ ...attempt, ...end, ...toFailure(options.fieldsToUpdate) })),
-        );
+      : this.#nack(id, token, "moveToDelayed", () => ({ ...end, ...toFailure(options.fieldsToUpdate) }));
     const next = await this.#endAndFetch(ending, id, token, options.fetchNext);
     return next?.[0] ? next : [];
   }

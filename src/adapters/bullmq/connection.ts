@@ -34,6 +34,9 @@ const ALL_SUBJECTS: readonly ReadSubject[] = [...STARTS_AND_JOBS, "schedules"];
 export const subjectsOfJob = (id: string): readonly ReadSubject[] =>
   id.startsWith("repeat:") ? ALL_SUBJECTS : STARTS_AND_JOBS;
 
+/** For each client, the active jobs of its open workers. */
+const workers = new WeakMap<QueueClientOptions, Map<QueueLink, ReadonlyMap<string, unknown>>>();
+
 /** A queue of the cluster, for the parts of the backend that are not among its layers. */
 export class QueueLink {
   readonly queues: QueueClientOptions;
@@ -71,6 +74,16 @@ export class QueueLink {
   /** Sends a command at the end of the worker's batch, see `defer`. */
   sendInBatch<T>(command: () => Promise<T>): Promise<T> {
     return new Promise((resolve) => this.defer(() => resolve(command())));
+  }
+
+  addWorker(jobs: ReadonlyMap<string, unknown>): void {
+    workers.set(this.queues, (workers.get(this.queues) ?? new Map()).set(this, jobs));
+  }
+
+  /** Returns true if a worker of this client runs a job of a queue. */
+  runsJobOf(queue: string): boolean {
+    for (const [link, jobs] of workers.get(this.queues) ?? []) if (jobs.size > 0 && link.queue === queue) return true;
+    return false;
   }
 
   /** Returns true if no other command was sent after this one. */
@@ -138,6 +151,7 @@ export class QueueLink {
   /** Ends the calls that `insist` repeats. Resolves when the commands that were sent have ended. */
   async close(): Promise<void> {
     this.#closed.abort();
+    workers.get(this.queues)?.delete(this);
     await this.whenEnded(ALL_SUBJECTS);
   }
 

@@ -18,7 +18,6 @@ import { MAX_TIME_MS } from "../../platform/limits.ts";
 import { programTimeMs } from "../../platform/runtime/clock.ts";
 import type { Machine } from "./connection.ts";
 import { bullError, CODES, notSupported } from "./errors.ts";
-import { isFollowUp } from "./follow-ups.ts";
 import { Getters, toKind } from "./getters.ts";
 import { cut, type GivenId, toDelayMs, toLinkedEntry, toQueueName } from "./translate.ts";
 import { checkReportedVersion } from "./version.ts";
@@ -70,9 +69,9 @@ export abstract class Producer extends Getters {
     }
   }
 
+  /** BullMQ does not say which job calls `add`. A full queue has to drain even if its jobs add their next steps to it. */
   #push(machine: Machine, jobs: readonly Entry[], queue = this.queue): Promise<Pushed[]> {
-    const followUp = isFollowUp(this.link.queues, queue) && { isFollowUp: true };
-    return machine.push({ queue, jobs, ...LARGEST_QUEUE, isFromBullmq: true, ...followUp });
+    return machine.push({ queue, jobs, ...LARGEST_QUEUE, isFromBullmq: true, isFollowUp: this.link.runsJobOf(queue) });
   }
 
   /** New jobs depend on the existing jobs if they can be duplicates, or have parents. */
