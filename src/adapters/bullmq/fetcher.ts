@@ -281,7 +281,7 @@ export class Fetcher implements Supply {
       dataProblem,
       damage: isMissingPayload(data) ? data : isMissingPayload(record?.stack) ? record.stack : null,
       ended: closed,
-      releaseUnstarted: (delayMs) => queues.openJobs.giveBack({ ...consumer, delayMs }),
+      giveBack: (how) => queues.openJobs.giveBack({ ...consumer, ...how }),
       // Only BullMQ counts the attempts, and it never sees this job, so the job would otherwise return forever.
       nack: ({ delayMs, reason }) =>
         queues.machine().nack({ ...attempt, delayMs, reason: toReason(reason), isUnrecoverable: true }),

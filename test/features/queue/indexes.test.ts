@@ -6,7 +6,7 @@ import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { NewJob } from "../../../src/features/queue/machine/producers.ts";
-import { type AssignedJob, JOB_STATES, WITHOUT_LIMITS } from "../../../src/features/queue/records.ts";
+import { type AssignedJob, JOB_STATES } from "../../../src/features/queue/records.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { DEFAULTS, LIMITS, TestQueues, WITHOUT_LIMITS } from "./test-queues.ts";
 

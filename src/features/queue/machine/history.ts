@@ -326,12 +326,8 @@ export class JobHistory {
   }
 
   #keepOutcome(queue: string, job: FinishedJob, context: Context): void {
-    const [position, sinceMs] = [context.fencingToken(), context.elapsedMs];
-    this.#addToList(
-      queue,
-      { ...job, data: undefined, children: undefined, log: undefined, position, sinceMs },
-      context,
-    );
+    const place = { position: context.fencingToken(), sinceMs: context.elapsedMs };
+    this.#addToList(queue, { ...job, data: undefined, children: undefined, log: undefined, ...place }, context);
   }
 
   /** Returns the bytes by which the shared options have grown or shrunk. */

@@ -44,12 +44,8 @@ export function waitForChildren(
   }
   const waiting = { ...children, runsAhead: undefined, delayMs: 0 };
   const next = { ...withUncountedStart(job), taken: undefined, children: waiting };
-  returnJob(
-    queue,
-    job,
-    keepsPosition(next) && !isFirst ? next : { ...next, position: newPosition(isFirst, context) },
-    context,
-  );
+  const placement = keepsPosition(next) && !isFirst ? {} : { position: newPosition(isFirst, context) };
+  returnJob(queue, job, { ...next, ...placement }, context);
   return "waiting";
 }
 

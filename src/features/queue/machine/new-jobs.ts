@@ -52,11 +52,8 @@ export function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bound
   const [items, bytes] = [queue.size, queue.dataBytes];
   const result = add();
   if (queue.size > Math.max(items, maxItems) || queue.dataBytes > Math.max(bytes, maxBytes)) {
-    throw full(
-      `jobs in the queue "${queue.name}"`,
-      { items, bytes },
-      "Add workers, or raise `maxItems` and `maxBytes`.",
-    );
+    const remedy = "Add workers, or raise `maxItems` and `maxBytes`.";
+    throw full(`jobs in the queue "${queue.name}"`, { items, bytes }, remedy);
   }
   return result;
 }

@@ -87,12 +87,8 @@ function addAgain(queue: QueueState, job: FinishedJob, resume: Resumption | unde
   const { state } = queue;
   const fresh = toFreshJob(queue, job, context);
   const again = resume === undefined ? fresh : toResumedJob(queue, fresh, job, resume);
-  transition(
-    queue,
-    "retried",
-    withoutUndefined({ ...again, isBehind: queue.hasEarlierJob(again) || undefined }),
-    context,
-  );
+  const isBehind = queue.hasEarlierJob(again) || undefined;
+  transition(queue, "retried", withoutUndefined({ ...again, isBehind }), context);
   reopenDependency(state, job, context);
   const link = job.parent;
   if (link?.onFailure !== "fail") return 1;

@@ -181,11 +181,6 @@ export function reportToParent(of: QueueState, child: StoredJob, outcome: ChildO
 
 /** Tells the parent of a job that the job was removed. A dependency is detached, and any other child has failed. */
 export function reportRemoval(of: QueueState, child: StoredJob, context: Context): void {
-  const outcome = { state: "failed", reason: "it was removed" } as const;
-  reportToParent(
-    of,
-    child,
-    child.parent && isDependency(child.parent) ? { ...outcome, isDetached: true } : outcome,
-    context,
-  );
+  const detached = child.parent && isDependency(child.parent) && ({ isDetached: true } as const);
+  reportToParent(of, child, { state: "failed", reason: "it was removed", ...detached }, context);
 }

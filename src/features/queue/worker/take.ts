@@ -17,7 +17,7 @@ const WAITS_FOR_DATA =
 /** The part of a taken job that `prepareStart` needs. */
 export type UnstartedJob = Pick<
   TakenJob<unknown>,
-  "id" | "schedule" | "dataProblem" | "damage" | "ended" | "releaseUnstarted"
+  "id" | "schedule" | "dataProblem" | "damage" | "ended" | "giveBack"
 > & {
   nack(options: {
     readonly delayMs: number;
@@ -55,11 +55,11 @@ export async function prepareStart(
   } catch (error) {
     problem = messageOf(error); // This host might not know the time zone, or the job has expired.
   }
-  if (!isDue || !isWanted()) await job.releaseUnstarted();
+  if (!isDue || !isWanted()) await job.giveBack();
   else if (problem === null) return true;
   else if (job.damage?.isLost === false) {
     warnOfQueue(client.environment, "job-damaged", queue, WAITS_FOR_DATA, `One of them is job "${job.id}".`);
-    await job.releaseUnstarted(job.damage.delayMs);
+    await job.giveBack({ delayMs: job.damage.delayMs });
   } else {
     warnOfQueue(client.environment, "job-invalid", queue, `Job "${job.id}" can't start. ${problem}`);
     // Unless the data is lost, gives the job back, because another client might be able to run it.

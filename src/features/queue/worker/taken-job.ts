@@ -373,15 +373,11 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Gives the job back to its queue, unless the attempt has ended. The attempt does not count. */
   async release(): Promise<void> {
-    if (this.#client.openJobs.holders.has(this)) await this.#release({ hasStarted: true });
+    if (this.#client.openJobs.holders.has(this)) await this.giveBack({ hasStarted: true });
   }
 
-  /** Gives back a job that the program has never seen. The attempt does not count, even if it has timed out. */
-  releaseUnstarted(delayMs?: number): Promise<void> {
-    return this.#release({ delayMs });
-  }
-
-  #release(request: Pick<ReturnRequest, "hasStarted" | "delayMs">): Promise<void> {
+  /** Gives the job back. If the program has never seen it, the attempt does not count even if it has timed out. */
+  giveBack(request: Pick<ReturnRequest, "hasStarted" | "delayMs"> = {}): Promise<void> {
     this.#setReturned();
     this.#reservation.stop("released");
     const { queue, consumer } = this.#reservation.job;

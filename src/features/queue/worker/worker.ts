@@ -278,7 +278,7 @@ export class FunctionWorker<T> implements QueueWorker {
         "With `maxAttempts: 1` it may have failed. Call `queue.retry` for it, and run blocking jobs in threads.";
       this.#failures.warn("job-lost", `${text} ${remedy}`);
     }
-    await job.releaseUnstarted();
+    await job.giveBack();
     return null;
   }
 }

@@ -223,12 +223,12 @@ export class ThreadPool {
     } catch (error) {
       // The job is not at fault, so it keeps its attempt. `ready` loads the module again before the next job is taken.
       this.#loaded = null;
-      await job.releaseUnstarted();
+      await job.giveBack();
       throw error;
     }
     // The job might have been lost or cancelled while the thread started.
     const running = job.signal.aborted
-      ? job.releaseUnstarted().then(() => Promise.reject(job.signal.reason))
+      ? job.giveBack().then(() => Promise.reject(job.signal.reason))
       : thread.run(job, stage);
     this.#runs.add(running);
     try {
