@@ -13,7 +13,6 @@ import {
   DEPENDENCY_RULES,
   JOB_STATES,
   type OfTakenJob,
-  WITHOUT_LIMITS,
 } from "../../../../../src/features/queue/records.ts";
 import { MIN_PAYLOAD_BYTES } from "../../../../../src/platform/codec/payload.ts";
 import type { Prng } from "../../../engine/prng.ts";
@@ -37,6 +36,7 @@ export const QUEUES = ["mixed", "mixed 2"] as const;
 export const GROUPS = ["x", "y"];
 /** The ids of the schedules, and of the job schedulers. */
 export const REPEATED = ["r", "s"];
+export const WITHOUT_LIMITS = { concurrency: null, rateLimit: null, group: {} };
 export const VISIBILITY_TIMEOUT_MS = 1_000;
 /** `push` gives numbers to the jobs that have no id. */
 export const IDS = [..."abcdef", "2"];
