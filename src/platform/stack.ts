@@ -62,7 +62,7 @@ function toOwnText(value: object): string {
 }
 
 /** Returns a thrown value, its causes, and the `errors` of an `AggregateError`. */
-export function withCauses(thrown: unknown): Set<unknown> {
+function withCauses(thrown: unknown): Set<unknown> {
   const errors = new Set([thrown]);
   for (const error of errors) {
     const aggregated = read(error, "errors");
