@@ -126,7 +126,6 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
       maxAttempts: 1,
       ...{
         defaultAttempts: 1,
-        onlyParents: false,
         process: "p",
         labels: ["l"],
         needsRecords: true,
@@ -176,7 +175,7 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
     unschedule: job,
     status: { queue: "q" },
     list: { queue: "", ...page },
-    waitForChildren: { ...taken, descendants: [child], child: job },
+    waitForChildren: { ...taken, descendants: [child], child: job, mayWait: true },
     updateProgress: { ...job, progress: bytes },
     log: { ...job, line: "text", keep: 1, token: 1 },
     trimLog: { ...job, keep: 1 },
@@ -206,11 +205,12 @@ const VALID: Readonly<Record<string, Readonly<Record<string, unknown>>>> = {
 
 const OPTIONAL_OF_PUSH = [...Object.keys(jobOptions), "backoff.jitter", "removeOnFail.count", "removeOnFail.ageMs"];
 const OPTIONAL = [
-  ...["defaultAttempts", "onlyParents", "process", "labels", "needsRecords", "processedBy", "throttle", "at"].map(
+  ...["defaultAttempts", "process", "labels", "needsRecords", "processedBy", "throttle", "at"].map(
     (name) => `take.${name}`,
   ),
   "release.slots.0.kept",
   "keepCall.call.root",
+  "waitForChildren.mayWait",
   "giveBack.delayMs",
   "giveBack.hasStarted",
   ...OPTIONAL_OF_PUSH.map((name) => `push.jobs.0.${name}`),

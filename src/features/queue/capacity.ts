@@ -46,7 +46,7 @@ export const mayWaitFor = (origin: Origin, jobs: readonly { readonly queue: stri
  *
  * @param queue the queue of the waiting job, for the warning
  * @param beforeDelay is called after each rejection
- * @throws the errors of the command. A lack of capacity is thrown only if the wait is stopped
+ * @throws the errors of the command. A lack of capacity is thrown only by the last try, after a stop
  */
 export async function sendWhenItFits<R>(
   environment: ClientEnvironment,
@@ -67,7 +67,6 @@ export async function sendWhenItFits<R>(
       const delayMs = delayAfter(waitedMs / 2, MIN_DELAY_MS, MAX_DELAY_MS) * (1 - random.next() / 2);
       waitedMs += delayMs;
       await sleep(clock, delayMs, closed, ...stops);
-      if (stops.some(isAborted)) throw error;
     }
   }
 }

@@ -115,19 +115,14 @@ export class WorkQueue<T> implements Queue<T> {
     return (await this.#take(options.signal)).start();
   }
 
-  #take(signal: AbortSignal | undefined, onlyParents = false): Promise<TakenJob<T>> {
+  #take(signal: AbortSignal | undefined): Promise<TakenJob<T>> {
     const { defaultJobOptions: _, ...options } = this.#options;
-    return takeNext<T>(
-      this.#client,
-      { queue: this.name, ...options, ...(onlyParents && { onlyParents }) },
-      this.#caller,
-      signal,
-    );
+    return takeNext<T>(this.#client, { queue: this.name, ...options }, this.#caller, signal);
   }
 
   work(run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T> = {}): QueueWorker {
     const { environment, reloads } = this.#client;
-    const take = (signal: AbortSignal, onlyParents: boolean) => this.#take(signal, onlyParents);
+    const take = (signal: AbortSignal) => this.#take(signal);
     const completions = new Completions(this.#client, this.name, this.#caller);
     const source = { environment, reloads, queue: this.name, completions, take };
     return new FunctionWorker(source, run, options);

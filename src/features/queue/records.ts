@@ -137,8 +137,6 @@ export interface TakeOptions {
   readonly maxAttempts: number;
   /** The attempts of a job without the option `attempts`, if they are fewer than `maxAttempts`. */
   readonly defaultAttempts?: number | undefined;
-  /** If true, the request gets only a parent whose children have finished, and is rejected if other jobs are next. */
-  readonly onlyParents?: boolean | undefined;
 }
 
 /** The `defaultAttempts` that a client sends if its program has not set `maxAttempts`. */
@@ -157,7 +155,7 @@ export function getAllowedAttempts(attempts: number | undefined, consumer: Attem
 export const COUNTED_BY_CONSUMER = null;
 
 /** The terms on which a consumer has a job. */
-export interface AttemptOptions extends Omit<TakeOptions, "maxAttempts" | "onlyParents"> {
+export interface AttemptOptions extends Omit<TakeOptions, "maxAttempts"> {
   readonly maxAttempts: number | typeof COUNTED_BY_CONSUMER;
   /**
    * The consumer's own name for the attempt. Another process that knows the name can look up the attempt, and end it.

@@ -50,25 +50,35 @@ test.virtual.slow(
   },
 );
 
-for (const name of ["parents", "children"]) {
+const BACKLOGS = [
+  { name: "parents", groups: 1, limits: {} },
+  { name: "parents", groups: 50, limits: {} },
+  { name: "children", groups: 1, limits: { concurrency: 3 } },
+  { name: "children", groups: 20, limits: { group: { concurrency: 1 } } },
+];
+
+for (const { name, groups, limits } of BACKLOGS) {
   test.virtual.slow(
-    `a full queue "parents" drains if its children in "${name}" have larger results than data`,
+    `a full queue "parents" with ${groups} groups drains if its children in "${name}" have larger results than data`,
     async () => {
       await using cluster = await start();
-      collectWarnings(name);
-      const parents = cluster.client.queue("parents");
-      const ids = await fill(parents, "x".repeat(40_000), { name: "parent" });
+      for (const queue of ["parents", "children"]) collectWarnings(queue);
+      const parents = cluster.client.queue("parents", ONE_ATTEMPT);
+      await parents.setLimits(limits);
+      const push = (i: number) => parents.push("x".repeat(40_000), { name: "parent", group: i % groups });
+      let [count, starts, done] = [0, 0, 0];
+      while ((await outcomeOf(push(count))) === "done") count++;
       const children = Array.from({ length: 8 }, () => ({ queue: name, data: "x".repeat(2_000) }));
-      let [starts, done] = [0, 0];
       const run = async (job: Job<unknown>) => {
         if (job.name !== "parent") return sleep(10).then(() => "x".repeat(10_000));
         starts++;
         return (await job.getChildren()).length > 0 ? done++ : job.waitForChildren(children);
       };
       await using _parents = parents.work(run, { concurrency: 3 });
+      await sleep(LONG_MS);
       await using _children = cluster.client.queue("children").work(run, { concurrency: 3 });
-      while (done < ids.length) await sleep(1_000);
-      assert.is(starts, 2 * ids.length);
+      while (done < count) await sleep(1_000);
+      assert.is(starts, 2 * count);
     },
   );
 }

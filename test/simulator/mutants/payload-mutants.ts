@@ -202,7 +202,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/worker/child-results.ts",
-        find: "waitForPayloads(environment, query, { signal });",
+        find: "readWhenAvailable(environment, query, signal);",
         replace:
           "query().catch((error) => Promise.reject(error.details?.isPayloadMissing ? new Error(String(error)) : error));",
       },

@@ -3,6 +3,7 @@
 import {
   type Children,
   type FinishedJob,
+  groupOf,
   isDependency,
   isFinished,
   type JobData,
@@ -78,13 +79,26 @@ export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context)
 export const flowKeyOf = (state: State, job: StoredJob): number | undefined =>
   ([...ancestorsOf(state, job)].at(-1)?.[1] ?? job).children?.key;
 
-/** Returns true if one of the next waiting jobs of a queue belongs to a flow that stores results, except these flows. */
-export function hasJobOfBegunFlow({ state, lists }: QueueState, except: ReadonlySet<number | undefined>): boolean {
-  let job = lists.waiting.first;
+/** Returns the oldest of the jobs in flows that their groups can start now. */
+export function nextOfOldestFlow({ flows, lists }: QueueState): OpenJob | undefined {
+  const position = flows.minKey();
+  return position === undefined ? undefined : lists.waiting.firstOf(flows.get(position) as string);
+}
+
+/**
+ * Returns true if a flow that stores results needs a worker of this queue. An active job must not wait for that flow then,
+ * because it keeps a slot of such a worker. Looks at the oldest flow, and at the jobs from the active job's group on.
+ *
+ * @param begun has the flows to ignore, by `flowKeyOf`
+ */
+export function isHoldingUpFlow(queue: QueueState, active: OpenJob, begun?: ReadonlyMap<unknown, unknown>): boolean {
+  const { state, lists } = queue;
+  const counts = (job?: OpenJob) => job && storesResults(state, job) && !begun?.has(flowKeyOf(state, job));
+  let job = lists.waiting.firstOf(groupOf(active)) ?? lists.waiting.first;
   for (let visits = 0; job !== undefined && visits < MAX_VISITS; visits++, job = lists.waiting.after(job)) {
-    if (storesResults(state, job) && !except.has(flowKeyOf(state, job))) return true;
+    if (counts(job)) return true;
   }
-  return false;
+  return counts(nextOfOldestFlow(queue)) === true;
 }
 
 /**

@@ -5,7 +5,7 @@
  */
 
 import { groupOf, isInFlow, type JobLimits, type OpenJob, stateOf, type WaitingFor } from "../records.ts";
-import { hasManyResults } from "./flows.ts";
+import { hasManyResults, nextOfOldestFlow } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
 import { addStart, lastExpiryMs, NO_STARTS, nextRoomMs, reachedLimit, recentStarts, roomOf } from "./limits.ts";
 import type { Context, GroupRow, QueueState } from "./state.ts";
@@ -74,27 +74,18 @@ export function availableJobs(queue: QueueState, context: Pick<Context, "elapsed
  * Returns the job that starts next, or undefined if none can start now.
  *
  * If the flows of many groups take turns, none finishes early, and the results of their children can fill the memory.
- * While such results take more memory than a history may, a child therefore gives its turn to the oldest flow.
+ * While such results take more memory than a history may, a child therefore gives its turn to the oldest flow. For
+ * the same reason, the flows that have gone first in a full queue do not wait for their turns, see `startsChildrenFirst`.
  */
 export function nextJob(queue: QueueState, context: Context): OpenJob | undefined {
   if (availableJobs(queue, context) === 0) return undefined;
-  const { turns, lists, state } = queue;
+  const { turns, flows, lists, state } = queue;
+  if ((flows.minKey() ?? 0) < 0) return nextOfOldestFlow(queue);
   const id = turns.get(turns.minKey() as number) as string;
   const job = lists.waiting.firstOf(id);
   if (job?.parent === undefined || !hasManyResults(state, context)) return job;
   updateGroup(queue, { ...groupRow(queue, id), turn: null }, context);
   return nextOfOldestFlow(queue);
-}
-
-/** Returns the next job of the oldest flow, if that job is a parent, and can start now. */
-export function nextParent(queue: QueueState, context: Context): OpenJob | undefined {
-  const job = availableJobs(queue, context) === 0 ? undefined : nextOfOldestFlow(queue);
-  return job?.children === undefined ? undefined : job;
-}
-
-function nextOfOldestFlow({ flows, lists }: QueueState): OpenJob | undefined {
-  const position = flows.minKey();
-  return position === undefined ? undefined : lists.waiting.firstOf(flows.get(position) as string);
 }
 
 /** Records the start of a job for the rate limits. Returns the next row of its group, at the end of the order. */

@@ -11,7 +11,7 @@ import type { State } from "./state.ts";
 
 /**
  * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
- * each job. `take.ts` and `room.ts` ask for room before a further job starts, or a worker's report is stored.
+ * each job. `take.ts` and `room.ts` ask for room before a further job starts, or a worker's report or children are stored.
  */
 // biome-ignore format: one line for each kind of command
 const BOOKKEEPING = [
@@ -29,7 +29,8 @@ export const createQueueKinds = (): CommandKinds<State> => ({
   ...Object.fromEntries(BOOKKEEPING.map((command) => [command, "bookkeeping"])),
   push: (state, { isFollowUp, jobs }: PushRequest) =>
     isFollowUp || jobs.some(({ parent }) => parent && state.findJob(parent)) ? "follow-up" : "new",
-  waitForChildren: (_, { descendants }: WaitRequest) => (descendants?.length ? "follow-up" : "bookkeeping"),
+  waitForChildren: (_, { descendants, mayWait }: WaitRequest) =>
+    descendants?.length && !mayWait ? "follow-up" : "bookkeeping",
   addSchedulerJob: (_, { template }: SchedulerJobRequest) => (template === undefined ? "accepted" : "new"),
   updateData: (state, job: OfJob) => (state.isActive(job) ? "accepted" : "new"),
   // `obliterate` needs a pause. A queue that has only finished jobs gets one row for that.

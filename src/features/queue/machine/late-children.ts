@@ -6,6 +6,7 @@ import { findReported, returnJob, withUncountedStart } from "./attempts.ts";
 import { newChildren } from "./children.ts";
 import { keepsPosition, startsChildrenFirst } from "./flows.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
+import { withRoomForChildren } from "./room.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { deepenFlow, newPosition } from "./steps.ts";
 
@@ -14,6 +15,8 @@ export interface WaitRequest extends Report {
   readonly descendants?: readonly Descendant[] | undefined;
   /** If given, the job waits only if this child is unfinished. */
   readonly child?: OfJob | undefined;
+  /** True if the consumer repeats the command until the children fit. */
+  readonly mayWait?: boolean | undefined;
 }
 
 /**
@@ -37,7 +40,14 @@ export function waitForChildren(
   if (job.children?.aborts) return "aborted";
   const isFirst = descendants.length > 0 && startsChildrenFirst(queue, context);
   const placed = descendants.map((one) => ({ ...one, isFirst: isFirst && one.queue === queue.name }));
-  const children = placed.length > 0 ? addDescendants(queue, job, placed, context) : job.children;
+  const add = () => (placed.length > 0 ? addDescendants(queue, job, placed, context) : job.children);
+  const children = withRoomForChildren(
+    queue,
+    job,
+    request.mayWait ? descendants.map((one) => one.queue) : [],
+    add,
+    context,
+  );
   if (!children?.pending || (child !== undefined && !isPending(queue, children, child))) {
     if (descendants.length > 0) throw invalid("`child` can't be combined with new children.");
     return "no-children";

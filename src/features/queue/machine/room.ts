@@ -9,20 +9,22 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import { type Ack, isKeptAsData, type OpenJob } from "../records.ts";
-import { flowKeyOf, hasJobOfBegunFlow, yieldsToOtherFlows } from "./flows.ts";
+import { flowKeyOf, isHoldingUpFlow, yieldsToOtherFlows } from "./flows.ts";
 import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
 import type { Context, QueueState } from "./state.ts";
 
 const YIELDS =
-  "The quota of the cluster has no room for more results of children until earlier flows have finished. Run workers " +
-  "for all queues of these flows.";
+  "The quota of the cluster has no room for further flows until earlier flows have finished. Run workers for all " +
+  "queues of these flows.";
+/** Children can wait until the unfinished children of their queue have room to grow by this factor. */
+const CHILDREN_GROWTH = 3;
 
 /** The room that the results of one command need. The default history needs none, because it trims itself. */
 export class ResultClaims {
   /** The queues that store a result: for a kept job, or for a parent. */
   readonly #queues = new Set<string>();
-  /** The flows that these results begin, if they have to yield to other flows. */
-  readonly #yielding = new Set<number | undefined>();
+  /** The jobs whose results have to yield to other flows, by the key of the flow that each begins. */
+  readonly #yielding = new Map<unknown, OpenJob>();
   #attemptBytes = 0;
 
   /** Call this before a job completes. */
@@ -31,7 +33,7 @@ export class ResultClaims {
     if ((ack.result ?? ack.resultError) === undefined) return;
     if (isKeptAsData(job, "completed")) this.#queues.add(name);
     if (job.parent !== undefined) this.#queues.add(job.parent.queue);
-    if (yieldsToOtherFlows(state, job, context)) this.#yielding.add(flowKeyOf(state, job));
+    if (yieldsToOtherFlows(state, job, context)) this.#yielding.set(flowKeyOf(state, job), job);
   }
 
   /**
@@ -48,15 +50,44 @@ export class ResultClaims {
       const growth = { bytes: bytes + this.#attemptBytes, payloadBytes };
       const shortage = context.findShortage("accepted", queue, growth);
       if (shortage !== null) throw new OverQuota(shortage);
-      if (this.#yielding.size === 0) continue;
+      const [job] = this.#yielding.values();
+      if (job === undefined) continue;
       // The results of the flows that have begun must have room to double.
       if (growth.bytes > 0) growth.bytes += state.childResultBytes;
       if (growth.payloadBytes > 0) growth.payloadBytes += state.childPayloadBytes;
-      // A result that waits keeps a slot of its worker, so it must not wait for a flow that needs this slot.
-      if (context.findShortage("accepted", queue, growth) !== null && !hasJobOfBegunFlow(own, this.#yielding))
+      if (context.findShortage("accepted", queue, growth) !== null && !isHoldingUpFlow(own, job, this.#yielding))
         throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
     }
   }
+}
+
+/**
+ * Checks the new children of a job that can wait. They count for their own queues, because the queue of the job can be full
+ * of results that only a worker of that queue frees. They also wait while their queues have many children, which would
+ * otherwise take the room that their own results need.
+ *
+ * @throws OverQuota; Rejection `QUOTA_EXCEEDED`
+ */
+export function withRoomForChildren<T>(
+  own: QueueState,
+  job: OpenJob,
+  names: string[],
+  add: () => T,
+  context: Context,
+): T {
+  const queues = new Set(names);
+  for (const name of queues) {
+    const { childBytes = 0, childPayloadBytes = 0 } = own.state.queues.get(name) ?? {};
+    const growth = { bytes: CHILDREN_GROWTH * childBytes, payloadBytes: CHILDREN_GROWTH * childPayloadBytes };
+    if (context.findShortage("follow-up", name, growth) !== null && !isHoldingUpFlow(own, job))
+      throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
+  }
+  const result = add();
+  for (const name of queues) {
+    const shortage = context.findShortage("follow-up", name, own.state.growthOf());
+    if (shortage !== null) throw new OverQuota(shortage);
+  }
+  return result;
 }
 
 export const hasRoomForProgress = (queue: string, progress: Uint8Array, context: Context): boolean =>

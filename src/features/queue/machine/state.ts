@@ -286,6 +286,9 @@ export class QueueState {
   readonly stalled = new Map<string, string>();
   /** The size of the ids and data of all jobs. */
   dataBytes = 0;
+  /** The size of the unfinished jobs that have a parent: in memory, and as payloads. */
+  childBytes = 0;
+  childPayloadBytes = 0;
   /** Four indexes of the groups: by id, by `turn`, by `flowPosition`, and by `wakeMs`. */
   readonly groupIds = emptyTree<string, undefined>();
   readonly turns = emptyTree<number, string>();
@@ -391,6 +394,10 @@ export class QueueState {
       const { resultBytes, payloadBytes } = job.children;
       this.state.childResultBytes += sign * (resultBytes - payloadBytes);
       this.state.childPayloadBytes += sign * payloadBytes;
+    }
+    if (job.parent !== undefined) {
+      this.childBytes += sign * sizeOfJob(job);
+      this.childPayloadBytes += sign * payloadBytesOfJob(job);
     }
     if (job.taken !== undefined) updateMap(this.consumers, job.taken.consumer, job.id, sign);
     if (job.stalledConsumer !== undefined) updateMap(this.stalled, job.stalledConsumer, job.id, sign);

@@ -1,19 +1,11 @@
 /** The command with which clients take jobs. */
 
 import { OverQuota } from "../../../machine/quota.ts";
-import { Rejection } from "../../../machine/typed/definition.ts";
-import {
-  type AssignedJob,
-  consumerOf,
-  type OfConsumer,
-  type OpenJob,
-  sumOfBytes,
-  type TakeOptions,
-} from "../records.ts";
+import { type AssignedJob, consumerOf, type OfConsumer, type OpenJob, sumOfBytes } from "../records.ts";
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
 import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
-import { availableJobs, nextJob, nextParent } from "./groups.ts";
+import { availableJobs, nextJob } from "./groups.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { finishCancelled } from "./steps.ts";
@@ -27,9 +19,7 @@ const MAX_ANSWER_BYTES = 256 * 1024;
 /** About the memory that a job needs in addition while it is active, including its timer. */
 const ACTIVE_JOB_BYTES = 1_000;
 
-const NO_PARENT = "All its jobs wait for capacity for their children. Run workers for the queues of these children.";
-
-export interface TakeRequest extends OfConsumer, Omit<Start, "label">, Pick<TakeOptions, "onlyParents">, Throttled {
+export interface TakeRequest extends OfConsumer, Omit<Start, "label">, Throttled {
   /** The `label` for each of the jobs. */
   readonly labels?: readonly string[] | undefined;
   /** If true, each job of the answer has its `record`. */
@@ -68,7 +58,6 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);
   const throttledMs = getThrottledMs(queue, request, context);
   const canStart = throttledMs === 0 && availableJobs(queue, context) > 0;
-  if (request.onlyParents && canStart && jobs.length === 0) throw new Rejection("QUOTA_EXCEEDED", undefined, NO_PARENT);
   const hasMore = canStart || queue.consumers.has(consumerOf(consumer, first + jobs.length));
   return { jobs, throttledMs, hasMore, revision: context.revision };
 }
@@ -80,14 +69,13 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
   // never started, so it gets its attempt back.
   for (let i = 0; i < count && queue.stalled.size > 0; i++)
     cancelStalledAttempt(queue, consumerOf(requester, first + i));
-  const findNext = request.onlyParents ? nextParent : nextJob;
   const jobs: AnsweredJob[] = [];
   for (let bytes = 0; jobs.length < count; ) {
     const consumer = consumerOf(requester, first + jobs.length);
     // Ending a cancelled job can end all its ancestors, which is much work.
     if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;
     const held = heldJob(queue, consumer); // The answer with this job was lost.
-    const job = held ?? (getThrottledMs(queue, request, context) === 0 ? findNext(queue, context) : undefined);
+    const job = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     if (job === undefined) break;
     if (held === undefined && !hasRoomToStart(queue, jobs.length, context)) break;
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };

@@ -57,7 +57,7 @@ export function takeJob<T>(
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
   const key = joinNames(
     options.queue,
-    `${options.visibilityTimeoutMs} ${options.maxAttempts} ${options.defaultAttempts} ${options.onlyParents}`,
+    `${options.visibilityTimeoutMs} ${options.maxAttempts} ${options.defaultAttempts}`,
   );
   const consumer = client.openJobs.consumers.get(key) ?? new Consumer(client, options, key, caller);
   return consumer.add(caller.pusher, signal) as Promise<TakenJob<T>>;

@@ -95,8 +95,6 @@ export interface Owner<T> {
   readonly maxRunMs: number | undefined;
   /** Aborted when the worker begins to close. */
   readonly closing: AbortSignal;
-  /** Is told whether a job waits in `waitForChildren` for capacity. */
-  setBlocked(job: object, isBlocked: boolean): void;
 }
 
 export class TakenJob<T> implements Job<T>, Origin {
@@ -443,18 +441,13 @@ export class TakenJob<T> implements Job<T>, Origin {
   async #waitForChildren(children: readonly ChildJob[]): Promise<void> {
     if (!Array.isArray(children) || children.length === 0) throw invalidArgument(NO_CHILDREN);
     const descendants = this.#pusher.toDescendants(children, this.#assigned);
-    const getStops = (): Stops => {
-      if (!mayWaitFor(this, descendants)) return null;
-      this.#owner?.setBlocked(this, true);
-      return this.stops;
-    };
+    const stops = mayWaitFor(this, descendants) ? this.stops : null;
+    const send = () => this.#addChildren(descendants, stops !== null && !isAborted(this.closing));
     try {
-      await sendWhenItFits(this.#client.environment, this.queue, () => this.#addChildren(descendants), getStops);
+      await sendWhenItFits(this.#client.environment, this.queue, send, () => stops);
     } catch (error) {
       const isInterrupted = isLackOfCapacity(error) || hasCode(error, "ABORTED", "UNKNOWN_OUTCOME");
       throw (isInterrupted && this.interruption) || error;
-    } finally {
-      this.#owner?.setBlocked(this, false);
     }
   }
 
@@ -462,13 +455,13 @@ export class TakenJob<T> implements Job<T>, Origin {
    * Sends the children until the cluster answers, or the job is lost. The command is idempotent, because the attempt's
    * token is no longer valid once the children are added.
    */
-  async #addChildren(descendants: readonly Descendant[]): Promise<void> {
+  async #addChildren(descendants: readonly Descendant[], mayWait: boolean): Promise<void> {
     if (this.failIfStopped() !== null || this.isAbandoned || this.hasEnded) return this.#rejectLateCall();
     const { environment, machine } = this.#client;
     // A call that times out would lose its answer. This call outlasts the reservation, so it gets the answer if the job
     // can.
     const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
-    const send = () => machine().waitForChildren({ ...this.#toReport(), descendants }, options);
+    const send = () => machine().waitForChildren({ ...this.#toReport(), descendants, mayWait }, options);
     this.#signal.suspend();
     try {
       const answer = await translateRejections(retryUntilAvailable(environment, send, this.ended));

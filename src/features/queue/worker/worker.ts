@@ -49,7 +49,7 @@ const MAX_CONCURRENCY = 1_000;
 export interface WorkerSource<T> extends RunnerOptions {
   readonly queue: string;
   readonly reloads?: Reloads | undefined;
-  take(signal: AbortSignal, onlyParents: boolean): Promise<TakenJob<T>>;
+  take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
 /** The worker that `queue.work` returns. It has a *slot* for each job that it can run, which is a loop over jobs. */
@@ -65,8 +65,6 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #turns: Turns;
   /** The jobs that this worker has taken, until their attempts have ended. Each has its completion, once that is sent. */
   readonly #jobs = new ShortLivedMap<TakenJob<T>, Promise<void> | null>();
-  /** The jobs whose children do not fit into the cluster yet. */
-  readonly #blocked = new Set<object>();
   /** Runs a slot in the async context of `work`, also if another request resumes the worker. */
   readonly #startSlot = bindContext(() => this.#runSlot());
   readonly #closing = new AbortController();
@@ -100,7 +98,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const callbacks = bindCallbacks(options);
     this.#failures = new Failures(environment, queue, callbacks);
     this.#runner = new Runner(source, run, this.#failures, callbacks.onCompleted);
-    this.#owner = { failures: this.#failures, maxRunMs, closing: this.#closing.signal, setBlocked: this.#setBlocked };
+    this.#owner = { failures: this.#failures, maxRunMs, closing: this.#closing.signal };
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     // A paused worker has no call that would fail when the client closes.
@@ -174,22 +172,8 @@ export class FunctionWorker<T> implements QueueWorker {
     this.#adjustSlots();
   }
 
-  readonly #setBlocked = (job: object, isBlocked: boolean): void => {
-    if (isBlocked === this.#blocked.has(job)) return;
-    if (!this.#blocked.delete(job)) this.#blocked.add(job);
-    this.#adjustSlots();
-  };
-
-  /**
-   * If all slots are blocked, the worker gets a further slot, only for parents whose children have finished. The results
-   * of those children might take the capacity that the blocked jobs wait for.
-   */
-  get #maxSlots(): number {
-    return Math.min(Math.max(this.#concurrency, this.#blocked.size + 1), 2 * this.#concurrency);
-  }
-
   get #wantedSlots(): number {
-    return this.#closing.signal.aborted || this.isPaused ? 0 : this.#maxSlots;
+    return this.#closing.signal.aborted || this.isPaused ? 0 : this.#concurrency;
   }
 
   #adjustSlots(): void {
@@ -247,7 +231,7 @@ export class FunctionWorker<T> implements QueueWorker {
     const { signal } = this.#taking;
     try {
       if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
-      const job = await this.#source.take(signal, this.#blocked.size >= this.#concurrency);
+      const job = await this.#source.take(signal);
       this.#jobs.set(job, null);
       job.keep(this.#owner);
       return job;
@@ -268,7 +252,7 @@ export class FunctionWorker<T> implements QueueWorker {
   }
 
   #canStart(job: TakenJob<T>): boolean {
-    return job.interruption === null && !this.isPaused && this.#slots <= this.#maxSlots;
+    return job.interruption === null && !this.isPaused && this.#slots <= this.#concurrency;
   }
 
   async #returnUnstarted(job: TakenJob<T>): Promise<null> {

@@ -156,7 +156,6 @@ class Arguments {
         count: 1 + prng.below(2),
         maxAttempts: prng.pick([1, 2, null, null, null]),
         ...this.#some({ labels: ["label", "label"], needsRecords: true, throttle: RATE_LIMIT }),
-        ...this.#some({ onlyParents: true }, 0.1),
       }),
       giveBack: () => {
         const { queue, consumer } = this.#attempt();

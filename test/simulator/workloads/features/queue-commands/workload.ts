@@ -41,8 +41,7 @@ export const createQueueCommandWorkload: CreateFeatureWorkload = (context) => {
       const sendSequence = async (): Promise<void> => {
         for (let i = 0; i < COMMANDS_PER_SEQUENCE; i++) {
           await commands.sendOne(worker.prng, send, context.log.latestTimeMs).catch((error: unknown) => {
-            // `take` with `onlyParents` is rejected as if the quota were full.
-            if (!hasCode(error, "INVALID_ARGUMENT", "JOB_NOT_FOUND", "QUOTA_EXCEEDED")) throw error;
+            if (!hasCode(error, "INVALID_ARGUMENT", "JOB_NOT_FOUND")) throw error;
           });
         }
       };
