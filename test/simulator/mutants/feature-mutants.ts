@@ -179,7 +179,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/worker/taken-job.ts",
-        find: "failures.delayMs(this, this.#assigned.backoff, thrown)",
+        find: "this.#getFailures().delayMs(this, this.#assigned.backoff, thrown)",
         replace: "0",
       },
     ],
