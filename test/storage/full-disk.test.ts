@@ -8,6 +8,7 @@
 import * as assert from "uvu/assert";
 import { suite } from "../support/suite.ts";
 import { inVirtualTime } from "../support/virtual-time.ts";
+import type { KillableOperation } from "./kills/enumerate.ts";
 import { type FillPlan, fillAtEveryStep } from "./kills/fill.ts";
 import { OPERATIONS } from "./kills/operations.ts";
 
@@ -37,11 +38,28 @@ const STARTS = [
   "replacing the state by a received snapshot",
 ] as const;
 
-for (const name of STARTS) {
+/** Only the first replica that asks may start the cluster, so that replica has to keep its id. */
+const FIRST_REPLICA: KillableOperation = {
+  steps: [],
+  async prepare(trial) {
+    let founder: string | undefined;
+    trial.claim = (id) => {
+      founder ??= id;
+      return id === founder;
+    };
+    trial.storage.withFiles = (use) => use(trial.storage.disk, "/data/replica");
+  },
+  run: OPERATIONS["the first start"].run,
+};
+
+const operations = new Map<string, KillableOperation>(STARTS.map((name) => [name, OPERATIONS[name]]));
+operations.set("the start of the first replica", FIRST_REPLICA);
+
+for (const [name, operation] of operations) {
   for (const [fault, plan] of Object.entries(PLANS)) {
     const title = `${name} survives a full disk at any step, if ${fault}`;
     const run = async (): Promise<void> => {
-      const steps = await fillAtEveryStep(OPERATIONS[name], plan);
+      const steps = await fillAtEveryStep(operation, plan);
       assert.ok(steps > 0);
       test.note([`${steps} steps: ${title}`]);
     };

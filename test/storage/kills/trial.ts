@@ -36,6 +36,8 @@ export class Trial {
   readonly events: NodeEvent["type"][] = [];
   /** The configured nodes. */
   ids: readonly string[] = ["n1"];
+  /** Makes n1 a replica with `discover`. */
+  claim: ((id: string) => boolean) | null = null;
   /** See `KillableProcess.onStep`. */
   onStep: (step: string) => void = () => {};
   /** The environment of the latest process of n1. */
@@ -79,9 +81,10 @@ export class Trial {
     const common = { ...options, environment, onEvent: ({ type }: NodeEvent) => isTested && this.events.push(type) };
     const storage = isTested && this.storage.database?.storageOf(process);
     const config = { cluster: "conclave", nodes: this.ids.map((one) => ({ id: one, url: urlOf(one) })), limits };
+    const place = this.claim === null ? { id, config } : { discover: "10.0.0.1:7000", claim: this.claim };
     const joined = storage
       ? join({ ...common, storage, config: { limits } })
-      : join({ ...common, id, url: urlOf(id), config, dataDir: this.storage.folder });
+      : join({ ...common, ...place, url: urlOf(id), dataDir: this.storage.folder });
     const node = await joined;
     if (isTested) void node.stopped.then((error) => error && this.#failed.resolve(error));
     this.#nodes.set(id, node);
