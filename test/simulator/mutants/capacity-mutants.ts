@@ -44,7 +44,7 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/worker/child-results.ts",
-        find: "retryUntilAvailable(environment, read, signal)",
+        find: "readWhenAvailable(environment, query, signal)",
         replace: "query()",
       },
       {
@@ -76,7 +76,7 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     name: "large-batch-not-split",
     rule: "A batch that is larger than the capacity is added in parts.",
     ...FAN_OUTS,
-    edits: [{ file: PUSH, find: "batch.length === 1 ? stops : null", replace: "stops" }],
+    edits: [{ file: PUSH, find: "batch.length > 1 ? null : stops", replace: "stops" }],
   },
   {
     name: "split-batch-added-twice",
