@@ -32,8 +32,8 @@ const isFull = (error: unknown): boolean =>
 
 export class FanOutWorkload implements FeatureWorkload {
   readonly machines = [ballast];
-  /** One message holds all targets of a call of `pushBulk`. */
-  readonly limits = { maxMessageBytes: 64 * 1024 };
+  /** One message holds all targets of a call of `pushBulk`, and the sessions of dead clients end soon. */
+  readonly limits = { maxMessageBytes: 64 * 1024, sessionTimeoutMs: 5_000 };
   readonly faultKinds: FeatureWorkload["faultKinds"];
   readonly #context: FeatureContext;
   readonly #starts: StartCounter;
@@ -81,7 +81,9 @@ export class FanOutWorkload implements FeatureWorkload {
 
   async findUnreleased(worker: Worker): Promise<string | null> {
     const { transitions } = this.#context;
-    if (!this.#running.has(worker.client)) this.#restartWorker(worker);
+    // An idle session keeps its last answers. After an outage, these can take all that the ballast leaves.
+    for (const client of this.#running.keys()) client.delete("nothing").catch(() => {});
+    this.#restartWorker(worker);
     await using _running = this.#runTargets(worker);
     const countOpen = () => transitions.countOpen(SOURCES) + transitions.countOpen(TARGETS);
     for (let idleMs = 0; countOpen() > 0 && idleMs < MAX_IDLE_MS; idleMs += WAIT_MS) {

@@ -170,7 +170,7 @@ class Arguments {
       nack: () => ({ ...this.#report(), delayMs: this.#delay(), reason: "failed", isUnrecoverable: prng.chance(0.6) }),
       waitForChildren: () => ({
         ...this.#report(),
-        ...this.#some({ descendants: this.#descendants(false) }, 0.5),
+        ...this.#some({ descendants: this.#descendants(false), mayWait: true }, 0.5),
         ...this.#some({ child: job }, 0.1),
       }),
       updateData: () => ({ ...job, data: this.#bytes() }),
