@@ -3,11 +3,13 @@
  * with its worker, so its function does not start again. BullMQ's workers use this too.
  */
 
-import { type ConclaveError, hasCode } from "../../platform/errors.ts";
+import { ConclaveError, checkSize, hasCode } from "../../platform/errors.ts";
 import { delayAfter } from "../../platform/retry.ts";
 import { isAborted, sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warnOfQueue } from "./context.ts";
+import type { NewJob, PushTarget } from "./machine/producers.ts";
+import { byteLengthOf } from "./records.ts";
 
 /** Delays grow with the wait, because the log stores even a rejected command. */
 const MIN_DELAY_MS = 200;
@@ -36,6 +38,21 @@ export interface Origin {
 export const isLackOfCapacity = (error: unknown): error is ConclaveError =>
   hasCode(error, "QUOTA_EXCEEDED", "DISK_FULL") ||
   (hasCode(error, "BUSY") && ("items" in error.details || "isOutboxBlocked" in error.details));
+
+type Flow = readonly (PushTarget & Pick<NewJob, "id" | "data">)[];
+
+/** @throws ConclaveError `TOO_LARGE` if jobs that are added together would not fit even into empty queues */
+export function checkBounds(jobs: Flow): void {
+  const queues = new Map<string, { items: number; bytes: number }>();
+  for (const { queue, maxItems, maxBytes, id, data } of jobs) {
+    const { items = 0, bytes = 0 } = queues.get(queue) ?? {};
+    const used = { items: items + 1, bytes: bytes + id.length + byteLengthOf(data) };
+    queues.set(queue, used);
+    checkSize(items === 0 ? "job" : "flow", used.bytes, maxBytes);
+    if (used.items <= maxItems) continue;
+    throw new ConclaveError("TOO_LARGE", `The flow has more jobs for the queue "${queue}" than its \`maxItems\`.`);
+  }
+}
 
 /** A job never waits for its own queue, because waiting jobs could take all slots of that queue's workers. */
 export const mayWaitFor = (origin: Origin, jobs: readonly { readonly queue: string }[]): boolean =>

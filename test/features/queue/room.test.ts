@@ -199,6 +199,17 @@ test("a cancelled job adds none of the jobs that wait for their turn, although c
   assert.equal(await Promise.all(calls), ["done", "ABORTED", "ABORTED", "ABORTED"]);
 });
 
+test("follow-up work that could never fit into its queue fails at once", async () => {
+  await using cluster = await start();
+  const [queue, small] = [cluster.client.queue("jobs"), cluster.client.queue("small", { maxItems: 1, maxBytes: 99 })];
+  const children = [0, 1].map((data) => ({ queue: small, data }));
+  await using _worker = queue.work(async (job) => [
+    await codeOf(small.push(LARGE, { from: job })),
+    await codeOf(job.waitForChildren(children)),
+  ]);
+  assert.equal(await queue.result(await queue.push(0)), ["TOO_LARGE", "TOO_LARGE"]);
+});
+
 test("while a pushBulk waits for capacity, the same client can still read and drain that queue", async () => {
   await using cluster = await start();
   const warnings = collectWarnings("waiting");

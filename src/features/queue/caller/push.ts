@@ -13,7 +13,7 @@ import { delayOf, toTimeMs } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { withTimeout } from "../../shared/waiting.ts";
 import { LARGEST_QUEUE, MAX_BYTES, MAX_FLOW_DEPTH, MAX_FLOW_SIZE, MAX_ITEMS, TOO_DEEP } from "../bounds.ts";
-import { isLackOfCapacity, mayWaitFor, type Origin, sendWhenItFits } from "../capacity.ts";
+import { checkBounds, isLackOfCapacity, mayWaitFor, type Origin, sendWhenItFits } from "../capacity.ts";
 import type { JobRow, QueueClientOptions } from "../context.ts";
 import { encodeJobData } from "../data.ts";
 import { JOB_WITH_TARGET } from "../machine/arguments.ts";
@@ -35,7 +35,7 @@ import {
   toId,
   toSentOptions,
 } from "../options.ts";
-import { byteLengthOf, depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
+import { depthOf, type SentOptions, type SimilarJob, withoutUndefined } from "../records.ts";
 import { toBatches, toBulkError } from "./batches.ts";
 import { STARTS, type Subject } from "./call-order.ts";
 
@@ -134,15 +134,19 @@ export class Pusher {
    */
   async #waitToAdd(error: unknown, all: NewJob[], pushed: Pushed[], options: PushBulkOptions): Promise<Pushed[]> {
     const [jobs, origin] = [all.slice(pushed.length), options.from as Origin | undefined];
-    const targets = [this.#target, ...jobs.flatMap(({ descendants = [] }) => descendants)];
-    if (origin === undefined || !isLackOfCapacity(error) || !mayWaitFor(origin, targets)) throw error;
+    if (origin === undefined || !isLackOfCapacity(error)) throw error;
+    const flows = jobs.map((job) => toFlow(this.#target, job));
+    if (!mayWaitFor(origin, flows.flat())) throw error;
+    for (const flow of flows) checkBounds(flow);
     const { environment, callOrder } = this.#client;
     const { queue } = this.#target;
     const add = async (batch: readonly NewJob[], signal: AbortSignal | undefined): Promise<void> => {
       const stops = [...(origin.stops ?? []), signal];
       const send = () => (stops.some(isAborted) ? Promise.reject(error) : this.#send(batch, options));
       try {
-        pushed.push(...(await sendWhenItFits(environment, origin.queue, send, () => (batch.length > 1 ? null : stops))));
+        pushed.push(
+          ...(await sendWhenItFits(environment, origin.queue, send, () => (batch.length > 1 ? null : stops))),
+        );
       } catch (error) {
         if (!isLackOfCapacity(error)) throw error;
         if (stops.some(isAborted)) throw endReason(signal ? endReason(error, signal) : error, origin.signal);
@@ -380,6 +384,8 @@ export function toNewJob(
   };
 }
 
+const toFlow = (target: PushTarget, job: NewJob) => [{ ...target, ...job }, ...(job.descendants ?? [])];
+
 const validateJob = (target: PushTarget, job: NewJob): unknown =>
   validateArgs({ name: "queues", args: { push: JOB_WITH_TARGET } }, "push", { ...target, ...job });
 
@@ -391,15 +397,7 @@ const validateJob = (target: PushTarget, job: NewJob): unknown =>
  */
 export function checkForOutbox(target: PushTarget, job: NewJob): void {
   validateJob(target, job);
-  const queues = new Map<string, { items: number; bytes: number }>();
-  for (const { queue, maxItems, maxBytes, id, data } of [{ ...target, ...job }, ...(job.descendants ?? [])]) {
-    const { items = 0, bytes = 0 } = queues.get(queue) ?? {};
-    const used = { items: items + 1, bytes: bytes + id.length + byteLengthOf(data) };
-    queues.set(queue, used);
-    checkSize(items === 0 ? "job" : "flow", used.bytes, maxBytes);
-    if (used.items <= maxItems) continue;
-    throw new ConclaveError("TOO_LARGE", `The flow has more jobs for the queue "${queue}" than its \`maxItems\`.`);
-  }
+  checkBounds(toFlow(target, job));
 }
 
 export const callOptionsOf = ({ timeoutMs, signal }: CallOptions): CallOptions => ({

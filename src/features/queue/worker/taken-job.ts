@@ -21,7 +21,7 @@ import { delayOf, requireDelay } from "../../../platform/when.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { MAX_PROGRESS_BYTES } from "../bounds.ts";
 import type { Pusher } from "../caller/push.ts";
-import { isLackOfCapacity, mayWaitFor, type Origin, type Stops, sendWhenItFits } from "../capacity.ts";
+import { checkBounds, isLackOfCapacity, mayWaitFor, type Origin, type Stops, sendWhenItFits } from "../capacity.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
@@ -442,6 +442,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (!Array.isArray(children) || children.length === 0) throw invalidArgument(NO_CHILDREN);
     const descendants = this.#pusher.toDescendants(children, this.#assigned);
     const stops = mayWaitFor(this, descendants) ? this.stops : null;
+    if (stops !== null) checkBounds(descendants);
     const send = () => this.#addChildren(descendants, stops !== null && !isAborted(this.closing));
     try {
       await sendWhenItFits(this.#client.environment, this.queue, send, () => stops);
