@@ -37,7 +37,7 @@ test.virtual(
 );
 
 test.virtual(
-  "a parent that can't read the result of its child frees its slot, and loses no attempt",
+  "a parent that can't read the result of its child does not start, and loses no attempt",
   withHosts(async (hosts) => {
     await start(hosts, ["n1"]);
     const { client } = hosts.node("n1");
@@ -46,7 +46,8 @@ test.virtual(
     await (await queue.take()).ack({ result: dataOf(1) });
     await backUp(client);
     const heal = failReads(diskOf(hosts, "n1"));
-    await using _worker = queue.work(async (job) => [job.attempt, await job.getChildrenValues()]);
+    let starts = 0;
+    await using _worker = queue.work(async (job) => [job.id === id && ++starts, await job.getChildrenValues()]);
     await queue.result(await queue.push(null));
     await sleep(3_000).then(heal);
     assert.equal(await queue.result(id), [1, [dataOf(1)]]);

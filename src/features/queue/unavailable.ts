@@ -2,13 +2,19 @@
 
 import { DEFAULT_TIMEOUT_MS } from "../../client/call.ts";
 import type { CallOptions } from "../../client/options.ts";
-import { busy, hasCode } from "../../platform/errors.ts";
+import { busy, hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 
 const RETRY_MS = 500;
+
+/** Returns how long a job should wait if a query has failed for lack of a payload. Returns null for other errors. */
+export function payloadDelayOf(error: unknown): number | null {
+  const delayMs = hasCode(error, "DISK_FAILED") && error.details["delayMs"];
+  return typeof delayMs === "number" ? delayMs : null;
+}
 
 /** Repeats a query until its payloads are available. @throws ConclaveError `BUSY` at the timeout, and like `query` */
 export async function waitForPayloads<T>(
@@ -21,9 +27,9 @@ export async function waitForPayloads<T>(
     try {
       return await query();
     } catch (error) {
-      if (!hasCode(error, "DISK_FAILED") || error.details["isPayloadMissing"] !== true) throw error;
-      (environment.warn ?? warn)("payload-missing", `A call of a queue waits. ${error.message}`, "");
-      if (clock.nowMs() + RETRY_MS >= deadlineMs) throw busy(error.message, RETRY_MS);
+      if (payloadDelayOf(error) === null) throw error;
+      (environment.warn ?? warn)("payload-missing", `A call of a queue waits. ${messageOf(error)}`, "");
+      if (clock.nowMs() + RETRY_MS >= deadlineMs) throw busy(messageOf(error), RETRY_MS);
     }
   }
 }

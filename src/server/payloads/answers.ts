@@ -50,7 +50,7 @@ export class PayloadAnswers {
   /**
    * Fills the result of a query. Returns a promise only if it needs the disk.
    *
-   * @throws ConclaveError `DISK_FAILED` while a payload is not available. With `BUSY`, the client would
+   * @throws ConclaveError `DISK_FAILED` with `delayMs` while a payload is not available. With `BUSY`, the client would
    * hold back all its other queries. `UNREACHABLE` if the node has stopped
    */
   fillResult(result: Uint8Array, holes: readonly Hole[]): Uint8Array | Promise<Uint8Array> {
@@ -60,7 +60,7 @@ export class PayloadAnswers {
       fillHoles(result, holes, (payload) => {
         const content = contentOf(payload);
         if (content instanceof Uint8Array || content.isLost) return content;
-        throw new ConclaveError("DISK_FAILED", NOT_AVAILABLE, { details: { isPayloadMissing: true } });
+        throw new ConclaveError("DISK_FAILED", NOT_AVAILABLE, { details: { delayMs: content.delayMs } });
       }),
     );
   }

@@ -97,7 +97,7 @@ test("an idle worker sends no commands, and is notified of the next job", async 
   await Promise.all([once(worker, "completed"), queue.add("a", {})]);
 });
 
-test("a read error of a job's data or of its child's result costs no attempt, and no function starts twice", async () => {
+test("a read error of a job's data or of its child's result costs no attempt, and holds up no other job", async () => {
   await using system = await start();
   const { client, disk, queue, flows, work } = system;
   const large = "x".repeat(1_000);
@@ -111,7 +111,7 @@ test("a read error of a job's data or of its child's result costs no attempt, an
   const heal = failReads(disk);
   const run = async (job: Job) => (job.name === "parent" ? Object.values(await job.getChildrenValues())[0] : job.data);
   const results: unknown[] = [];
-  work(run, { maxStartedAttempts: 1, concurrency: 2 }).on("completed", (_, result) => [results.push(result), heal()]);
+  work(run, { maxStartedAttempts: 1 }).on("completed", (_, result) => [results.push(result), heal()]);
   await eventually("all jobs", () => results.length === 3);
   assert.equal(results, ["", large, large]);
 });

@@ -203,8 +203,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
       {
         file: "features/queue/worker/child-results.ts",
         find: "readWhenAvailable(environment, query, signal);",
-        replace:
-          "query().catch((error) => Promise.reject(error.details?.isPayloadMissing ? new Error(String(error)) : error));",
+        replace: "query().catch((error) => Promise.reject(error.details?.delayMs ? new Error(String(error)) : error));",
       },
     ],
   },

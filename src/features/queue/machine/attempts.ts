@@ -264,6 +264,7 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     ...(options.group !== undefined && { group: options.group }),
     ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
+    ...(job.children !== undefined && job.children.payloadBytes > 0 && { hasChildPayloads: true }),
     ...(options.attempts !== undefined && { attempts: options.attempts }),
     ...(options.maxRunMs !== undefined && { maxRunMs: options.maxRunMs }),
     ...(traceparent !== undefined && { traceparent }),

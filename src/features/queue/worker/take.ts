@@ -1,11 +1,13 @@
 /** Takes the next job that can start, for `queue.take` and for workers. */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import { messageOf } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import type { TakeOptions } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
+import { payloadDelayOf } from "../unavailable.ts";
 import { type Caller, takeJob } from "./consumer.ts";
 import type { TakenJob } from "./taken-job.ts";
 
@@ -17,7 +19,7 @@ const WAITS_FOR_DATA =
 /** The part of a taken job that `prepareStart` needs. */
 export type UnstartedJob = Pick<
   TakenJob<unknown>,
-  "id" | "schedule" | "dataProblem" | "damage" | "ended" | "giveBack"
+  "id" | "schedule" | "dataProblem" | "damage" | "hasChildPayloads" | "ended" | "giveBack"
 > & {
   nack(options: {
     readonly delayMs: number;
@@ -35,7 +37,8 @@ export async function takeNext<T>(
 ): Promise<TakenJob<T>> {
   for (;;) {
     const job = await takeJob<T>(client, request, caller, signal);
-    if (job.schedule === undefined && job.dataProblem === null && !job.isCancelled) return job.startTrace();
+    if (job.schedule === undefined && job.dataProblem === null && !job.hasChildPayloads && !job.isCancelled)
+      return job.startTrace();
     // If the call was aborted, the next `takeJob` rejects.
     const isWanted = (): boolean => !isAborted(signal) && job.interruption === null;
     if (await prepareStart(client, request.queue, job, isWanted)) return job.startTrace();
@@ -55,17 +58,30 @@ export async function prepareStart(
   } catch (error) {
     problem = messageOf(error); // This host might not know the time zone, or the job has expired.
   }
+  const delayMs = job.damage?.isLost === false ? job.damage.delayMs : await probeResults(client, queue, job);
   if (!isDue || !isWanted()) await job.giveBack();
-  else if (problem === null) return true;
-  else if (job.damage?.isLost === false) {
+  else if (delayMs !== null) {
     warnOfQueue(client.environment, "job-damaged", queue, WAITS_FOR_DATA, `One of them is job "${job.id}".`);
-    await job.giveBack({ delayMs: job.damage.delayMs });
-  } else {
+    await job.giveBack({ delayMs });
+  } else if (problem === null) return true;
+  else {
     warnOfQueue(client.environment, "job-invalid", queue, `Job "${job.id}" can't start. ${problem}`);
     // Unless the data is lost, gives the job back, because another client might be able to run it.
     await job.nack({ delayMs: RETURNED_MS, reason: problem, isUnrecoverable: job.damage !== null }).catch(() => {});
   }
   return false;
+}
+
+/**
+ * Returns a delay if the node can't read the first results of a job's children. Once its function has started, the job
+ * could only wait for them in its slot, and would use up its `maxRunMs`.
+ */
+async function probeResults({ machine }: QueueClientOptions, queue: string, job: UnstartedJob): Promise<number | null> {
+  if (!job.hasChildPayloads) return null;
+  const request = { queue, id: job.id, first: 0, withResults: true };
+  return machine()
+    .children(request, { ...OWN_REQUEST, signal: job.ended })
+    .then(() => null, payloadDelayOf);
 }
 
 /**
