@@ -260,7 +260,7 @@ export class Fetcher implements Supply {
     const { queue, queues, closed } = this.#link;
     const { signal } = this.#interrupted;
     const [fetched, dataProblem] = toFetched(received);
-    if (received.job.schedule === undefined && dataProblem === null && !received.job.hasChildPayloads) {
+    if (received.job.schedule === undefined && dataProblem === null && !received.job.needsProbe) {
       request.resolve(fetched);
       return;
     }
@@ -279,7 +279,7 @@ export class Fetcher implements Supply {
       id,
       schedule,
       dataProblem,
-      hasChildPayloads: job.hasChildPayloads === true,
+      needsProbe: job.needsProbe === true,
       damage: isMissingPayload(data) ? data : isMissingPayload(record?.stack) ? record.stack : null,
       ended: closed,
       giveBack: (how) => queues.openJobs.giveBack({ ...consumer, ...how }),

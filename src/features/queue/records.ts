@@ -478,8 +478,8 @@ export interface AssignedJob extends StallRisk {
   readonly data: Stored<JobData>;
   readonly createdAt: number;
   readonly hasChildren?: true;
-  /** Set if results of its children are on the disk. */
-  readonly hasChildPayloads?: true;
+  /** Set if results of its children are on the disk, and are small enough to be read once more before the job starts. */
+  readonly needsProbe?: true;
   /** The job's option `attempts`, if it has that option. */
   readonly attempts?: number;
   readonly maxRunMs?: number;

@@ -53,6 +53,8 @@ export interface ReturnRequest extends OfConsumer, Pick<Report, "progress" | "is
   readonly delayMs?: number | undefined;
 }
 
+const MAX_PROBED_BYTES = 256 * 1024;
+
 const STALLED = {
   delayMs: 0,
   reason: "its worker has died, or was silent for `visibilityTimeoutMs`",
@@ -251,6 +253,7 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     DEADLINE,
   );
   const schedule = pendingSchedule(queue, job, context);
+  const { payloadBytes = 0, resultBytes = 0 } = job.children ?? {};
   return {
     id,
     serial,
@@ -264,7 +267,7 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     ...(options.group !== undefined && { group: options.group }),
     ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
-    ...(job.children !== undefined && job.children.payloadBytes > 0 && { hasChildPayloads: true }),
+    ...(payloadBytes > 0 && resultBytes <= MAX_PROBED_BYTES && { needsProbe: true }),
     ...(options.attempts !== undefined && { attempts: options.attempts }),
     ...(options.maxRunMs !== undefined && { maxRunMs: options.maxRunMs }),
     ...(traceparent !== undefined && { traceparent }),

@@ -5,6 +5,7 @@ import { messageOf } from "../../../platform/errors.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { isAborted } from "../../../platform/runtime/async/abort.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
+import { MAX_BULK_SIZE } from "../machine/arguments.ts";
 import type { TakeOptions } from "../records.ts";
 import { toContinuation } from "../repetition.ts";
 import { payloadDelayOf } from "../unavailable.ts";
@@ -19,14 +20,8 @@ const WAITS_FOR_DATA =
 /** The part of a taken job that `prepareStart` needs. */
 export type UnstartedJob = Pick<
   TakenJob<unknown>,
-  "id" | "schedule" | "dataProblem" | "damage" | "hasChildPayloads" | "ended" | "giveBack"
-> & {
-  nack(options: {
-    readonly delayMs: number;
-    readonly reason: string;
-    readonly isUnrecoverable: boolean;
-  }): Promise<unknown>;
-};
+  "id" | "schedule" | "dataProblem" | "damage" | "needsProbe" | "ended" | "giveBack"
+> & { nack(options: { delayMs: number; reason: string; isUnrecoverable: boolean }): Promise<unknown> };
 
 /** @throws ConclaveError `ABORTED`, `CLOSED` */
 export async function takeNext<T>(
@@ -37,7 +32,7 @@ export async function takeNext<T>(
 ): Promise<TakenJob<T>> {
   for (;;) {
     const job = await takeJob<T>(client, request, caller, signal);
-    if (job.schedule === undefined && job.dataProblem === null && !job.hasChildPayloads && !job.isCancelled)
+    if (job.schedule === undefined && job.dataProblem === null && !job.needsProbe && !job.isCancelled)
       return job.startTrace();
     // If the call was aborted, the next `takeJob` rejects.
     const isWanted = (): boolean => !isAborted(signal) && job.interruption === null;
@@ -73,15 +68,14 @@ export async function prepareStart(
 }
 
 /**
- * Returns a delay if the node can't read the first results of a job's children. Once its function has started, the job
+ * Returns a delay if the node can't read the results of a job's children. Once its function has started, the job
  * could only wait for them in its slot, and would use up its `maxRunMs`.
  */
 async function probeResults({ machine }: QueueClientOptions, queue: string, job: UnstartedJob): Promise<number | null> {
-  if (!job.hasChildPayloads) return null;
-  const request = { queue, id: job.id, first: 0, withResults: true };
-  return machine()
-    .children(request, { ...OWN_REQUEST, signal: job.ended })
-    .then(() => null, payloadDelayOf);
+  if (!job.needsProbe) return null;
+  const request = { queue, id: job.id, first: 0, limit: MAX_BULK_SIZE, withResults: true };
+  const reading = machine().children(request, { ...OWN_REQUEST, signal: job.ended });
+  return reading.then(() => null, payloadDelayOf);
 }
 
 /**

@@ -107,7 +107,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   readonly dataProblem: string | null;
   /** Set if the node has sent no data, because it is damaged on the disk, or can't be read. */
   readonly damage: MissingPayload | null;
-  readonly hasChildPayloads: boolean;
+  readonly needsProbe: boolean;
   readonly createdAt: number;
   readonly attempt: number;
   readonly maxAttempts: number;
@@ -149,7 +149,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.group = assigned.group ?? null;
     [this.data, this.dataProblem] = readData<T>(`data of job "${id}"`, data);
     this.damage = isMissingPayload(data) ? data : null;
-    this.hasChildPayloads = assigned.hasChildPayloads === true;
+    this.needsProbe = assigned.needsProbe === true;
     this.createdAt = assigned.createdAt;
     this.attempt = assigned.attempt;
     this.maxAttempts = getAllowedAttempts(assigned.attempts, request);
