@@ -3,7 +3,7 @@
  * and its worker waits. An error is shortened instead, because a job that can't end would keep the queue from draining.
  */
 
-import { OverQuota, type WorkKind } from "../../../machine/quota.ts";
+import { type Growth, OverQuota, type WorkKind } from "../../../machine/quota.ts";
 import { shallowSizeOf } from "../../../machine/size.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
@@ -16,8 +16,14 @@ import type { Context, QueueState } from "./state.ts";
 const YIELDS =
   "The quota of the cluster has no room for further flows until earlier flows have finished. Run workers for all " +
   "queues of these flows.";
-/** Children can wait until the unfinished children of their queue have room to grow by this factor. */
+/** The unfinished children of a queue keep this multiple of their own size free. */
 const CHILDREN_GROWTH = 3;
+
+/** @throws OverQuota unless a queue has room for this growth */
+export function claim(kind: WorkKind, queue: string, growth: Growth, context: Context): void {
+  const shortage = context.findShortage(kind, queue, growth);
+  if (shortage !== null) throw new OverQuota(shortage);
+}
 
 /** The room that the results of one command need. The default history needs none, because it trims itself. */
 export class ResultClaims {
@@ -48,8 +54,7 @@ export class ResultClaims {
       const { bytes, payloadBytes } = state.growthOf();
       // The end of an attempt makes no room, because the next attempt gets that memory even in a full queue.
       const growth = { bytes: bytes + this.#attemptBytes, payloadBytes };
-      const shortage = context.findShortage("accepted", queue, growth);
-      if (shortage !== null) throw new OverQuota(shortage);
+      claim("accepted", queue, growth, context);
       const [job] = this.#yielding.values();
       if (job === undefined) continue;
       // The results of the flows that have begun must have room to double.
@@ -62,32 +67,14 @@ export class ResultClaims {
 }
 
 /**
- * Checks the new children of a job that can wait. They count for their own queues, because the queue of the job can be full
- * of results that only a worker of that queue frees. They also wait while their queues have many children, which would
- * otherwise take the room that their own results need.
- *
- * @throws OverQuota; Rejection `QUOTA_EXCEEDED`
+ * Lets a job wait with new children while their queue has many children. Those would otherwise take the room that their own
+ * results need. @throws Rejection `QUOTA_EXCEEDED`
  */
-export function withRoomForChildren<T>(
-  own: QueueState,
-  job: OpenJob,
-  names: string[],
-  add: () => T,
-  context: Context,
-): T {
-  const queues = new Set(names);
-  for (const name of queues) {
-    const { childBytes = 0, childPayloadBytes = 0 } = own.state.queues.get(name) ?? {};
-    const growth = { bytes: CHILDREN_GROWTH * childBytes, payloadBytes: CHILDREN_GROWTH * childPayloadBytes };
-    if (context.findShortage("follow-up", name, growth) !== null && !isHoldingUpFlow(own, job))
-      throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
-  }
-  const result = add();
-  for (const name of queues) {
-    const shortage = context.findShortage("follow-up", name, own.state.growthOf());
-    if (shortage !== null) throw new OverQuota(shortage);
-  }
-  return result;
+export function yieldToChildren(own: QueueState, job: OpenJob, name: string, context: Context): void {
+  const { childBytes = 0, childPayloadBytes = 0 } = own.state.queues.get(name) ?? {};
+  const growth = { bytes: CHILDREN_GROWTH * childBytes, payloadBytes: CHILDREN_GROWTH * childPayloadBytes };
+  if (context.findShortage("follow-up", name, growth) !== null && !isHoldingUpFlow(own, job))
+    throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
 }
 
 export const hasRoomForProgress = (queue: string, progress: Uint8Array, context: Context): boolean =>

@@ -41,22 +41,22 @@ function isUnrecoverable(error: unknown): boolean {
 }
 
 export class Failures<T> {
+  readonly options: WorkOptions<T>;
   readonly #environment: ClientEnvironment;
   readonly #queue: string;
-  readonly #options: WorkOptions<T>;
   readonly #defaultBackoff: Backoff;
 
   /** @param options those of the worker. A job of `take` has no worker */
   constructor(environment: ClientEnvironment, queue: string, options: WorkOptions<T> = { backoff: 0 }) {
     this.#environment = environment;
     this.#queue = queue;
-    this.#options = options;
+    this.options = options;
     const { backoff } = options;
     this.#defaultBackoff = toBackoff("queue.work", typeof backoff === "function" ? undefined : backoff) ?? DOUBLING;
   }
 
   get hasOnError(): boolean {
-    return this.#options.onError !== undefined;
+    return this.options.onError !== undefined;
   }
 
   /** Returns the delay before the next attempt of a job. @param backoff the option of the job */
@@ -73,7 +73,7 @@ export class Failures<T> {
   }
 
   #askBackoff(error: unknown, job: Job<T>): number | undefined {
-    const { backoff } = this.#options;
+    const { backoff } = this.options;
     if (typeof backoff !== "function") return undefined;
     let problem: string;
     try {
@@ -98,7 +98,7 @@ export class Failures<T> {
   /** Calls `onError`. Returns false if that option is missing, or has thrown. Never rejects. */
   async report(error: unknown, job: Job<T> | null): Promise<boolean> {
     try {
-      await this.#options.onError?.(error, job);
+      await this.options.onError?.(error, job);
       return this.hasOnError;
     } catch (bug) {
       this.warn(

@@ -12,40 +12,31 @@ import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { ThreadPool } from "./threads/pool.ts";
-import type { WorkOptions } from "./work-options.ts";
 
 type Outcome = EncodedResult | Thrown;
-
-export interface RunnerOptions {
-  readonly environment: ClientEnvironment;
-  readonly completions: Completions;
-}
+/** The function of a worker, or the URL of its module. */
+export type Work<T> = ((job: Job<T>) => unknown) | URL;
 
 export class Runner<T> {
   /** Null unless the function runs in threads. */
   readonly threads: ThreadPool | null = null;
   /** Waits until a thread has loaded the module. Null unless the function runs in threads. */
   readonly loadThread: ThreadPool["ready"] | null = null;
-  readonly #options: RunnerOptions;
+  readonly #environment: ClientEnvironment;
+  readonly #completions: Completions;
   readonly #failures: Failures<T>;
-  readonly #onCompleted: WorkOptions<T>["onCompleted"];
   /** Calls the function. Resolves when the function has ended, or is abandoned. Never rejects. */
   readonly #call: (job: TakenJob<T>) => Promise<Outcome>;
 
-  constructor(
-    options: RunnerOptions,
-    run: ((job: Job<T>) => unknown) | URL,
-    failures: Failures<T>,
-    onCompleted: WorkOptions<T>["onCompleted"],
-  ) {
-    this.#options = options;
+  constructor(environment: ClientEnvironment, completions: Completions, run: Work<T>, failures: Failures<T>) {
+    this.#environment = environment;
+    this.#completions = completions;
     this.#failures = failures;
-    this.#onCompleted = onCompleted;
-    const { wrapHandler = (handler) => handler } = options.environment;
+    const { wrapHandler = (handler) => handler } = environment;
     if (typeof run === "function") {
       this.#call = wrapHandler(bindContext((job: TakenJob<T>) => callFunction(job, run)));
     } else {
-      const threads = new ThreadPool(options.environment, run);
+      const threads = new ThreadPool(environment, run);
       this.threads = threads;
       this.loadThread = wrapHandler((signal: AbortSignal) => threads.ready(signal));
       this.#call = wrapHandler((job: TakenJob<T>) => threads.run(job as TakenJob<unknown>).catch(toThrown));
@@ -85,12 +76,11 @@ export class Runner<T> {
 
   /** Returns the reason why the result is missing, if it is. */
   async #acknowledge(job: TakenJob<T>, returned: EncodedResult): Promise<string | undefined> {
-    const { environment, completions } = this.#options;
     let outcome = returned.resultError === undefined ? returned : { resultError: toReason(returned.resultError) };
     // Does not use `retryUntilAvailable`, which needs the costly signal `job.ended` from the start.
-    for (const backoff = new Backoff(environment); ; ) {
+    for (const backoff = new Backoff(this.#environment); ; ) {
       try {
-        await job.complete(outcome, (ack) => completions.ack(ack));
+        await job.complete(outcome, (ack) => this.#completions.ack(ack));
         return outcome.resultError;
       } catch (error) {
         if (hasCode(error, "TOO_LARGE") && outcome.resultError === undefined)
@@ -115,7 +105,7 @@ export class Runner<T> {
     const stopped = job.failIfStopped();
     if (stopped !== null) {
       if (code === "TIMEOUT" && thrown !== null && !job.isAbandoned && !hasCode(thrown.error, "TIMEOUT"))
-        warnOfLateError(this.#options.environment, "A job of a queue", thrown.error, job.signal);
+        warnOfLateError(this.#environment, "A job of a queue", thrown.error, job.signal);
       await stopped;
     } else if (!(await job.whenEnded()) && (thrown !== null || code === "LOST"))
       this.#reportGone(job, thrown === null ? interruption : thrown.error, job.signal);
@@ -134,9 +124,10 @@ export class Runner<T> {
   }
 
   async #reportCompleted(job: TakenJob<T>): Promise<void> {
-    if (this.#onCompleted === undefined || job.completion === null) return;
+    const { onCompleted } = this.#failures.options;
+    if (onCompleted === undefined || job.completion === null) return;
     try {
-      await this.#onCompleted(job, decodeData("result", job.completion.result));
+      await onCompleted(job, decodeData("result", job.completion.result));
     } catch (bug) {
       this.#failures.warn("on-completed-failed", `onCompleted of a queue's worker has failed: ${messageOf(bug)}`);
     }
@@ -146,7 +137,7 @@ export class Runner<T> {
   #reportGone(job: Job<T>, error: unknown, signal: AbortSignal): void {
     void this.#failures.report(error, job);
     if (this.#failures.hasOnError) return;
-    warnOfLateError(this.#options.environment, "A job of a queue", error, signal);
+    warnOfLateError(this.#environment, "A job of a queue", error, signal);
     if (!hasCode(signal.reason, "LOST")) return;
     const remedy = "If it blocks the event loop, run it in a thread, or raise `visibilityTimeoutMs`.";
     this.#failures.warn(

@@ -88,15 +88,6 @@ type Attempt =
   | { readonly state: "completed"; readonly result: EncodedResult }
   | { readonly state: "failed"; readonly isReported: Promise<boolean> };
 
-/** The worker that runs a job. A job of `take` has none. */
-export interface Owner<T> {
-  readonly failures: Failures<T>;
-  /** The default for jobs without this option. */
-  readonly maxRunMs: number | undefined;
-  /** Aborted when the worker begins to close. */
-  readonly closing: AbortSignal;
-}
-
 export class TakenJob<T> implements Job<T>, Origin {
   readonly queue: string;
   readonly id: string;
@@ -125,7 +116,8 @@ export class TakenJob<T> implements Job<T>, Origin {
     () => this.#findInterruption(),
     () => this.#setTimer(MAX_STOP_MS, () => this.#abandon()),
   );
-  #owner: Owner<T> | null = null;
+  /** Null for a job of `take`. `closing` is aborted when the worker begins to close. */
+  #worker: { readonly failures: Failures<T>; readonly closing: AbortSignal } | null = null;
   #span: JobSpan | null = null;
   #progress: ProgressSender | null = null;
   #log: LogSender | null = null;
@@ -264,15 +256,15 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   get maxRunMs(): number | undefined {
-    return this.#assigned.maxRunMs ?? this.#owner?.maxRunMs;
+    return this.#assigned.maxRunMs ?? this.#worker?.failures.options.maxRunMs;
   }
 
   get closing(): AbortSignal | undefined {
-    return this.#owner?.closing;
+    return this.#worker?.closing;
   }
 
   get stops(): Stops {
-    return this.#owner && [this.signal, this.ended, this.#owner.closing];
+    return this.#worker && [this.signal, this.ended, this.#worker.closing];
   }
 
   /** The time until the job is lost, unless it is extended. */
@@ -295,8 +287,8 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   /** Hands the job to a worker, which extends it from now on. */
-  keep(owner: Owner<T>): void {
-    this.#owner = owner;
+  keep(failures: Failures<T>, closing: AbortSignal): void {
+    this.#worker = { failures, closing };
     this.#reservation.keep();
   }
 
@@ -386,7 +378,7 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Waits until the result fits. Only the job of a worker waits, because nothing would extend a job of `take`. */
   async #sendResult(send: () => Promise<boolean>, mayWait: boolean): Promise<boolean> {
-    const waits = mayWait && this.#owner !== null;
+    const waits = mayWait && this.#worker !== null;
     const closing = waits && this.canRepeat ? this.closing : undefined;
     const getStops = () => (waits && !this.isCancelled ? [this.ended, closing] : null);
     try {
@@ -595,7 +587,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #getFailures(): Failures<T> {
-    return this.#owner?.failures ?? new Failures(this.#client.environment, this.queue);
+    return this.#worker?.failures ?? new Failures(this.#client.environment, this.queue);
   }
 
   #error(code: Interruption): ConclaveError {

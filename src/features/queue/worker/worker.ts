@@ -10,13 +10,13 @@ import { onAbort } from "../../../platform/runtime/async/abort.ts";
 import { bindCallbacks, bindContext } from "../../../platform/runtime/async/async-context.ts";
 import { type Resolvers, withResolvers } from "../../../platform/runtime/async/resolvers.ts";
 import { ShortLivedMap, ShortLivedSet } from "../../../platform/runtime/collections/short-lived.ts";
-import type { Reloads } from "../../reloads.ts";
 import { Turns } from "../../shared/turns.ts";
+import type { QueueClientOptions } from "../context.ts";
+import type { Completions } from "./completions.ts";
 import { Failures } from "./failures.ts";
-import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
-import { Runner, type RunnerOptions } from "./runner.ts";
-import type { Owner, TakenJob } from "./taken-job.ts";
+import { Runner, type Work } from "./runner.ts";
+import type { TakenJob } from "./taken-job.ts";
 import { WORK_OPTIONS, type WorkOptions } from "./work-options.ts";
 
 /** Runs a function for each job of a queue, as returned by `queue.work`. */
@@ -46,9 +46,9 @@ export interface QueueWorker {
 
 const MAX_CONCURRENCY = 1_000;
 
-export interface WorkerSource<T> extends RunnerOptions {
+export interface WorkerSource<T> extends Pick<QueueClientOptions, "environment" | "reloads"> {
   readonly queue: string;
-  readonly reloads?: Reloads | undefined;
+  readonly completions: Completions;
   take(signal: AbortSignal): Promise<TakenJob<T>>;
 }
 
@@ -57,7 +57,6 @@ export class FunctionWorker<T> implements QueueWorker {
   readonly #source: WorkerSource<T>;
   readonly #failures: Failures<T>;
   readonly #runner: Runner<T>;
-  readonly #owner: Owner<T>;
   /**
    * Paces the starts of jobs. Jobs that were taken together would otherwise all compute in one turn of the event loop,
    * and time out if that takes too long.
@@ -84,7 +83,7 @@ export class FunctionWorker<T> implements QueueWorker {
     nameCallers(FunctionWorker.prototype);
   }
 
-  constructor(source: WorkerSource<T>, run: ((job: Job<T>) => unknown) | URL, options: WorkOptions<T>) {
+  constructor(source: WorkerSource<T>, run: Work<T>, options: WorkOptions<T>) {
     checkOptions("queue.work", options, WORK_OPTIONS);
     if (typeof run !== "function" && typeof run?.href !== "string") {
       throw invalidArgument("queue.work needs a function, or the URL of a module. For a path, use `pathToFileURL`.");
@@ -95,10 +94,8 @@ export class FunctionWorker<T> implements QueueWorker {
     }
     const { environment, queue } = source;
     this.#source = source;
-    const callbacks = bindCallbacks(options);
-    this.#failures = new Failures(environment, queue, callbacks);
-    this.#runner = new Runner(source, run, this.#failures, callbacks.onCompleted);
-    this.#owner = { failures: this.#failures, maxRunMs, closing: this.#closing.signal };
+    this.#failures = new Failures(environment, queue, bindCallbacks(options));
+    this.#runner = new Runner(environment, source.completions, run, this.#failures);
     this.#turns = new Turns(environment.clock);
     this.setConcurrency(concurrency);
     // A paused worker has no call that would fail when the client closes.
@@ -233,7 +230,7 @@ export class FunctionWorker<T> implements QueueWorker {
       if (this.#runner.loadThread !== null) await this.#runner.loadThread(signal);
       const job = await this.#source.take(signal);
       this.#jobs.set(job, null);
-      job.keep(this.#owner);
+      job.keep(this.#failures, this.#closing.signal);
       return job;
     } catch (error) {
       if (signal.aborted) return null;
