@@ -83,6 +83,33 @@ for (const { name, groups, limits } of BACKLOGS) {
   );
 }
 
+test.virtual.slow("small parents leave room for the results of children that would fill the quota", async () => {
+  await using cluster = await start();
+  for (const queue of ["parents", "children"]) collectWarnings(queue);
+  const [parents, queue] = [cluster.client.queue("parents", ONE_ATTEMPT), cluster.client.queue("children")];
+  const ids = await parents.pushBulk(Array.from({ length: 60 }, () => ({ data: 0 })));
+  const children = Array.from({ length: 4 }, () => ({ queue, data: "x".repeat(20_000) }));
+  await using _parents = parents.work(async (job) => (await job.getChildren()).length || job.waitForChildren(children));
+  await sleep(LONG_MS);
+  await using _children = queue.work(() => LARGE);
+  for (const id of ids) assert.is(await parents.result(id), 4);
+});
+
+test.virtual.slow("children do not wait for delayed children, nor for a queue that waits for their own", async () => {
+  await using cluster = await start();
+  const [a, b] = [cluster.client.queue("a", ONE_ATTEMPT), cluster.client.queue("b", ONE_ATTEMPT)];
+  const delayed = Array.from({ length: 9 }, () => ({ queue: b, data: LARGE, delayMs: 1e9 }));
+  await cluster.client.queue("later").push(0, { children: delayed });
+  const ids = await a.pushBulk(Array.from({ length: 20 }, () => ({ data: 0, name: "0" })));
+  const run = async (job: Job<unknown>) => {
+    if (job.name === "2" || (await job.getChildren()).length > 0) return;
+    await job.waitForChildren([{ queue: job.name === "0" ? b : a, data: LARGE, name: `${Number(job.name) + 1}` }]);
+  };
+  await using _a = a.work(run);
+  await using _b = b.work((job) => sleep(100).then(() => run(job)));
+  for (const id of ids) await a.result(id);
+});
+
 test("a full queue drains if each job pushes another job into it, while other callers are still rejected", async () => {
   await using cluster = await start();
   collectWarnings("chain");

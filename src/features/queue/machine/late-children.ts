@@ -6,7 +6,7 @@ import { findReported, returnJob, withUncountedStart } from "./attempts.ts";
 import { newChildren } from "./children.ts";
 import { keepsPosition, startsChildrenFirst } from "./flows.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
-import { claim, yieldToChildren } from "./room.ts";
+import { checkChildren } from "./room.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { deepenFlow, newPosition } from "./steps.ts";
 
@@ -40,11 +40,8 @@ export function waitForChildren(
   if (job.children?.aborts) return "aborted";
   const isFirst = descendants.length > 0 && startsChildrenFirst(queue, context);
   const placed = descendants.map((one) => ({ ...one, isFirst: isFirst && one.queue === queue.name }));
-  // Children that can wait count for their own queues, because this queue can be full until its worker runs a parent.
-  const targets = new Set(request.mayWait ? descendants.map((one) => one.queue) : []);
-  for (const name of targets) yieldToChildren(queue, job, name, context);
   const children = placed.length > 0 ? addDescendants(queue, job, placed, context) : job.children;
-  for (const name of targets) claim("follow-up", name, state.growthOf(), context);
+  if (request.mayWait) checkChildren(queue, job, placed, context);
   if (!children?.pending || (child !== undefined && !isPending(queue, children, child))) {
     if (descendants.length > 0) throw invalid("`child` can't be combined with new children.");
     return "no-children";

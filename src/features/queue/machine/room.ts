@@ -8,7 +8,7 @@ import { shallowSizeOf } from "../../../machine/size.ts";
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
-import { type Ack, isKeptAsData, type OpenJob } from "../records.ts";
+import { type Ack, isKeptAsData, type OfJob, type OpenJob } from "../records.ts";
 import { flowKeyOf, isHoldingUpFlow, yieldsToOtherFlows } from "./flows.ts";
 import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
 import type { Context, QueueState } from "./state.ts";
@@ -16,11 +16,11 @@ import type { Context, QueueState } from "./state.ts";
 const YIELDS =
   "The quota of the cluster has no room for further flows until earlier flows have finished. Run workers for all " +
   "queues of these flows.";
-/** The unfinished children of a queue keep this multiple of their own size free. */
+/** A queue is crowded unless its children have this multiple of their own size as free room. */
 const CHILDREN_GROWTH = 3;
 
 /** @throws OverQuota unless a queue has room for this growth */
-export function claim(kind: WorkKind, queue: string, growth: Growth, context: Context): void {
+function claim(kind: WorkKind, queue: string, growth: Growth, context: Context): void {
   const shortage = context.findShortage(kind, queue, growth);
   if (shortage !== null) throw new OverQuota(shortage);
 }
@@ -67,14 +67,25 @@ export class ResultClaims {
 }
 
 /**
- * Lets a job wait with new children while their queue has many children. Those would otherwise take the room that their own
- * results need. @throws Rejection `QUOTA_EXCEEDED`
+ * Checks the children that a job which can wait has just added to other queues. They count for the queue of the job. They
+ * also wait while their queues are crowded with children, which would take the room that their own results need. A job
+ * that holds up a flow needs only room in the queues of its children, so that its slot becomes free.
+ *
+ * @throws OverQuota; Rejection `QUOTA_EXCEEDED`
  */
-export function yieldToChildren(own: QueueState, job: OpenJob, name: string, context: Context): void {
-  const { childBytes = 0, childPayloadBytes = 0 } = own.state.queues.get(name) ?? {};
-  const growth = { bytes: CHILDREN_GROWTH * childBytes, payloadBytes: CHILDREN_GROWTH * childPayloadBytes };
-  if (context.findShortage("follow-up", name, growth) !== null && !isHoldingUpFlow(own, job))
-    throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
+export function checkChildren(own: QueueState, job: OpenJob, children: readonly OfJob[], context: Context): void {
+  const [added, targets] = [own.state.growthOf(), [...new Set(children.map(({ queue }) => queue))]];
+  const isCrowded = (name: string): boolean => {
+    const { childBytes, childPayloadBytes, lists } = own.state.queues.get(name) as QueueState;
+    if (own.childBytes > 0 && lists["waiting-children"].size > 0) return false; // The queues might wait for each other.
+    const bytes = CHILDREN_GROWTH * (childBytes - added.bytes);
+    const payloadBytes = CHILDREN_GROWTH * (childPayloadBytes - added.payloadBytes);
+    return context.findShortage("follow-up", name, { bytes, payloadBytes }) !== null;
+  };
+  if (!targets.some(isCrowded) && context.findShortage("follow-up", own.name, added) === null) return;
+  const isHoldingUp = isHoldingUpFlow(own, job);
+  for (const name of isHoldingUp ? targets : [own.name]) claim("follow-up", name, added, context);
+  if (!isHoldingUp) throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
 }
 
 export const hasRoomForProgress = (queue: string, progress: Uint8Array, context: Context): boolean =>

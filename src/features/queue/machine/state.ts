@@ -286,7 +286,7 @@ export class QueueState {
   readonly stalled = new Map<string, string>();
   /** The size of the ids and data of all jobs. */
   dataBytes = 0;
-  /** The size of the unfinished jobs that have a parent: in memory, and as payloads. */
+  /** The size of the waiting and active jobs that have a parent: in memory, and as payloads. */
   childBytes = 0;
   childPayloadBytes = 0;
   /** Four indexes of the groups: by id, by `turn`, by `flowPosition`, and by `wakeMs`. */
@@ -395,7 +395,7 @@ export class QueueState {
       this.state.childResultBytes += sign * (resultBytes - payloadBytes);
       this.state.childPayloadBytes += sign * payloadBytes;
     }
-    if (job.parent !== undefined) {
+    if (job.parent !== undefined && (state === "waiting" || state === "active")) {
       this.childBytes += sign * sizeOfJob(job);
       this.childPayloadBytes += sign * payloadBytesOfJob(job);
     }
