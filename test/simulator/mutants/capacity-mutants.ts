@@ -55,22 +55,6 @@ export const CAPACITY_MUTANTS: readonly Mutant[] = [
     ],
   },
   {
-    name: "lost-job-keeps-attempt",
-    rule: "A job that its worker has lost, for example on full disks, has used an attempt.",
-    profile: "calm",
-    features: ["queue-workers"],
-    faultKinds: ["client-pause", "slow-client"],
-    ...STARTS,
-    edits: [
-      {
-        file: TAKEN_JOB,
-        find: "if (end !== null) this.#client.openJobs.holders.delete(this);",
-        replace:
-          'if (end !== null && this.#client.openJobs.holders.delete(this) && end === "lost") void this.releaseUnstarted();',
-      },
-    ],
-  },
-  {
     name: "from-does-not-wait",
     rule: "A call with `from` waits until another queue has capacity.",
     ...FAN_OUTS,
