@@ -86,19 +86,17 @@ export function nextOfOldestFlow({ flows, lists }: QueueState): OpenJob | undefi
 }
 
 /**
- * Returns true if a flow that stores results needs a worker of this queue. An active job must not wait for that flow then,
- * because it keeps a slot of such a worker. Looks at the oldest flow, and at the jobs from the active job's group on.
+ * Returns a waiting job whose flow stores results. An active job must not wait for that flow, because it keeps a slot that
+ * the flow needs. Looks at the jobs from the active job's group on, and at the oldest flow.
  *
  * @param begun has the flows to ignore, by `flowKeyOf`
  */
-export function isHoldingUpFlow(queue: QueueState, active: OpenJob, begun?: ReadonlyMap<unknown, unknown>): boolean {
+export function findHeldUp(queue: QueueState, active: OpenJob, begun?: ReadonlyMap<unknown, unknown>) {
   const { state, lists } = queue;
-  const counts = (job?: OpenJob) => job && storesResults(state, job) && !begun?.has(flowKeyOf(state, job));
+  const isHeldUp = (job?: OpenJob) => job && storesResults(state, job) && !begun?.has(flowKeyOf(state, job));
   let job = lists.waiting.firstOf(groupOf(active)) ?? lists.waiting.first;
-  for (let visits = 0; job !== undefined && visits < MAX_VISITS; visits++, job = lists.waiting.after(job)) {
-    if (counts(job)) return true;
-  }
-  return counts(nextOfOldestFlow(queue)) === true;
+  for (let visits = 0; job && !isHeldUp(job) && visits < MAX_VISITS; visits++) job = lists.waiting.after(job);
+  return [job, nextOfOldestFlow(queue)].find(isHeldUp);
 }
 
 /**

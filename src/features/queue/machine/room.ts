@@ -9,9 +9,11 @@ import { Rejection } from "../../../machine/typed/definition.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { BRIEF_REASON_LENGTH } from "../bounds.ts";
 import { type Ack, isKeptAsData, type OfJob, type OpenJob } from "../records.ts";
-import { flowKeyOf, isHoldingUpFlow, yieldsToOtherFlows } from "./flows.ts";
+import { findHeldUp, flowKeyOf, yieldsToOtherFlows } from "./flows.ts";
 import { sizeOfAttempt, sizeOfDetail } from "./job-rows.ts";
 import type { Context, QueueState } from "./state.ts";
+import { newPosition } from "./steps.ts";
+import { transition } from "./transition.ts";
 
 const YIELDS =
   "The quota of the cluster has no room for further flows until earlier flows have finished. Run workers for all " +
@@ -60,7 +62,7 @@ export class ResultClaims {
       // The results of the flows that have begun must have room to double.
       if (growth.bytes > 0) growth.bytes += state.childResultBytes;
       if (growth.payloadBytes > 0) growth.payloadBytes += state.childPayloadBytes;
-      if (context.findShortage("accepted", queue, growth) !== null && !isHoldingUpFlow(own, job, this.#yielding))
+      if (context.findShortage("accepted", queue, growth) !== null && !findHeldUp(own, job, this.#yielding))
         throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
     }
   }
@@ -69,7 +71,7 @@ export class ResultClaims {
 /**
  * Checks the children that a job which can wait has just added to other queues. They count for the queue of the job. They
  * also wait while their queues are crowded with children, which would take the room that their own results need. A job
- * that holds up a flow needs only room in the queues of its children, so that its slot becomes free.
+ * that holds up a flow needs only room in the queues of its children, and that flow gets its slot next.
  *
  * @throws OverQuota; Rejection `QUOTA_EXCEEDED`
  */
@@ -83,9 +85,10 @@ export function checkChildren(own: QueueState, job: OpenJob, children: readonly 
     return context.findShortage("follow-up", name, { bytes, payloadBytes }) !== null;
   };
   if (!targets.some(isCrowded) && context.findShortage("follow-up", own.name, added) === null) return;
-  const isHoldingUp = isHoldingUpFlow(own, job);
-  for (const name of isHoldingUp ? targets : [own.name]) claim("follow-up", name, added, context);
-  if (!isHoldingUp) throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
+  const heldUp = findHeldUp(own, job);
+  for (const name of heldUp ? targets : [own.name]) claim("follow-up", name, added, context);
+  if (heldUp === undefined) throw new Rejection("QUOTA_EXCEEDED", undefined, YIELDS);
+  transition(own, "updated", { ...heldUp, position: newPosition(true, context) }, context);
 }
 
 export const hasRoomForProgress = (queue: string, progress: Uint8Array, context: Context): boolean =>
