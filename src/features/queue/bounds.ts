@@ -26,9 +26,7 @@ export const MAX_TEXT_LENGTH = MIN_PAYLOAD_BYTES - 1;
 export const MAX_FLOW_SIZE = 1_000;
 /** The maximum number of jobs that one command adds. BullMQ needs that many, because it adds a flow at once. */
 export const MAX_ADDED_JOBS = 10_000;
-/**
- * The maximum depth of a flow. It bounds the work of one failure, which can make all ancestors fail.
- */
+/** The maximum depth of a flow. It bounds the work of one failure, which can make all ancestors fail. */
 export const MAX_FLOW_DEPTH = 100;
 export const TOO_DEEP = `A flow can have at most ${MAX_FLOW_DEPTH} levels. Let a job add the next flow when it runs.`;
 /** The highest priority number, which is the same as in BullMQ. */

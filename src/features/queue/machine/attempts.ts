@@ -145,12 +145,8 @@ export const consumerCommands = {
       consumerCommands.giveBack(state, { queue: name, consumer: taken.consumer }, context);
     } else {
       const stall = { hasStalled: true, stalls: (job.stalls ?? 0) + 1, stalledConsumer: taken.consumer } as const;
-      failAttempt(
-        queue,
-        { ...job, taken, ...stall },
-        taken.maxAttempts === COUNTED_BY_CONSUMER ? LOCK_EXPIRED : STALLED,
-        context,
-      );
+      const failure = taken.maxAttempts === COUNTED_BY_CONSUMER ? LOCK_EXPIRED : STALLED;
+      failAttempt(queue, { ...job, taken, ...stall }, failure, context);
     }
   },
 };
@@ -179,10 +175,8 @@ export function findReported(
 ): readonly [QueueState, ActiveJob | undefined] {
   const queue = openQueue(state, name);
   const job = heldJob(queue, consumer);
-  return [
-    queue,
-    job?.id === id && job.taken.token === token ? storeProgress(queue, job, progress, context) : undefined,
-  ];
+  const isCurrent = job?.id === id && job.taken.token === token;
+  return [queue, isCurrent ? storeProgress(queue, job, progress, context) : undefined];
 }
 
 /** Stores the progress of a job, if it fits. Returns the job as it is afterwards. */

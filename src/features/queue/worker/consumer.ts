@@ -55,10 +55,8 @@ export function takeJob<T>(
   signal?: AbortSignal,
 ): Promise<TakenJob<T>> {
   if (isAborted(signal)) return Promise.reject(abortedError(signal));
-  const key = joinNames(
-    options.queue,
-    `${options.visibilityTimeoutMs} ${options.maxAttempts} ${options.defaultAttempts}`,
-  );
+  const { queue, visibilityTimeoutMs, maxAttempts, defaultAttempts } = options;
+  const key = joinNames(queue, `${visibilityTimeoutMs} ${maxAttempts} ${defaultAttempts}`);
   const consumer = client.openJobs.consumers.get(key) ?? new Consumer(client, options, key, caller);
   return consumer.add(caller.pusher, signal) as Promise<TakenJob<T>>;
 }
@@ -86,12 +84,8 @@ class Consumer {
 
   add(pusher: Pusher, signal: AbortSignal | undefined): Promise<TakenJob<unknown>> {
     return new Promise((resolve, reject) => {
-      const call: Call = {
-        pusher,
-        resolve,
-        reject,
-        removeListener: signal && onAbort(signal, () => this.#abort(call, signal)),
-      };
+      const removeListener = signal && onAbort(signal, () => this.#abort(call, signal));
+      const call: Call = { pusher, resolve, reject, removeListener };
       this.#calls.add(call);
       this.#caller.maxCalls = Math.max(this.#caller.maxCalls, this.#calls.size);
       if (this.#calls.size === MAX_TAKE_COUNT) this.#setOpen(false);

@@ -101,11 +101,8 @@ export class Failures<T> {
       await this.options.onError?.(error, job);
       return this.hasOnError;
     } catch (bug) {
-      this.warn(
-        "on-error-failed",
-        `onError of a queue's worker has failed: ${messageOf(bug)}`,
-        `It was called with: ${messageOf(error)}`,
-      );
+      const text = `onError of a queue's worker has failed: ${messageOf(bug)}`;
+      this.warn("on-error-failed", text, `It was called with: ${messageOf(error)}`);
       return false;
     }
   }

@@ -42,10 +42,8 @@ export class LogSender {
   async #send(line: string): Promise<void> {
     this.#unanswered++;
     try {
-      const isFull = await this.#options.store(
-        line.length > MAX_LINE_LENGTH ? shorten(line, MAX_LINE_LENGTH - 1) : line,
-      );
-      if (isFull) this.#warn(LOG_IS_FULL);
+      const shortened = line.length > MAX_LINE_LENGTH ? shorten(line, MAX_LINE_LENGTH - 1) : line;
+      if (await this.#options.store(shortened)) this.#warn(LOG_IS_FULL);
     } catch (error) {
       this.#warn(NOT_STORED, messageOf(error));
     }

@@ -49,10 +49,8 @@ export class ProgressSender {
   async #send(): Promise<void> {
     const { clock, signal, store } = this.#options;
     this.#isSending = true;
-    for (
-      let rejected: Uint8Array | undefined;
-      !signal.aborted && this.#unstored !== undefined && this.#unstored !== rejected;
-    ) {
+    let rejected: Uint8Array | undefined;
+    while (!signal.aborted && this.#unstored !== undefined && this.#unstored !== rejected) {
       const progress = this.#unstored;
       this.#answered = new AbortController();
       try {

@@ -139,11 +139,9 @@ export class Runner<T> {
     if (this.#failures.hasOnError) return;
     warnOfLateError(this.#environment, "A job of a queue", error, signal);
     if (!hasCode(signal.reason, "LOST")) return;
+    const text = `Job "${job.id}" was not acknowledged in time in attempt ${job.attempt}.`;
     const remedy = "If it blocks the event loop, run it in a thread, or raise `visibilityTimeoutMs`.";
-    this.#failures.warn(
-      "job-lost",
-      `Job "${job.id}" was not acknowledged in time in attempt ${job.attempt}. ${remedy}`,
-    );
+    this.#failures.warn("job-lost", `${text} ${remedy}`);
   }
 
   #warnOfAbandoned(text: string, remedy: string, detail?: string): void {

@@ -61,9 +61,12 @@ const CHILD_HAS_FAILED =
  * - `finished`: the worker's function has returned or thrown.
  * - `abandoned`: the job was still in use `MAX_STOP_MS` after its interruption.
  */
-type Run =
-  | { readonly state: "taken" | "finished" | "abandoned" }
-  | { readonly state: "running" | "overdue"; readonly timeoutAtMs: number; readonly watcher: Watcher | undefined };
+interface Run {
+  readonly state: "taken" | "running" | "overdue" | "finished" | "abandoned";
+  /** Set only while the job is running or overdue. */
+  readonly timeoutAtMs?: number;
+  readonly watcher?: Watcher | undefined;
+}
 
 /** The side of a worker that waits for the job's function. */
 interface Watcher {
@@ -151,8 +154,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     this.#client = client;
     this.#pusher = pusher;
     this.#assigned = rest;
-    const job = { queue: consumer.queue, consumer: consumer.consumer, id, serial, token };
-    this.#reservation = new Reservation(client, job, request, () => this.#update());
+    this.#reservation = new Reservation(client, { ...consumer, id, serial, token }, request, () => this.#update());
     client.openJobs.holders.add(this);
   }
 
@@ -453,8 +455,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   async #addChildren(descendants: readonly Descendant[], mayWait: boolean): Promise<void> {
     if (this.failIfStopped() !== null || this.isAbandoned || this.hasEnded) return this.#rejectLateCall();
     const { environment, machine } = this.#client;
-    // A call that times out would lose its answer. This call outlasts the reservation, so it gets the answer if the job
-    // can.
+    // A call that times out would lose its answer, so this call outlasts the reservation.
     const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
     const send = () => machine().waitForChildren({ ...this.#toReport(), descendants, mayWait }, options);
     this.#signal.suspend();
@@ -518,10 +519,10 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (end === "finished") return null;
     if (isCancelled) return this.#error("ABORTED");
     if (end !== null) return this.#error(end === "lost" ? "LOST" : "RELEASED");
-    const run = this.#run;
-    if (!("watcher" in run) || run.timeoutAtMs === NEVER) return null;
-    const isLate = run.state === "overdue" || this.#client.environment.clock.nowMs() >= run.timeoutAtMs;
-    return isLate && run.watcher?.hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
+    const { state, timeoutAtMs = NEVER, watcher } = this.#run;
+    if (timeoutAtMs === NEVER) return null;
+    const isLate = state === "overdue" || this.#client.environment.clock.nowMs() >= timeoutAtMs;
+    return isLate && watcher?.hasReturnedInTime?.() !== true ? this.#error("TIMEOUT") : null;
   }
 
   /** Reacts to a change of the reservation, and to the end of `maxRunMs`. */
@@ -530,14 +531,10 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (end !== null) this.#client.openJobs.holders.delete(this);
     const { interruption } = this;
     if (end === null) return;
-    if (this.#watcher === undefined) this.#timer?.cancel();
+    if (this.#run.watcher === undefined) this.#timer?.cancel();
     else if (interruption === null && this.#run.state === "overdue") this.#setTimer(MAX_STOP_MS, () => this.#abandon());
     // While a command is on its way, it might still end the attempt.
     if (end === "lost" && this.#attempt.state === "open") this.#span?.end("lost", interruption ?? this.#error("LOST"));
-  }
-
-  get #watcher(): Watcher | undefined {
-    return "watcher" in this.#run ? this.#run.watcher : undefined;
   }
 
   #setTimer(delayMs: number, fire: () => void): void {
@@ -546,7 +543,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   #abandon(): void {
-    const watcher = this.#watcher;
+    const { watcher } = this.#run;
     this.#run = { state: "abandoned" };
     void this.failIfStopped();
     watcher?.onAbandon();
