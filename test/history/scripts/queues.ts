@@ -20,6 +20,7 @@ export const TAKE = {
   visibilityTimeoutMs: 1_000,
   maxAttempts: Number.MAX_SAFE_INTEGER,
   defaultAttempts: DEFAULT_ATTEMPTS,
+  process: "web-1, pid 7",
 };
 const JOB = { data: "0", delayMs: 0, retention: DEFAULT_RETENTION };
 const CHILD = { ...JOB, ...BOUNDS, parent: -1, isOptional: false };
@@ -175,7 +176,7 @@ async function work(log: ScriptedLog, prng: Prng, name: string, rounds: number):
         () => [nack(true), call("retry", { ...of, state: "failed" })],
         () => [call("cancel", of), call("extend", job), prng.pick([ack, nack])()],
         () => [call("progress", { ...job, progress: bytes() }), ack(), ack()],
-        () => call("waitForChildren", { ...job, descendants: descendants() }),
+        () => call("waitForChildren", { ...job, descendants: descendants(), mayWait: prng.chance(0.5) }),
         () => call("giveBack", { queue, consumer: job.consumer, hasStarted: true, delayMs: prng.pick([0, 200]) }),
         () => call("giveBack", { queue, consumer: job.consumer, ...some(prng, { delayMs: 200 }) }),
         () => call("extend", { ...job, durationMs: 200 }),
