@@ -166,7 +166,8 @@ class BacklogWorkload implements FeatureWorkload {
       await call;
       return true;
     } catch (error) {
-      if (!hasCode(error, "QUOTA_EXCEEDED") || error.details["quota"] !== "disk") throw error;
+      // A result that has to yield to earlier flows names no quota.
+      if (!hasCode(error, "QUOTA_EXCEEDED") || (error.details["quota"] ?? "disk") !== "disk") throw error;
       this.#context.count("diskQuotaRejections");
       return false;
     }
