@@ -69,7 +69,7 @@ export abstract class Producer extends Getters {
     }
   }
 
-  /** BullMQ does not say which job calls `add`. A full queue has to drain even if its jobs add their next steps to it. */
+  /** BullMQ does not say which job calls `add`. A full queue has to drain even if its jobs add further jobs to it. */
   #push(machine: Machine, jobs: readonly Entry[], queue = this.queue): Promise<Pushed[]> {
     return machine.push({ queue, jobs, ...LARGEST_QUEUE, isFromBullmq: true, isFollowUp: this.link.runsJobOf(queue) });
   }

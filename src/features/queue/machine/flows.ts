@@ -86,8 +86,8 @@ export function nextOfOldestFlow({ flows, lists }: QueueState): OpenJob | undefi
 }
 
 /**
- * Returns a waiting job whose flow stores results. An active job must not wait for that flow, because it keeps a slot that
- * the flow needs. Looks at the jobs from the active job's group on, and at the oldest flow.
+ * Returns a waiting job whose flow stores results. An active job must not wait for that flow, because it keeps a slot
+ * that the flow needs. Looks at the jobs from the active job's group on, and at the oldest flow.
  *
  * @param begun has the flows to ignore, by `flowKeyOf`
  */

@@ -74,8 +74,8 @@ export function availableJobs(queue: QueueState, context: Pick<Context, "elapsed
  * Returns the job that starts next, or undefined if none can start now.
  *
  * If the flows of many groups take turns, none finishes early, and the results of their children can fill the memory.
- * While such results take more memory than a history may, a child therefore gives its turn to the oldest flow. For
- * the same reason, the flows that have gone first in a full queue do not wait for their turns, see `startsChildrenFirst`.
+ * While such results take more memory than a history may, a child therefore gives its turn to the oldest flow. For the
+ * same reason, the flows that have gone first in a full queue do not wait for their turns, see `startsChildrenFirst`.
  */
 export function nextJob(queue: QueueState, context: Context): OpenJob | undefined {
   if (availableJobs(queue, context) === 0) return undefined;

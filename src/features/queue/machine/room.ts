@@ -21,7 +21,7 @@ const YIELDS =
 /** A queue is crowded unless its children have this multiple of their own size as free room. */
 const CHILDREN_GROWTH = 3;
 
-/** @throws OverQuota unless a queue has room for this growth */
+/** @throws OverQuota unless a queue has the capacity for this growth */
 function claim(kind: WorkKind, queue: string, growth: Growth, context: Context): void {
   const shortage = context.findShortage(kind, queue, growth);
   if (shortage !== null) throw new OverQuota(shortage);
@@ -69,9 +69,9 @@ export class ResultClaims {
 }
 
 /**
- * Checks the children that a job which can wait has just added to other queues. They count for the queue of the job. They
- * also wait while their queues are crowded with children, which would take the room that their own results need. A job
- * that holds up a flow needs only room in the queues of its children, and that flow gets its slot next.
+ * Checks the children that a job which can wait has just added to other queues. They count for the queue of the job.
+ * They also wait while their queues are crowded with children, which would take the room that their own results need. A
+ * job that holds up a flow needs only room in the queues of its children, and that flow gets its slot next.
  *
  * @throws OverQuota; Rejection `QUOTA_EXCEEDED`
  */

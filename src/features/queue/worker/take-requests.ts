@@ -15,9 +15,9 @@ const NO_MEMORY = "A worker gets no further job until an active job has ended.";
 type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "process">;
 
 /**
- * What a worker knows about its queue. One rule avoids requests that would only waste a log entry: after an answer that
- * leaves no job, a worker waits for a notification before it asks again. An acknowledgement ends that state, because
- * the next request shares its log entry.
+ * The state of the one rule that avoids requests which would only waste a log entry: after an answer that leaves no
+ * job, a worker waits for a notification before it asks again. An acknowledgement ends that state, because the next
+ * request shares its log entry.
  */
 export interface Supply {
   /** The most recent answer, if it has left no job. */

@@ -1,7 +1,7 @@
 /**
- * A job that a client has taken from a queue. It has two states, because a function can end its attempt and keep running,
- * and an attempt can outlast its function: see `Run` and `Attempt`. `reservation.ts` tracks whether the client still has
- * the job, and `job-signal.ts` has the signal that the program sees.
+ * A job that a client has taken from a queue. It has two states, because a function can end its attempt and keep
+ * running, and an attempt can outlast its function: see `Run` and `Attempt`. `reservation.ts` tracks whether the client
+ * still has the job, and `job-signal.ts` has the signal that the program sees.
  *
  * A job that is lost or given back is gone at once. After a timeout or a cancellation, the client keeps the job until
  * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.

@@ -1,6 +1,6 @@
 /**
- * The commands and queries that only the backend for BullMQ calls. This folder also has the rules in which BullMQ differs
- * from `client.queue`. To understand `client.queue`, skip it.
+ * The commands and queries that only the backend for BullMQ calls. This folder also has the rules in which BullMQ
+ * differs from `client.queue`. To understand `client.queue`, skip it.
  */
 
 import { MAX_PROGRESS_BYTES } from "../../bounds.ts";
