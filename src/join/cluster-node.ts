@@ -23,7 +23,8 @@ export interface ClusterNode {
   /**
    * Resolves when the node has stopped. The value is null after `close()`. It is the error if the node has failed, or
    * if this process could not take the node over. If the program has never read this property, that error is thrown as
-   * an uncaught exception instead, which ends the process. A full disk stops neither a running node nor a takeover.
+   * an uncaught exception instead, which ends the process. Processes that share a node first wait whether another
+   * of them runs it. A full disk stops neither a running node nor a takeover.
    */
   readonly stopped: Promise<ConclaveError | null>;
   /**

@@ -49,7 +49,7 @@ const FAILURES: Record<string, (use: (node: ClusterNode) => void) => Promise<Clu
 };
 
 for (const [name, fail] of Object.entries(FAILURES)) {
-  test(`the failure of ${name} is an uncaught exception, if the program has not read \`stopped\``, async () => {
+  test.slow(`the failure of ${name} is an uncaught exception, if the program has not read \`stopped\``, async () => {
     const errors = await uncaught(async () => {
       const thrown = once(process, "uncaughtException");
       const node = await fail(() => {});
