@@ -81,11 +81,14 @@ export function nextJob(queue: QueueState, context: Context): OpenJob | undefine
   if (availableJobs(queue, context) === 0) return undefined;
   const { turns, flows, lists, state } = queue;
   if ((flows.minKey() ?? 0) < 0) return nextOfOldestFlow(queue);
-  const id = turns.get(turns.minKey() as number) as string;
-  const job = lists.waiting.firstOf(id);
-  if (job?.parent === undefined || !hasManyResults(state, context)) return job;
-  updateGroup(queue, { ...groupRow(queue, id), turn: null }, context);
-  return nextOfOldestFlow(queue);
+  const job = lists.waiting.firstOf(turns.get(turns.minKey() as number) as string);
+  return job?.parent === undefined || !hasManyResults(state, context) ? job : nextOfOldestFlow(queue);
+}
+
+/** Ends the turn of a group that has given its turn to this job. Call it only if the job really starts. */
+export function endGivenTurn(queue: QueueState, job: OpenJob, context: Context): void {
+  const id = queue.turns.get(queue.turns.minKey() as number) as string;
+  if (id !== groupOf(job) && positionOf(job) > 0) updateGroup(queue, { ...groupRow(queue, id), turn: null }, context);
 }
 
 /** Records the start of a job for the rate limits. Returns the next row of its group, at the end of the order. */

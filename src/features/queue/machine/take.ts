@@ -5,7 +5,7 @@ import { type AssignedJob, consumerOf, type OfConsumer, type OpenJob, sumOfBytes
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
 import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
-import { availableJobs, nextJob } from "./groups.ts";
+import { availableJobs, endGivenTurn, nextJob } from "./groups.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { finishCancelled } from "./steps.ts";
@@ -82,6 +82,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : bytesOf(job, start);
     if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
+    if (held === undefined) endGivenTurn(queue, job, context);
     const active = held === undefined ? assign(queue, job, consumer, start, context) : job;
     // A parent that a dependency has aborted is taken only to fail, so the throttle does not count it.
     if (held === undefined && job.children?.abortedBy === undefined) countThrottledStart(queue, request, context);
