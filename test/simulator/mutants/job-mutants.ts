@@ -189,7 +189,7 @@ export const JOB_MUTANTS: readonly Mutant[] = [
       {
         file: "features/queue/worker/failures.ts",
         find: "void this.report(error, job);",
-        replace: "this.#options.onError?.(error, job);",
+        replace: "this.options.onError?.(error, job);",
       },
     ],
   },
