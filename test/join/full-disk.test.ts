@@ -185,6 +185,7 @@ test("the first start flushes the id of its folder, and its name, before the nod
 for (const [name, scenario] of Object.entries(SCENARIOS)) {
   for (const count of [1, 4]) {
     const title = `on one host, ${name} survives a full disk at any step, for ${count} steps`;
+    // `listOpenFiles` needs the folder `/proc` of Linux.
     if (process.platform !== "linux" || !new RegExp(process.env["KILLS"] ?? "").test(title)) continue;
     test.full(title, async () => {
       await (await joinSeparately(createFolder())).close(); // Opens the files that the runtime keeps.
