@@ -11,8 +11,8 @@ import type { State } from "./state.ts";
 
 /**
  * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
- * each job. `take.ts` and `room.ts` ask for room before a further job starts, or a worker's report or children are
- * stored.
+ * each job. `take.ts` and `room.ts` check the capacity before a further job starts, and before a worker's report or
+ * children are stored.
  */
 // biome-ignore format: one line for each kind of command
 const BOOKKEEPING = [

@@ -18,7 +18,7 @@ import { transition } from "./transition.ts";
 const YIELDS =
   "The quota of the cluster has no room for further flows until earlier flows have finished. Run workers for all " +
   "queues of these flows.";
-/** A queue is crowded unless its children have this multiple of their own size as free room. */
+/** A queue is crowded unless its children have this multiple of their own size as free capacity. */
 const CHILDREN_GROWTH = 3;
 
 /** @throws OverQuota unless a queue has the capacity for this growth */
@@ -70,8 +70,8 @@ export class ResultClaims {
 
 /**
  * Checks the children that a job which can wait has just added to other queues. They count for the queue of the job.
- * They also wait while their queues are crowded with children, which would take the room that their own results need. A
- * job that holds up a flow needs only room in the queues of its children, and that flow gets its slot next.
+ * They also wait while their queues are crowded with children, which would take the capacity that their own results
+ * need. A job that holds up a flow needs capacity only in the queues of its children, and that flow gets its slot next.
  *
  * @throws OverQuota; Rejection `QUOTA_EXCEEDED`
  */

@@ -1,7 +1,7 @@
 /**
  * Clients keep a queue at its memory quota or its disk quota. Its jobs add children or push further jobs, or have
- * children in another queue. No job may lose its result, and the queue has to drain by
- * itself. A job is allowed to fail for lack of capacity only if other data grows.
+ * children in another queue. No job may lose its result, and the queue has to drain by itself. A job is
+ * allowed to fail for lack of capacity only if other data grows.
  */
 
 import type { ChildJob, Job, Queue, QueueWorker } from "../../../../src/client.ts";
