@@ -103,15 +103,19 @@ export function textOf(value: unknown, maxLength = MAX_CELL_LENGTH): string {
   return shorten(text, maxLength);
 }
 
+/** Returns true for the end of an infinite delay, which is beyond the range of `Date`. */
+export const isNever = (atMs: number): boolean => Number.isNaN(new Date(atMs).getTime());
+
 /** Returns `3 s ago` or `in 3 s`, by the clock of this host. */
 export function agoText(atMs: number, { clock }: ConsoleContext): string {
+  if (isNever(atMs)) return "never";
   const ms = clock.timeMs() - atMs;
   return Math.abs(ms) < 1_000 ? "now" : ms < 0 ? `in ${duration(-ms)}` : `${duration(ms)} ago`;
 }
 
 /** Returns a time in UTC, for searching logs, followed by how long ago it was. */
 export const timeText = (atMs: number, context: ConsoleContext): string =>
-  `${new Date(atMs).toJSON()} (${agoText(atMs, context)})`;
+  isNever(atMs) ? "never" : `${new Date(atMs).toJSON()} (${agoText(atMs, context)})`;
 
 const LIMIT = 50;
 const MAX_LIMIT = 1_000;

@@ -194,6 +194,18 @@ test("job says why a job is not running", () =>
     assert.is(await why("third"), "the queue is paused");
   }));
 
+test("a long delay is shown in days, and a job with an infinite delay is never due", () =>
+  withPrompt(async ({ client, run }) => {
+    const mails = client.queue("mails");
+    await mails.push("", { id: "week", delayMs: 7.25 * 86_400_000 });
+    await mails.push("", { id: "parked", delayMs: Number.POSITIVE_INFINITY });
+    assert.equal((await run("jobs mails")).slice(-2), [
+      "week | – | 0 | in 7 days 6 h | –",
+      "parked | – | 0 | never | –",
+    ]);
+    assert.ok((await run("job mails parked")).includes("due | never"));
+  }));
+
 test("job shows the end of a job's log, whose lines can't control the terminal", () =>
   withPrompt(async ({ client, run }) => {
     const mails = client.queue("mails");
