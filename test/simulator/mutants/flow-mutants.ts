@@ -32,7 +32,9 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "The delay of a parent starts when its children have finished.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/steps.ts", find: "children.delayMs, context)", replace: "0, context)" }],
+    edits: [
+      { file: "features/queue/machine/lifecycle.ts", find: "children.delayMs, context)", replace: "0, context)" },
+    ],
   },
   {
     name: "child-results-reversed",
@@ -54,7 +56,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact"],
     edits: [
       {
-        file: "features/queue/machine/steps.ts",
+        file: "features/queue/machine/lifecycle.ts",
         find: "isCompleted ? { result, resultError }",
         replace: "isCompleted && options.removeOnComplete?.count !== 0 ? { result, resultError }",
       },
@@ -65,7 +67,9 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     rule: "A child that fails for good fails its parent.",
     ...FLOWS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/steps.ts", find: "if (children.failed > 0) {", replace: "if (false) {" }],
+    edits: [
+      { file: "features/queue/machine/lifecycle.ts", find: "if (children.failed > 0) {", replace: "if (false) {" },
+    ],
   },
   {
     name: "optional-child-fails-parent",
@@ -90,7 +94,7 @@ export const FLOW_MUTANTS: readonly Mutant[] = [
     caughtBy: ["flows-exact", "resources-released"],
     edits: [
       {
-        file: "features/queue/machine/steps.ts",
+        file: "features/queue/machine/lifecycle.ts",
         find: "    state.history.replace(link.queue, { ...parent, children });\n",
         replace: "",
       },

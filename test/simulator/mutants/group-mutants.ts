@@ -10,7 +10,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     rule: "An ordered job waits for the earlier ones of its group.",
     ...GROUPS,
     caughtBy: ["group-order"],
-    edits: [{ file: "features/queue/machine/steps.ts", find: "job.isBehind = true;", replace: "void 0;" }],
+    edits: [{ file: "features/queue/machine/lifecycle.ts", find: "job.isBehind = true;", replace: "void 0;" }],
   },
   {
     name: "ordered-job-overtakes-retry",

@@ -71,6 +71,6 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
     rule: "The ancestors of a job know its levels, so that a flow can't grow too deep.",
     ...COMMANDS,
     caughtBy: ["flows-exact"],
-    edits: [{ file: "features/queue/machine/steps.ts", find: ">= ++levels", replace: ">= levels++" }],
+    edits: [{ file: "features/queue/machine/lifecycle.ts", find: ">= ++levels", replace: ">= levels++" }],
   },
 ];

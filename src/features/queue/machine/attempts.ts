@@ -29,10 +29,10 @@ import {
   type StallRisk,
   stateOf,
 } from "../records.ts";
+import { checkBytes, enqueued, finish, finishCancelled, newPosition } from "./lifecycle.ts";
 import { dropErrorWithoutRoom, hasRoomForProgress, ResultClaims, withFittingError } from "./room.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { checkBytes, enqueued, finish, finishCancelled, newPosition } from "./steps.ts";
 import { jobTimer, transition } from "./transition.ts";
 
 type ActiveJob = OpenJob & { readonly taken: NonNullable<OpenJob["taken"]> };

@@ -5,9 +5,9 @@
 
 import { joinNames } from "../../shared/checks.ts";
 import { createdAtOf, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
+import { type AddedJob, enqueued } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { type AddedJob, enqueued } from "./steps.ts";
 import { amend, transition } from "./transition.ts";
 
 /**

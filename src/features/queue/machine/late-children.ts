@@ -5,10 +5,10 @@ import type { Children, OfJob, OpenJob, Report } from "../records.ts";
 import { findReported, returnJob, withUncountedStart } from "./attempts.ts";
 import { newChildren } from "./children.ts";
 import { keepsPosition, startsChildrenFirst } from "./flows.ts";
+import { deepenFlow, newPosition } from "./lifecycle.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
 import { checkChildren } from "./room.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { deepenFlow, newPosition } from "./steps.ts";
 
 export interface WaitRequest extends Report {
   /** New children, with their own descendants. */

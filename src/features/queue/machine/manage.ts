@@ -12,10 +12,10 @@ import {
   withoutUndefined,
 } from "../records.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
+import { enqueued, newPosition, toDueMs } from "./lifecycle.ts";
 import { recentStarts } from "./limits.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, Pause, State } from "./state.ts";
-import { enqueued, newPosition, toDueMs } from "./steps.ts";
 import { transition } from "./transition.ts";
 
 type OfQueue = Pick<OfJob, "queue">;

@@ -13,9 +13,9 @@ import {
   type SentOptions,
 } from "../records.ts";
 import { newChildren } from "./children.ts";
+import { type AddedJob, addJob, checkBytes } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState } from "./state.ts";
-import { type AddedJob, addJob, checkBytes } from "./steps.ts";
 
 export interface SentJob extends SentOptions {
   readonly data: JobData;

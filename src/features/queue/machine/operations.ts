@@ -8,6 +8,7 @@ import { full, invalid, joinNames } from "../../shared/checks.ts";
 import { type FinishedJob, isFinished, type OfJob, type PendingSchedule } from "../records.ts";
 import { pendingSchedule } from "./attempts.ts";
 import { cursorOf, positionOf } from "./job-list.ts";
+import { enqueued } from "./lifecycle.ts";
 import type {
   Action,
   Operation,
@@ -22,7 +23,6 @@ import { createRetrier } from "./retry.ts";
 import { isNewestFirst, select } from "./selection.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";
-import { enqueued } from "./steps.ts";
 import { transition } from "./transition.ts";
 import { continueWalk, newWalk, type Visitor } from "./walk.ts";
 

@@ -9,6 +9,7 @@ import { adopt, linkDependency, type NewParent } from "./bullmq/dependencies.ts"
 import { newChildren } from "./children.ts";
 import { deduplicate, type Pushed } from "./deduplication.ts";
 import { findParent, startsChildrenFirst } from "./flows.ts";
+import { type AddedJob, addJob, checkBytes, released } from "./lifecycle.ts";
 import {
   type Bounds,
   type DatedJob,
@@ -22,7 +23,6 @@ import {
 } from "./new-jobs.ts";
 import { notify, openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { type AddedJob, addJob, checkBytes, released } from "./steps.ts";
 import { amend, transition } from "./transition.ts";
 
 export interface NewJob extends SentJob {

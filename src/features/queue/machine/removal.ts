@@ -5,10 +5,10 @@ import { CANCEL_TOPIC } from "../transitions.ts";
 import { pendingSchedule } from "./attempts.ts";
 import { endDeduplication } from "./deduplication.ts";
 import { findWaitingParent } from "./flows.ts";
+import { finishCancelled, reportRemoval } from "./lifecycle.ts";
 import type { Refusal, RemovalScope } from "./operation-records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { finishCancelled, reportRemoval } from "./steps.ts";
 import { transition } from "./transition.ts";
 import type { Visit, Visitor } from "./walk.ts";
 

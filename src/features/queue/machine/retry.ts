@@ -15,10 +15,10 @@ import {
 import { reopenDependency } from "./bullmq/dependencies.ts";
 import { findParent, type Parent } from "./flows.ts";
 import { hasIdentity } from "./job-list.ts";
+import { toParentReason } from "./lifecycle.ts";
 import type { Refusal, Resumption, RetryOptions } from "./operation-records.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { toParentReason } from "./steps.ts";
 import { transition } from "./transition.ts";
 import type { Visit, Visitor } from "./walk.ts";
 

@@ -10,9 +10,9 @@
 
 import { checkInteger, full, invalid, joinNames } from "../../shared/checks.ts";
 import { jobIdOf, type OfJob, type Repetition, type SentOptions } from "../records.ts";
+import { addJob, checkBytes } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, ScheduleRow, State } from "./state.ts";
-import { addJob, checkBytes } from "./steps.ts";
 import { scheduleTimer, transition } from "./transition.ts";
 
 /** The maximum number of schedules of one queue. */

@@ -6,9 +6,9 @@ import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } fr
 import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
 import { availableJobs, endGivenTurn, nextJob } from "./groups.ts";
+import { finishCancelled } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { finishCancelled } from "./steps.ts";
 
 /**
  * The maximum of `bytesOf` for the jobs of one answer. A larger job is sent in an answer of its own. This also bounds

@@ -3,10 +3,10 @@
 import type { OfJob } from "../records.ts";
 import { keepsPosition } from "./flows.ts";
 import { groupRow, updateGroup, updateStaleGroups } from "./groups.ts";
+import { enqueued } from "./lifecycle.ts";
 import { recentStarts } from "./limits.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
-import { enqueued } from "./steps.ts";
 import { transition } from "./transition.ts";
 
 /** Ends the delays and pauses that are over, and updates the groups whose rate limits have room again. */

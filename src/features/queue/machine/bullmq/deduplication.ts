@@ -13,10 +13,10 @@ import {
   restartTtl,
   type Verdict,
 } from "../deduplication.ts";
+import { type AddedJob, enqueued } from "../lifecycle.ts";
 import { deleteJob } from "../removal.ts";
 import { notify } from "../settle.ts";
 import type { Context, QueueState } from "../state.ts";
-import { type AddedJob, enqueued } from "../steps.ts";
 import { amend, transition } from "../transition.ts";
 
 /** Here, `ttlMs` alone decides how long an id is held, and `replace` removes the holder only while it is delayed. */

@@ -3,7 +3,7 @@
  * `OnFailure`. Unlike the children of a flow, they can join and leave a parent in any state, and the parent keeps their
  * outcomes when it completes. The parent waits for them only if it has asked for that.
  *
- * `reportToParent` in `steps.ts` applies the rules.
+ * `reportToParent` in `lifecycle.ts` applies the rules.
  */
 
 import { invalid } from "../../../shared/checks.ts";
@@ -22,9 +22,9 @@ import {
 } from "../../records.ts";
 import { newChildren } from "../children.ts";
 import { ancestorsOf, findParent, findWaitingParent } from "../flows.ts";
+import { deepenFlow, reportRemoval, reportToParent } from "../lifecycle.ts";
 import { openQueue } from "../settle.ts";
 import type { Context, QueueState, State } from "../state.ts";
-import { deepenFlow, reportRemoval, reportToParent } from "../steps.ts";
 import { amend } from "../transition.ts";
 
 /** The job that is to become the parent of a dependency. */

@@ -10,11 +10,11 @@
 
 import { LARGEST_QUEUE } from "../../bounds.ts";
 import { type OfJob, type OpenJob, stateOf } from "../../records.ts";
+import { addJob } from "../lifecycle.ts";
 import { type DatedJob, takeNumber, toAddedJob, withinBounds } from "../new-jobs.ts";
 import { deleteJob } from "../removal.ts";
 import { notify, openQueue } from "../settle.ts";
 import type { Context, JobSchedulerRow, State } from "../state.ts";
-import { addJob } from "../steps.ts";
 
 /** The most recent job of a job scheduler, and whether a job that is added now replaces it. */
 interface Previous {

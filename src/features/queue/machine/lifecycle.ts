@@ -1,4 +1,4 @@
-/** The steps that several commands share. Each builds the next version of a job, and passes it to `transition`. */
+/** The changes of a job that several commands share. Each builds its next version, and passes that to `transition`. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { MAX_DATA_BYTES, MAX_FLOW_DEPTH, TOO_DEEP } from "../bounds.ts";
