@@ -64,7 +64,7 @@ export const JOB_EDIT_MUTANTS: readonly Mutant[] = [
     rule: "The rows of a deleted parent stay while an operation still visits its children.",
     ...COMMANDS,
     caughtBy: ["no-unexpected-error"],
-    edits: [{ file: "features/queue/machine/children.ts", find: "!this.#walks.has(garbage.key)", replace: "true" }],
+    edits: [{ file: "features/queue/machine/garbage.ts", find: "!this.#walks.has(garbage.key)", replace: "true" }],
   },
   {
     name: "flow-forgets-its-depth",

@@ -1,17 +1,15 @@
 /**
  * The children of all parents. Each child has a row with its link, and once it has finished, a row with its outcome.
  * The parent's own row has only counters, so adding or finishing a child costs the same in a flow of any size.
- *
- * The rows are stored under the parent's queue, and their size counts as the parent's size. Rows that their parent no
- * longer needs are *garbage*, which is deleted in batches.
+ * `garbage.ts` says how the rows are stored and deleted.
  */
 
 import type { CommandContext } from "../../../machine/typed/definition.ts";
-import { NO_NAME, type Row, sizeOfRow, type Table, type Tables } from "../../../machine/typed/tables.ts";
+import { type Row, sizeOfRow, type Table } from "../../../machine/typed/tables.ts";
 import { payloadBytesOf } from "../../../platform/codec/payload.ts";
 import { emptyTree } from "../../../platform/runtime/collections/tree.ts";
 import { type Child, type ChildLink, type ChildOutcome, type Children, isDependency, kindOfChild } from "../records.ts";
-import type { Batch } from "./batch.ts";
+import { type Garbage, rowIdOf } from "./garbage.ts";
 
 type Context = CommandContext<never>;
 
@@ -23,13 +21,6 @@ interface OutcomeRow extends Row, ChildOutcome {
   readonly failsParent?: true;
 }
 
-/** The rows of a parent in one table, with an index below `count`. The sizes are those of these rows. */
-interface GarbageRow extends Row, Pick<Children, "key" | "count" | "payloadBytes"> {
-  readonly queue: string;
-  readonly table: "links" | "outcomes";
-  readonly bytes: number;
-}
-
 /** The memory of a `Children` object. */
 export const CHILDREN_BYTES = 160;
 // biome-ignore format: one line for each kind of field
@@ -38,8 +29,6 @@ const NO_OUTCOMES = {
   outcomeBytes: 0, resultBytes: 0, payloadBytes: 0,
 };
 
-const idOf = (key: number, index: number): string => `${key} ${index}`;
-
 export function newChildren(key: number, delayMs: number): Children {
   return { key, delayMs, count: 0, dependencies: 0, levels: 0, linkBytes: 0, ...NO_OUTCOMES };
 }
@@ -47,42 +36,28 @@ export function newChildren(key: number, delayMs: number): Children {
 export class ChildTables {
   readonly links: Table<LinkRow>;
   readonly outcomes: Table<OutcomeRow>;
-  readonly garbage: Table<GarbageRow>;
-  /** Set if the running command has added garbage, or has moved a walk. `settle.ts` then deletes garbage. */
-  hasNewGarbage = false;
-  readonly #batch: Batch;
+  readonly #garbage: Garbage;
   /** The ids of the outcomes that have made their parents fail. */
   readonly #failures = emptyTree<string, undefined>();
-  /** By `Children.key`: the number of unfinished walks that are among these children, and so need their rows. */
-  readonly #walks = new Map<number, number>();
 
-  constructor(tables: Tables, batch: Batch) {
-    this.#batch = batch;
-    this.links = tables.addTable({ sizeOf: () => 0, isExempt: true });
-    this.outcomes = tables.addTable({
-      sizeOf: () => 0,
-      isExempt: true,
-      onChange: (_, before, after) => {
-        if (before?.failsParent) this.#failures.delete(before.id);
-        if (after?.failsParent) this.#failures.set(after.id, undefined);
-      },
-    });
-    this.garbage = tables.addTable({
-      sizeOf: ({ bytes }) => bytes,
-      payloadBytesOf: ({ payloadBytes }) => payloadBytes,
-      isExempt: true,
+  constructor(garbage: Garbage) {
+    this.#garbage = garbage;
+    this.links = garbage.addTable<LinkRow>("links");
+    this.outcomes = garbage.addTable<OutcomeRow>("outcomes", (before, after) => {
+      if (before?.failsParent) this.#failures.delete(before.id);
+      if (after?.failsParent) this.#failures.set(after.id, undefined);
     });
   }
 
   /** @param queue the queue of the parent, as in all methods */
   get(queue: string, key: number, index: number): Child {
-    const { job, ...link } = this.links.get(queue, idOf(key, index)) as LinkRow;
+    const { job, ...link } = this.links.get(queue, rowIdOf(key, index)) as LinkRow;
     return { ...link, id: job, outcome: this.outcomeOf(queue, key, index) };
   }
 
   /** Returns how a child has ended, or undefined if it has not. */
   outcomeOf(queue: string, key: number, index: number): ChildOutcome | undefined {
-    return this.outcomes.get(queue, idOf(key, index));
+    return this.outcomes.get(queue, rowIdOf(key, index));
   }
 
   /** Returns one of the children that have made their parent fail. */
@@ -97,7 +72,7 @@ export class ChildTables {
    * @param levels the number of levels below the child
    */
   add(queue: string, children: Children, link: ChildLink, levels: number): Children {
-    const row = { ...link, id: idOf(children.key, children.count), job: link.id };
+    const row = { ...link, id: rowIdOf(children.key, children.count), job: link.id };
     this.links.put(queue, row);
     return {
       ...children,
@@ -111,7 +86,7 @@ export class ChildTables {
 
   /** Sets the outcome of a child, or deletes it. Returns the new `children` of the parent. */
   setOutcome(queue: string, children: Children, index: number, outcome: ChildOutcome | undefined): Children {
-    const id = idOf(children.key, index);
+    const id = rowIdOf(children.key, index);
     const { onFailure } = this.links.get(queue, id) as LinkRow;
     const next = { ...children };
     const count = (row: OutcomeRow | undefined, sign: 1 | -1): void => {
@@ -133,52 +108,13 @@ export class ChildTables {
   /** Discards the outcomes that a parent has stored. Returns its new `children`, which only list the jobs. */
   discardOutcomes(queue: string, children: Children, context: Context): Children {
     const { key, count, outcomeBytes: bytes, payloadBytes } = children;
-    this.#addGarbage({ queue, table: "outcomes", key, count, bytes, payloadBytes }, context);
+    this.#garbage.add({ queue, table: "outcomes", key, count, bytes, payloadBytes }, context);
     return { ...children, ...NO_OUTCOMES };
   }
 
   /** Discards all rows of a parent that is deleted. */
   discard(queue: string, children: Children, context: Context): void {
     const { key, count, linkBytes: bytes } = this.discardOutcomes(queue, children, context);
-    this.#addGarbage({ queue, table: "links", key, count, bytes, payloadBytes: 0 }, context);
-  }
-
-  /** Deletes one batch of garbage, the oldest first, and sets a timer for the rest. */
-  deleteGarbage(context: Context): void {
-    let stepsLeft = this.#batch.sizes.flowBatchSize;
-    for (const garbage of this.garbage.valuesOf(NO_NAME)) {
-      if (!this.#walks.has(garbage.key)) stepsLeft -= this.#deleteRows(garbage, stepsLeft);
-      if (stepsLeft === 0) break;
-    }
-    if (stepsLeft === 0 && this.garbage.countOf(NO_NAME) > 0) context.setTimer("garbage", 0, "deleteGarbage");
-  }
-
-  /** Counts one unfinished walk more or less among the children with this key. */
-  countWalk(key: number, sign: 1 | -1): void {
-    const count = (this.#walks.get(key) ?? 0) + sign;
-    if (count === 0) this.#walks.delete(key);
-    else this.#walks.set(key, count);
-  }
-
-  #addGarbage(garbage: Omit<GarbageRow, "id">, context: Context): void {
-    this.hasNewGarbage = true;
-    if (garbage.bytes > 0) this.garbage.put(NO_NAME, { id: `${context.fencingToken()}`, ...garbage });
-  }
-
-  /** Returns the number of steps. */
-  #deleteRows(garbage: GarbageRow, maxSteps: number): number {
-    const { queue, key } = garbage;
-    const table = this[garbage.table];
-    let { count, bytes, payloadBytes } = garbage;
-    while (count > Math.max(0, garbage.count - maxSteps)) {
-      const row = table.get(queue, idOf(key, --count));
-      if (row === undefined) continue;
-      table.delete(queue, row.id);
-      bytes -= sizeOfRow(row);
-      if ("result" in row) payloadBytes -= payloadBytesOf(row.result);
-    }
-    if (count === 0) this.garbage.delete(NO_NAME, garbage.id);
-    else this.garbage.put(NO_NAME, { ...garbage, count, bytes, payloadBytes });
-    return garbage.count - count;
+    this.#garbage.add({ queue, table: "links", key, count, bytes, payloadBytes: 0 }, context);
   }
 }

@@ -71,7 +71,7 @@ export const queues = defineMachine({
       waitForChildren,
       wake,
 
-      deleteGarbage: (state: State, _: undefined, context: Context): void => state.children.deleteGarbage(context),
+      deleteGarbage: (state: State, _: undefined, context: Context): void => state.garbage.deleteBatch(context),
 
       historyExpired(state: State, { queue, list }: { queue: string; list: string }, context: Context): void {
         state.history.expire(queue, list, context);

@@ -124,7 +124,7 @@ function save(state: State, queue: string, operation: Operation, context: Contex
   const hasTimer = !isDone(operation) && UNATTENDED.includes(operation.action);
   if (hasTimer) context.setTimer(dueTimer(of), 0, "operationDue", of);
   context.setTimer(expiryTimer(of), hasTimer ? TIMER_WAIT_MS : CLIENT_WAIT_MS, "operationExpired", of);
-  state.children.hasNewGarbage = true;
+  state.garbage.hasNew = true;
 }
 
 function forget(state: State, of: OfJob, context: Context): void {
@@ -132,7 +132,7 @@ function forget(state: State, of: OfJob, context: Context): void {
   if (!state.operations.delete(of.queue, of.id)) return;
   context.clearTimer(dueTimer(of));
   context.clearTimer(expiryTimer(of));
-  state.children.hasNewGarbage = true;
+  state.garbage.hasNew = true;
 }
 
 /** Returns the operation after one more batch. @param ids gets the ids for `OperationStatus` */

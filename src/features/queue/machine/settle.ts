@@ -53,7 +53,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
         const result = run(state, args, context);
         state.history.makeRoom({ bytes, payloadBytes }, context);
         afterDeletions(state, context);
-        if (state.children.hasNewGarbage) state.children.deleteGarbage(context);
+        if (state.garbage.hasNew) state.garbage.deleteBatch(context);
         for (const queue of state.opened) settle(queue, context);
         reportEvictions(state, context);
         return result;
@@ -61,7 +61,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
         for (const queue of state.opened) queue.transitions.length = queue.emitted = 0;
         state.opened.clear();
         state.history.reset();
-        state.children.hasNewGarbage = false;
+        state.garbage.hasNew = false;
         state.batch.reset();
       }
     };

@@ -24,6 +24,7 @@ import {
 import type { QueueChange, Transition } from "../transitions.ts";
 import { Batch, type BatchSizes } from "./batch.ts";
 import { ChildTables } from "./children.ts";
+import { Garbage } from "./garbage.ts";
 import { JobHistory } from "./history.ts";
 import { compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
 import {
@@ -203,7 +204,8 @@ export class State extends Tables {
       if (after !== undefined) this.#indexOperation(name, after, 1);
     },
   });
-  readonly children = new ChildTables(this, this.batch);
+  readonly garbage = new Garbage(this, this.batch);
+  readonly children = new ChildTables(this.garbage);
   readonly history = new JobHistory(this, this.children, this.batch);
   readonly statistics = new Statistics(this);
   /**
@@ -240,7 +242,7 @@ export class State extends Tables {
 
   #indexOperation(name: string, operation: Operation, sign: 1 | -1): void {
     if (holdsJobs(operation)) this.#queue(name).drains += sign;
-    for (const { key } of operation.walk?.path ?? []) this.children.countWalk(key, sign);
+    for (const { key } of operation.walk?.path ?? []) this.garbage.countWalk(key, sign);
   }
 
   #queue(name: string): QueueState {
