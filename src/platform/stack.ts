@@ -11,7 +11,7 @@ import { messageOf, shorten } from "./errors.ts";
 export const MAX_STACK_LENGTH = 2_000;
 const MAX_ERRORS = 8;
 /** The only properties that describe a thrown object besides its name and message. They hold no passwords. */
-const SAFE_FIELDS = ["code", "status", "statusCode", "statusText", "type", "reason", "error"];
+export const SAFE_FIELDS = ["code", "status", "statusCode", "statusText", "type", "reason", "error"];
 const UNKNOWN_OBJECT = "an object was thrown";
 const SEPARATOR = "\nCaused by: ";
 

@@ -24,12 +24,12 @@ const namesOf = (...names: Name[]): ReadonlySet<string> => new Set(names);
 
 /** The calls that never wait: those of workers and of the mover, and those that continue an earlier call. */
 const UNAFFECTED = namesOf(
-  ...(["take", "extend", "giveBack", "progress", "ack", "nack", "children"] as const),
+  ...(["take", "extend", "giveBack", "progress", "ack", "nack", "children", "recordSteps"] as const),
   ...(["pushFromOutbox", "deleteReceipts", "continueSchedule", "continueOperation"] as const),
 );
 const LOOKUPS = namesOf(
   ...(["job", "cancel", "remove", "changeDelay", "changePriority", "updateData", "updateProgress"] as const),
-  ...(["log", "logs", "record"] as const),
+  ...(["log", "logs", "record", "send", "journal"] as const),
 );
 
 /** After this time, the message is rejected. Its client sends it again, until the timeouts of its calls have passed. */

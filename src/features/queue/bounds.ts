@@ -31,3 +31,11 @@ export const MAX_FLOW_DEPTH = 100;
 export const TOO_DEEP = `A flow can have at most ${MAX_FLOW_DEPTH} levels. Let a job add the next flow when it runs.`;
 /** The highest priority number, which is the same as in BullMQ. */
 export const MAX_PRIORITY = 2 ** 21;
+/** The maximum number of steps in a job's journal, and of messages. */
+export const MAX_STEPS = 10_000;
+export const MAX_MESSAGES = 10_000;
+/** The maximum size of the results in a journal, and of its messages. A worker has both in memory while the job runs. */
+export const MAX_JOURNAL_BYTES = 64 * 1024 * 1024;
+export const MAX_STEPS_PER_COMMAND = 100;
+/** The longest error message that a step keeps in memory, for its timeline. */
+export const MAX_STEP_REASON_LENGTH = 200;

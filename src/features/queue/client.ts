@@ -14,20 +14,22 @@ import {
 import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { nameCallers } from "../../platform/caller.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
-import { invalidArgument } from "../../platform/errors.ts";
+import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { checkOptions } from "../../platform/options.ts";
 import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
 import { MAX_BYTES, MAX_ITEMS } from "./bounds.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
+import type { StepInfo } from "./caller/journal.ts";
 import { finishOperation } from "./caller/operations.ts";
 import { callOptionsOf, Pusher } from "./caller/push.ts";
-import { type FlowNode, type JobInfo, JobReader, type ListedJob } from "./caller/reader.ts";
+import { type FlowNode, type JobInfo, JobReader, type ListedJob, notFound } from "./caller/reader.ts";
 import { subscribe } from "./caller/subscription.ts";
 import type { QueueClientOptions } from "./context.ts";
 import { encodeJobData } from "./data.ts";
 import type { QueueEvent } from "./events.ts";
+import { isJobId } from "./machine/arguments.ts";
 import type { queues } from "./machine/machine.ts";
 import type { OperationStatus, SweepRequest } from "./machine/operation-records.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
@@ -57,6 +59,8 @@ import {
   type RetryAllOptions,
   SCHEDULE_OPTIONS,
   type ScheduleOptions,
+  SEND_OPTIONS,
+  type SendOptions,
   toDuration,
   toId,
   toSelectedGroup,
@@ -128,6 +132,30 @@ export class WorkQueue<T> implements Queue<T> {
     return new FunctionWorker(source, run, options);
   }
 
+  async send(jobId: string | number, name: string, given?: unknown, sendOptions: SendOptions = {}): Promise<boolean> {
+    checkOptions("queue.send", sendOptions, SEND_OPTIONS);
+    const { id: messageId, ...options } = sendOptions;
+    const id = toId(jobId);
+    if (!isJobId(id)) throw notFound(id);
+    if (given === null)
+      throw invalidArgument(`The message "${name}" can't be null, which stands for a timeout. Leave it out.`);
+    const value = given === undefined ? undefined : encodeJobData(given, `message "${name}"`);
+    const request = {
+      queue: this.name,
+      id,
+      name,
+      value,
+      messageId: messageId === undefined ? undefined : toId(messageId),
+    };
+    const answer = await this.#inOrder(options, () => this.#machine.send(request, options));
+    if (answer === "not-found") throw notFound(id);
+    if (answer !== "finished") return answer === "sent";
+    throw new ConclaveError(
+      "JOB_FINISHED",
+      `Job "${id}" has finished, so it can't receive the message "${name}". \`getJob\` says how it has ended.`,
+    );
+  }
+
   async getJob(id: string | number, options: ReadOptions = {}): Promise<JobInfo<T> | null> {
     checkOptions("queue.getJob", options, READ_OPTIONS);
     return this.#reader.getJob(toId(id), options);
@@ -136,6 +164,11 @@ export class WorkQueue<T> implements Queue<T> {
   async getJobLogs(id: string | number, options: ReadOptions = {}): Promise<string[] | null> {
     checkOptions("queue.getJobLogs", options, READ_OPTIONS);
     return this.#reader.getJobLogs(toId(id), options);
+  }
+
+  async getJobSteps(id: string | number, options: ReadOptions = {}): Promise<StepInfo[] | null> {
+    checkOptions("queue.getJobSteps", options, READ_OPTIONS);
+    return this.#reader.getJobSteps(toId(id), options);
   }
 
   async getJobs(options: GetJobsOptions): Promise<ListedJob<T>[]> {

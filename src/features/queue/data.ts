@@ -25,9 +25,9 @@ export const encodeData = (name: string, value: unknown, maxBytes = MAX_DATA_BYT
   toBytes(name, toJobValue(name, value), maxBytes);
 
 /** Like `encodeData`, but returns short JSON as text. */
-export function encodeJobData(value: unknown): JobData {
-  const encoded = toJobValue("data", value);
-  return typeof encoded === "string" ? encodeJsonData(encoded) : toBytes("data", encoded, MAX_DATA_BYTES);
+export function encodeJobData(value: unknown, name = "data", maxBytes = MAX_DATA_BYTES): JobData {
+  const encoded = toJobValue(name, value);
+  return typeof encoded === "string" && encoded.length <= MAX_TEXT_LENGTH ? encoded : toBytes(name, encoded, maxBytes);
 }
 
 /** Encodes a result of `decodeData` again. */

@@ -446,3 +446,11 @@ function toKeepJobs(owner: string, remove: JobOptions["removeOnFail"]): KeepJobs
     ...(ageMs === undefined ? {} : { ageMs: toDuration(ageMs) }),
   };
 }
+
+/** Options of `send`. */
+export interface SendOptions extends CallOptions {
+  /** The message is not added if the job already has a message with this id. Use it to repeat a call safely. */
+  readonly id?: string | number;
+}
+
+export const SEND_OPTIONS: OptionTypes<SendOptions> = { ...CALL_OPTIONS, id: "string or number?" };

@@ -3,6 +3,7 @@
 import type { CallOptions, ReadOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
+import type { StepInfo } from "./caller/journal.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
 import type { QueueEvent } from "./events.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
@@ -19,6 +20,7 @@ import type {
   PushOptions,
   RetryAllOptions,
   ScheduleOptions,
+  SendOptions,
 } from "./options.ts";
 import type { JobLimits, QueueLimits } from "./records.ts";
 import type { Job } from "./worker/job.ts";
@@ -93,10 +95,26 @@ export interface Queue<T> {
    * @throws ConclaveError `INVALID_ARGUMENT`
    */
   work(run: ((job: Job<T>) => unknown) | URL, options?: WorkOptions<T>): QueueWorker;
+  /**
+   * Sends a message to an unfinished job, for `job.receive`. The cluster keeps the message until the job asks for it.
+   * Returns false if the job already has a message with the same `options.id`.
+   *
+   * @param value a plain value of up to 1 MiB. It can't be null, because `receive` returns null after a timeout
+   * @throws ConclaveError `JOB_FINISHED`, `JOB_NOT_FOUND`, `TOO_LARGE`, `QUOTA_EXCEEDED`, `INVALID_ARGUMENT`
+   * @experimental
+   */
+  send(id: string | number, name: string, value?: unknown, options?: SendOptions): Promise<boolean>;
   /** Returns a job in any state. Returns null if the queue has no job with this id, or this client may not read it. */
   getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
   /** Returns the lines that `job.log` has stored for a job, the oldest first. Returns null as `getJob` does. */
   getJobLogs(id: string | number, options?: ReadOptions): Promise<string[] | null>;
+  /**
+   * Returns the steps of a job and the messages to it, in the order in which they have started. Returns null as `getJob`
+   * does.
+   *
+   * @experimental
+   */
+  getJobSteps(id: string | number, options?: ReadOptions): Promise<StepInfo[] | null>;
   /**
    * Lists the jobs in one state. Waiting jobs are sorted by group, and then in the order in which they will be taken.
    * Delayed jobs are sorted by the end of their delay. Active jobs come in the order in which they have started, and
@@ -153,6 +171,8 @@ export interface Queue<T> {
   /**
    * Adds a failed job again at the end of its group, with all its attempts. Returns false if the queue keeps no failed
    * job with this id. Also returns false if a newer job has replaced it, or one with its deduplication id is unfinished.
+   *
+   * A job with steps continues at the step that has failed, unless it has run further steps after that failure.
    *
    * In a flow, retrying a parent retries the descendants that made it fail. After a child is retried, its failed
    * ancestors wait for their children again, unless another child is still failed.

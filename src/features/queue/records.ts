@@ -95,6 +95,7 @@ export interface QueueLimits extends JobLimits {
  *
  * - `children`: its children have not finished.
  * - `delay`: its delay or back-off has not passed.
+ * - `sleep`, `message`: its function waits in `job.sleep`, or in `job.receive`.
  * - `earlier-job`: an earlier ordered job of its group, or an earlier job of its identity, has not finished.
  * - `resume`: its queue or its group is paused.
  * - `group-…` and `queue-…`: its group or its queue has reached that limit.
@@ -103,6 +104,8 @@ export interface QueueLimits extends JobLimits {
 export type WaitingFor =
   | "children"
   | "delay"
+  | "sleep"
+  | "message"
   | "earlier-job"
   | "resume"
   | `${"group" | "queue"}-${"concurrency" | "rate-limit"}`
@@ -289,6 +292,36 @@ export interface ChildOutcome extends Pick<JobResult, "state" | "result" | "resu
   readonly isDetached?: true;
 }
 
+/** The number and the size of a journal's steps, or of its messages. They count as the size of the job. */
+export interface JournalPart {
+  readonly count: number;
+  readonly bytes: number;
+  readonly payloadBytes: number;
+}
+
+/** The summary of a job's steps and messages, see `journal.ts`. The rows are in `machine/journal-tables.ts`. */
+export interface Journal {
+  /** Identifies the rows. Unlike the job's `serial`, the key stays the same when the job is retried. */
+  readonly key: number;
+  readonly steps: JournalPart;
+  readonly messages: JournalPart;
+  /** The indexes of the steps for which a suspended job waits. */
+  readonly waits?: readonly number[] | undefined;
+}
+
+/** The facts from which a worker knows that a wait is over. */
+export interface JournalStatus {
+  readonly elapsedMs: number;
+  readonly messageCount: number;
+}
+
+/** The waits with which a worker gives a job back. */
+export interface Suspension {
+  readonly waits: readonly number[];
+  /** The number of messages that the worker has read. */
+  readonly messageCount: number;
+}
+
 /** The lines that were logged for a job, the oldest first. */
 export interface JobLog {
   readonly lines: readonly string[];
@@ -336,6 +369,7 @@ export interface JobRecord {
   readonly traceparent?: string | undefined;
   readonly parent?: ParentLink | undefined;
   readonly children?: Children | undefined;
+  readonly journal?: Journal | undefined;
 }
 
 /** A job that has not finished. Its state follows from its fields, see `stateOf`. */
@@ -480,6 +514,8 @@ export interface AssignedJob extends StallRisk {
   readonly hasChildren?: true;
   /** Set if results of its children are on the disk, and are small enough to be read once more before the job starts. */
   readonly needsProbe?: true;
+  /** Set if the job has a journal. */
+  readonly journal?: JournalStatus;
   /** The job's option `attempts`, if it has that option. */
   readonly attempts?: number;
   readonly maxRunMs?: number;

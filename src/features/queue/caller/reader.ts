@@ -16,6 +16,7 @@ import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSele
 import type { Child, FailureCause, JobState, OfJob, WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 import { waitForPayloads } from "../unavailable.ts";
+import { readJournal, type StepInfo, toTimeline } from "./journal.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface JobInfo<T> {
@@ -109,6 +110,15 @@ export class JobReader<T> {
     if (!isJobId(id)) return null;
     const request = { queue: this.#queue, id, start: 0, end: -1 };
     return (await translateRejections(this.#client.machine().logs(request, options)))?.lines ?? null;
+  }
+
+  async getJobSteps(id: string, options: ReadOptions): Promise<StepInfo[] | null> {
+    if (!isJobId(id)) return null;
+    const request = { queue: this.#queue, id, firstStep: 0, firstMessage: 0, withValues: false };
+    const journal = await readJournal(request, (page) =>
+      translateRejections(this.#client.machine().journal(page, options)),
+    );
+    return journal && toTimeline(journal);
   }
 
   async getJobs(given: GetJobsOptions): Promise<ListedJob<T>[]> {
@@ -247,7 +257,7 @@ function toResult<R>(
   throw new ConclaveError("JOB_FAILED", message, { details: { failureCause: cause } });
 }
 
-const notFound = (id: string): ConclaveError =>
+export const notFound = (id: string): ConclaveError =>
   new ConclaveError(
     "JOB_NOT_FOUND",
     `Job "${shorten(id, MAX_ID_SHOWN)}" was never added, was removed, or is no longer kept (see \`removeOnComplete\` ` +

@@ -28,11 +28,16 @@ import {
   MAX_FLOW_SIZE,
   MAX_ITEMS,
   MAX_LINE_LENGTH,
+  MAX_MESSAGES,
   MAX_METADATA_LENGTH,
   MAX_PRIORITY,
   MAX_STACKS_LENGTH,
+  MAX_STEP_REASON_LENGTH,
+  MAX_STEPS,
+  MAX_STEPS_PER_COMMAND,
   MAX_TEXT_LENGTH,
 } from "../bounds.ts";
+import { STEP_TYPES } from "../journal.ts";
 import {
   DEPENDENCY_RULES,
   type DefaultRetention,
@@ -179,6 +184,17 @@ const FILTER = { ...GROUP, name: v.optional(text(MAX_JOB_ID_LENGTH)), isPrioriti
 const SELECTION = { ...FILTER, state: oneOf(JOB_STATES), isReversed: FLAG, cursor: v.nullable(CURSOR) };
 const RESUME = v.optional(plain(fields({ resetsAttempts: FLAG, resetsStarts: FLAG, isFirst: FLAG })));
 
+const STEP_INDEX = integer(0, MAX_STEPS - 1);
+const MESSAGE_COUNT = integer(0, MAX_MESSAGES);
+const TRUE = v.optional(v.literal(true, "must be true"));
+const STEP = {
+  ...{ index: STEP_INDEX, type: oneOf(STEP_TYPES), name: NAME, occurrence: STEP_INDEX, after: COUNT },
+  ...{ order: v.optional(POSITIVE), value: v.optional(DATA), hasFailed: TRUE, message: v.optional(MESSAGE_COUNT) },
+  ...{ attempts: v.optional(POSITIVE), reason: v.optional(text(MAX_STEP_REASON_LENGTH)) },
+  ...{ ranMs: v.optional(COUNT), isRunning: TRUE, delayMs: v.optional(COUNT) },
+};
+const SUSPENSION = v.optional(fields({ waits: list(STEP_INDEX, MAX_STEPS), messageCount: MESSAGE_COUNT }));
+
 /** One job with its queue. A client checks each job by itself, so that its error can name the invalid job. */
 export const JOB_WITH_TARGET = args({ ...TARGET, ...NEW_JOB });
 
@@ -211,7 +227,7 @@ export const createQueueArgs = () => ({
     at: AT,
   }),
   extend: args({ ...TAKEN_JOB, durationMs: v.optional(TTL) }),
-  giveBack: args({ ...CONSUMER, ...RETURN, hasStarted: FLAG, delayMs: v.optional(DURATION) }),
+  giveBack: args({ ...CONSUMER, ...RETURN, hasStarted: FLAG, delayMs: v.optional(DURATION), suspension: SUSPENSION }),
   progress: args({ ...TAKEN_JOB, progress: BYTES }),
   ack: args({ queue: NAME, acks: list(fields(ACK), MAX_TAKE_COUNT) }),
   nack: args({
@@ -224,6 +240,9 @@ export const createQueueArgs = () => ({
   }),
   updateData: args({ ...JOB, data: DATA, token: v.optional(COUNT) }),
   waitForChildren: args({ ...REPORT, descendants: DESCENDANTS, child: v.optional(fields(JOB)), mayWait: FLAG }),
+  recordSteps: args({ ...TAKEN_JOB, steps: list(fields(STEP), MAX_STEPS_PER_COMMAND), resetsAttempts: FLAG }),
+  send: args({ ...JOB, name: NAME, value: v.optional(DATA), messageId: v.optional(NAME) }),
+  journal: args({ ...JOB, serial: v.optional(COUNT), firstStep: COUNT, firstMessage: COUNT, withValues: BOOLEAN }),
   updateProgress: args({ ...JOB, progress: BYTES }),
   log: args({ ...JOB, line: text(MAX_LINE_LENGTH), keep: v.optional(COUNT), token: v.optional(COUNT) }),
   trimLog: args({ ...JOB, keep: COUNT }),

@@ -27,9 +27,10 @@ import {
   type PendingSchedule,
   type Report,
   type StallRisk,
+  type Suspension,
   stateOf,
 } from "../records.ts";
-import { checkBytes, enqueued, finish, finishCancelled, newPosition } from "./lifecycle.ts";
+import { checkBytes, enqueued, finish, finishCancelled, newPosition, suspended } from "./lifecycle.ts";
 import { dropErrorWithoutRoom, hasRoomForProgress, ResultClaims, withFittingError } from "./room.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -51,6 +52,8 @@ export interface ReturnRequest extends OfConsumer, Pick<Report, "progress" | "is
   readonly hasStarted?: boolean | undefined;
   /** With a delay, even of 0, the job goes to the end of its group. Without one, it returns to its position. */
   readonly delayMs?: number | undefined;
+  /** Lets the job sleep, or wait for a message. */
+  readonly suspension?: Suspension | undefined;
 }
 
 const MAX_PROBED_BYTES = 256 * 1024;
@@ -93,6 +96,7 @@ export const consumerCommands = {
     if (delayMs !== undefined) next = enqueued(next, delayMs, context, at);
     // Even a job of a flow goes to the end then, or it could keep all other jobs from starting.
     if (delayMs === 0) next = { ...next, position: newPosition(isFirst, context) };
+    if (request.suspension !== undefined) next = suspended(queue, next, request.suspension, context);
     returnJob(queue, job, next, context);
     return true;
   },
@@ -262,6 +266,7 @@ export function restartDeadline(queue: QueueState, job: OpenJob, context: Contex
     ...(options.priority !== undefined && { priority: options.priority }),
     ...(job.children !== undefined && { hasChildren: true }),
     ...(payloadBytes > 0 && resultBytes <= MAX_PROBED_BYTES && { needsProbe: true }),
+    ...(job.journal && { journal: { elapsedMs: context.elapsedMs, messageCount: job.journal.messages.count } }),
     ...(options.attempts !== undefined && { attempts: options.attempts }),
     ...(options.maxRunMs !== undefined && { maxRunMs: options.maxRunMs }),
     ...(traceparent !== undefined && { traceparent }),

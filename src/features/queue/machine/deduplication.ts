@@ -57,7 +57,7 @@ export function deduplicate(
   const hasExpired = ttlMs > 0 && recent === undefined;
   const latest = hasExpired && job.options.mayOverlap ? undefined : queue.identified.ofIdentity(job, "newest");
   // A cancelled job will not do the work. After `ttlMs`, neither does a job that has started.
-  const isOver = latest?.taken !== undefined && (hasExpired || latest.taken.isCancelled === true);
+  const isOver = latest !== undefined && hasStarted(latest) && (hasExpired || latest.taken?.isCancelled === true);
   const duplicate = recent?.job ?? (isOver ? undefined : latest?.id);
   const id = replace ? replaceLatest(queue, latest, job, context) : duplicate;
   if (ttlMs > 0 && (hasExpired || extend)) restartTtl(queue, key, ttlMs, context);
@@ -65,15 +65,18 @@ export function deduplicate(
   return { id: id ?? job.id, isAdded: id === undefined, isDuplicate: id !== undefined && !replace };
 }
 
+/** Returns true if a job is active, or is between two of its steps. */
+const hasStarted = ({ taken, journal }: OpenJob): boolean => taken !== undefined || (journal?.steps.count ?? 0) > 0;
+
 /** Replaces the newest job of an identity, and returns its id. If that is not possible, marks the job as outdated. */
 function replaceLatest(queue: QueueState, latest: OpenJob | undefined, added: AddedJob, context: Context) {
   const { state, name } = queue;
   const failed = state.history.newestFailed(name, added);
   if (failed !== undefined && !failed.hasSuccessor) state.history.replace(name, { ...failed, hasSuccessor: true });
   if (latest === undefined) return undefined;
-  // An active job can't be replaced, because its worker would not see the new data. Nor can a parent, because its
-  // children were added for the old data.
-  if (latest.taken !== undefined || latest.children !== undefined) {
+  // A job that has started can't be replaced, because its worker and its steps have used the old data. Nor can a
+  // parent, because its children were added for the old data.
+  if (hasStarted(latest) || latest.children !== undefined) {
     state.jobs.put(name, { ...latest, hasSuccessor: true });
     return undefined;
   }

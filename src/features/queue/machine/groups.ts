@@ -116,6 +116,8 @@ export function limitOfGroup(queue: QueueState, group: GroupRow): ReturnType<typ
 /** Returns the reason why a job is not running, or null if the job is active. */
 export function waitingFor(queue: QueueState, job: OpenJob): WaitingFor | null {
   const state = stateOf(job);
+  if (job.journal?.waits !== undefined)
+    return queue.state.journals.awaitedMessages(queue.name, job.journal).size > 0 ? "message" : "sleep";
   if (state !== "waiting") return state === "active" ? null : state === "delayed" ? "delay" : "children";
   const { pause, limits, starts } = queue.row;
   const group = groupRow(queue, groupOf(job));

@@ -34,6 +34,7 @@ import { type Batch, MAX_PLAIN_EVENT_BYTES } from "./batch.ts";
 import type { ChildTables } from "./children.ts";
 import { compareTexts, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
 import { newJobFormat, payloadBytesOfJob, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
+import type { JournalTables } from "./journal-tables.ts";
 
 type Context = CommandContext<never>;
 type EndState = FinishedJob["state"];
@@ -105,6 +106,7 @@ export class JobHistory {
   readonly #kept: Table<FinishedJob>;
   readonly #rows: Table<ListRow>;
   readonly #children: ChildTables;
+  readonly #journals: JournalTables;
   readonly #batch: Batch;
   /** The number of jobs that the running command may still delete. Each job that it adds allows more. */
   #stepsLeft = MAX_STEPS;
@@ -113,7 +115,7 @@ export class JobHistory {
   readonly #byMemory = new ListsBySize("bytes");
   readonly #byPayloads = new ListsBySize("payloadBytes");
 
-  constructor(tables: Tables, children: ChildTables, batch: Batch) {
+  constructor(tables: Tables, children: ChildTables, journals: JournalTables, batch: Batch) {
     const onChange = (queue: string, before: FinishedJob | undefined, after: FinishedJob | undefined): number =>
       (before === undefined ? 0 : this.#index(queue, before, -1)) +
       (after === undefined ? 0 : this.#index(queue, after, 1));
@@ -122,6 +124,7 @@ export class JobHistory {
     this.#kept = tables.addTable({ ...options, sizeOf: sizeOfFinished });
     this.#rows = tables.addTable({ sizeOf: () => LIST_BYTES, isExempt: true });
     this.#children = children;
+    this.#journals = journals;
     this.#batch = batch;
   }
 
@@ -192,8 +195,8 @@ export class JobHistory {
   freeId(queue: string, id: string, isRetry: boolean, context: Context): void {
     const found = this.#get(queue, id);
     if (found === undefined) return;
-    // A parent that is retried still needs the outcomes of its children, and a child that is retried its parent.
-    const job = isRetry ? { ...found, children: undefined, parent: undefined } : found;
+    // A job that is retried still needs the outcomes of its children, its parent, and its journal.
+    const job = isRetry ? { ...withoutJournal(found), children: undefined, parent: undefined } : found;
     const earlier = { ...job, id: earlierIdOf(id, job.serial) };
     if (isOptional(job) || isRetry) {
       this.delete(queue, job, context);
@@ -259,10 +262,11 @@ export class JobHistory {
     return this.#stepsLeft > 0 && !this.#batch.isOutputFull;
   }
 
-  /** Takes a job that is deleted out of its flow. */
+  /** Takes a job that is deleted out of its flow, and discards its journal. */
   #unlink(queue: string, job: FinishedJob, context: Context): void {
     this.#leaveParent(queue, job);
     if (job.children !== undefined) this.#children.discard(queue, job.children, context);
+    if (job.journal !== undefined) this.#journals.discard(queue, job.journal, context);
   }
 
   #leaveParent(queue: string, job: FinishedJob): void {
@@ -327,7 +331,8 @@ export class JobHistory {
 
   #keepOutcome(queue: string, job: FinishedJob, context: Context): void {
     const place = { position: context.fencingToken(), sinceMs: context.elapsedMs };
-    this.#addToList(queue, { ...job, data: undefined, children: undefined, log: undefined, ...place }, context);
+    const outcome = { ...withoutJournal(job), data: undefined, children: undefined, log: undefined };
+    this.#addToList(queue, Object.assign(outcome, place), context);
   }
 
   /** Returns the bytes by which the shared options have grown or shrunk. */
@@ -423,6 +428,8 @@ function timeLeftOf({ id, jobs, payloadBytes }: List, oldest: FinishedJob, { ela
 
 /** Counts the options in full, so that removing any job of an optional list frees its whole size. */
 const sizeOfOptional = (job: FinishedJob): number => sizeOfFinished(job) + sizeOfOptions(job.options);
+/** Adds no field to other jobs, because that would take memory. */
+const withoutJournal = (job: FinishedJob): FinishedJob => (job.journal ? { ...job, journal: undefined } : job);
 const isOptional = (job: FinishedJob): boolean => job.data === undefined || !isKeptAsData(job, job.state);
 const isRecent = ({ sinceMs }: FinishedJob, { elapsedMs }: Context): boolean =>
   elapsedMs - sinceMs < REMOVED_LIST.ageMs;

@@ -19,6 +19,7 @@ import {
 } from "../records.ts";
 import { CHILDREN_BYTES } from "./children.ts";
 import { hasIdentity } from "./job-list.ts";
+import { sizeOfJournal } from "./journal-tables.ts";
 
 /** The options of a job before they are stored. */
 export type JobSettings = Omit<StoredOptions, "epochMs" | "text">;
@@ -131,24 +132,27 @@ export const sizeOfFinished = (job: FinishedJob): number =>
   shallowSizeOf(job.resultError) +
   sizeOfDetails(job);
 
-/** Returns the size of a job's payloads. The results of its children count as its own, see `children.ts`. */
+/** Returns the size of a job's payloads. Those of its children's results and of its journal count too. */
 export const payloadBytesOfJob = (job: OpenJob | FinishedJob): number =>
   payloadBytesOf(job.data) +
   payloadBytesOf(job.stack) +
   payloadBytesOf((job as FinishedJob).result) +
-  (job.children?.payloadBytes ?? 0);
+  (job.children?.payloadBytes ?? 0) +
+  (job.journal === undefined ? 0 : job.journal.steps.payloadBytes + job.journal.messages.payloadBytes);
 
 function sizeOfDetails(job: OpenJob | FinishedJob): number {
-  const { progress, reason, stack, deduplicationId, traceparent, parent, children, log } = job;
+  const { progress, reason, stack, deduplicationId, traceparent, parent, children, log, journal } = job;
   const attempts = isFinished(job) ? job.attempts : undefined;
-  if ((attempts ?? reason ?? progress ?? deduplicationId ?? traceparent ?? parent ?? children ?? log) === undefined)
-    return 0;
+  const detail =
+    attempts ?? reason ?? progress ?? deduplicationId ?? traceparent ?? parent ?? children ?? log ?? journal;
+  if (detail === undefined) return 0;
   const flowBytes =
     (parent === undefined ? 0 : sizeOf(parent)) +
     (children === undefined ? 0 : CHILDREN_BYTES + children.linkBytes + children.outcomeBytes);
   const textBytes = shallowSizeOf(reason) + shallowSizeOf(stack) + shallowSizeOf(deduplicationId);
   const reportBytes = shallowSizeOf(progress) + shallowSizeOf(job.processedBy) + (log?.bytes ?? 0);
-  return DETAILS_BYTES + flowBytes + textBytes + reportBytes + shallowSizeOf(traceparent);
+  const journalBytes = journal === undefined ? 0 : sizeOfJournal(journal);
+  return DETAILS_BYTES + journalBytes + flowBytes + textBytes + reportBytes + shallowSizeOf(traceparent);
 }
 
 type AnyJob = OpenJob & FinishedJob;
@@ -160,7 +164,7 @@ const OPTIONAL_FIELDS = Object.keys({
   position: 0, attempts: 0, processedAt: 0, progress: 0, reason: 0, stack: 0, cause: 0, deduplicationId: 0, traceparent: 0,
   parent: 0, children: 0, taken: 0, isBehind: 0, hasStalled: 0, stalledConsumer: 0, hasSuccessor: 0,
   state: 0, token: 0, result: 0, resultError: 0, finishedAt: 0, sinceMs: 0,
-  starts: 0, stalls: 0, processedBy: 0, log: 0, delayMs: 0,
+  starts: 0, stalls: 0, processedBy: 0, log: 0, delayMs: 0, journal: 0,
 } satisfies Record<OptionalField, 0>) as OptionalField[];
 const FIELD_NUMBERS = new Map<string, number>(OPTIONAL_FIELDS.map((field, i) => [field, i]));
 

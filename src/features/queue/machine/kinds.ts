@@ -38,6 +38,9 @@ export const createQueueKinds = (): CommandKinds<State> => ({
   pause: (state, { queue, group }: OfGroup) =>
     group === undefined && hasJobs(state, queue) ? "bookkeeping" : "accepted",
   updateProgress: (state, job: OfJob) => (state.isActive(job) ? "bookkeeping" : "accepted"),
+  recordSteps: "accepted",
+  // A queue that is full of waiting jobs can only drain if their messages get in.
+  send: "follow-up",
   scheduleDue: "accepted",
   setLimits: "accepted",
   throttle: "accepted",

@@ -15,6 +15,7 @@ import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import { deduplicationCommands } from "./deduplication.ts";
 import { availableJobs } from "./groups.ts";
+import { journalCommands, journalQueries } from "./journal.ts";
 import { createQueueKinds } from "./kinds.ts";
 import { waitForChildren } from "./late-children.ts";
 import { logCommands, logQueries } from "./logs.ts";
@@ -67,6 +68,7 @@ export const queues = defineMachine({
       ...scheduleCommands,
       ...deduplicationCommands,
       ...logCommands,
+      ...journalCommands,
       ...bullmqCommands,
       waitForChildren,
       wake,
@@ -82,5 +84,5 @@ export const queues = defineMachine({
     },
     releaseWaitingParents,
   ),
-  queries: { ...queueQueries, ...logQueries, ...bullmqQueries, overview, refuseQuery: refuse },
+  queries: { ...queueQueries, ...logQueries, ...journalQueries, ...bullmqQueries, overview, refuseQuery: refuse },
 });

@@ -100,9 +100,10 @@ function addAgain(queue: QueueState, job: FinishedJob, resume: Resumption | unde
   return 1 + (other === undefined ? addAgain(openQueue(state, link.queue), parent, undefined, context) : 0);
 }
 
-/** Returns a finished job as it was before its first attempt, at the end of its group. It keeps its log. */
+/** Returns a finished job as it was before its first attempt, at the end of its group. It keeps its log and its journal. */
 function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): OpenJob {
-  const { id, createdMs, deduplicationId, traceparent, parent, children, log } = job;
+  const { id, createdMs, deduplicationId, traceparent, parent, children, log, journal } = job;
+  queue.state.batch.visits += journal?.steps.count ?? 0;
   return {
     ...{ id, createdMs, deduplicationId, traceparent, parent, log },
     data: job.data as OpenJob["data"],
@@ -110,6 +111,7 @@ function toFreshJob(queue: QueueState, job: FinishedJob, context: Context): Open
     serial: context.fencingToken(),
     dueAfterMs: context.loggedAt - createdAtOf(job),
     children: children && { ...children, abortedBy: undefined },
+    journal: journal && queue.state.journals.reopen(queue.name, journal),
   };
 }
 

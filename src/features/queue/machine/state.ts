@@ -36,6 +36,7 @@ import {
   sizeOfJob,
   toOptionsText,
 } from "./job-rows.ts";
+import { JournalTables } from "./journal-tables.ts";
 import type { Starts } from "./limits.ts";
 import type { Operation } from "./operation-records.ts";
 import { Statistics } from "./statistics.ts";
@@ -206,7 +207,8 @@ export class State extends Tables {
   });
   readonly garbage = new Garbage(this, this.batch);
   readonly children = new ChildTables(this.garbage);
-  readonly history = new JobHistory(this, this.children, this.batch);
+  readonly journals = new JournalTables(this.garbage);
+  readonly history = new JobHistory(this, this.children, this.journals, this.batch);
   readonly statistics = new Statistics(this);
   /**
    * The time of each schedule's most recent job. It outlasts the schedule, so that recreating a schedule repeats no

@@ -93,6 +93,7 @@ function store(queue: QueueState, before: StoredJob | null, after: StoredJob | n
     state.jobs.delete(name, before.id);
     releaseLaterJobs(queue, before, context);
     if (after !== null) state.history.add(name, after, context);
+    else if (before.journal !== undefined) state.journals.discard(name, before.journal, context);
   } else if (after !== null) state.history.replace(name, after);
   else if (before !== null) state.history.delete(name, before, context);
 }

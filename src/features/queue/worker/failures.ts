@@ -8,7 +8,7 @@ import { MAX_REASON_LENGTH } from "../machine/arguments.ts";
 import { toBackoff } from "../options.ts";
 import type { Backoff, Failure } from "../records.ts";
 import type { Job } from "./job.ts";
-import { UnrecoverableError } from "./unrecoverable.ts";
+import { isUnrecoverable } from "./unrecoverable.ts";
 import type { WorkOptions } from "./work-options.ts";
 
 const MAX_DOUBLED_MS = 24 * 60 * 60 * 1_000;
@@ -30,15 +30,6 @@ export const toThrown = (error: unknown): Thrown => ({
 
 /** Shortens an error message to the length that the cluster stores. */
 export const toReason = (text: string): string => text.slice(0, MAX_REASON_LENGTH).toWellFormed();
-
-/** Never throws, although the job's function might have thrown null, or an object whose getters throw. */
-function isUnrecoverable(error: unknown): boolean {
-  try {
-    return error instanceof UnrecoverableError || (error as Error).name === "UnrecoverableError";
-  } catch {
-    return false;
-  }
-}
 
 export class Failures<T> {
   readonly options: WorkOptions<T>;

@@ -35,6 +35,25 @@ export interface AckOptions extends CallOptions {
 
 export const ACK_OPTIONS: OptionTypes<AckOptions> = { ...CALL_OPTIONS, result: "unknown?" };
 
+/** The argument of a step's function. */
+export interface StepContext {
+  /**
+   * 32 hexadecimal digits that are the same in each attempt of this step, and differ between steps and between jobs.
+   * Pass the key to the service that the step calls, so that the service can ignore a repeated call.
+   */
+  readonly idempotencyKey: string;
+  /** 1 for the first attempt of this step. An attempt whose process has died within 200 ms is not counted. */
+  readonly attempt: number;
+}
+
+/** Options of `receive`. */
+export interface ReceiveOptions {
+  /** The longest wait, from the first time that the job has made this call. Default: no limit. */
+  readonly timeoutMs?: number;
+}
+
+export const RECEIVE_OPTIONS: OptionTypes<ReceiveOptions> = { timeoutMs: "number?" };
+
 /** The reason that is stored for a job that `await using` has ended. */
 export const DISPOSED = "the job was disposed without a call of `ack`";
 
@@ -46,7 +65,7 @@ export interface Job<T> {
   /** The option `group` with which the job was added, or null. */
   readonly group: string | null;
   readonly data: T;
-  /** 1 for the first attempt. */
+  /** 1 for the first attempt. It returns to 1 whenever a step has finished. */
   readonly attempt: number;
   /** The lower of the job's option `attempts` and the option `maxAttempts` of this client's queue; 5 without both. */
   readonly maxAttempts: number;
@@ -131,6 +150,37 @@ export interface Job<T> {
    * @throws ConclaveError `LOST`
    */
   getChildren<R = unknown>(): Promise<ChildResult<R>[]>;
+  /**
+   * Runs a function once, and stores its result, a plain value of up to 1 MiB. When the job runs again, the call returns
+   * the stored result. A step is identified by its name, and by the number of earlier steps with that name. It runs
+   * twice only if its attempt ends before the result is stored, so use `idempotencyKey`.
+   *
+   * If the function throws, the job's attempt fails, and this call does not return. Only the error of the final attempt,
+   * or an `UnrecoverableError`, reaches the caller. That error is stored, and is thrown again in each later run.
+   *
+   * Steps work only in the function of `queue.work`. See the guide "Run a workflow".
+   *
+   * @throws the final error of the function, rebuilt from its name, message, code and stack; ConclaveError `TOO_LARGE`
+   * or `INVALID_ARGUMENT` if the result can't be stored; `INVALID_ARGUMENT` inside another step
+   * @experimental
+   */
+  step<R>(name: string, run: (context: StepContext) => R | Promise<R>): Promise<R>;
+  /**
+   * Waits for some milliseconds, or until a date. The job holds no worker during the wait: its function ends here, and
+   * later runs again from its start. That is no attempt.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`
+   * @experimental
+   */
+  sleep(name: string, duration: number | DateObject): Promise<void>;
+  /**
+   * Returns the oldest message with this name that `queue.send` has sent to the job, and that no other call has
+   * returned. Waits for it as `sleep` does. Returns null after `timeoutMs`.
+   *
+   * @throws ConclaveError `INVALID_ARGUMENT`
+   * @experimental
+   */
+  receive<M = unknown>(name: string, options?: ReceiveOptions): Promise<M | null>;
   /** Calls `nack`, unless this attempt has already ended. */
   [Symbol.asyncDispose](): Promise<void>;
 }

@@ -10,6 +10,7 @@ import type { Completions } from "./completions.ts";
 import { type Failures, type Thrown, toReason, toThrown } from "./failures.ts";
 import type { Job } from "./job.ts";
 import { MAX_STOP_MS } from "./job-signal.ts";
+import type { Ending } from "./steps/outcomes.ts";
 import type { TakenJob } from "./taken-job.ts";
 import { ThreadPool } from "./threads/pool.ts";
 
@@ -49,6 +50,9 @@ export class Runner<T> {
     // If the function has not awaited `waitForChildren`, the job must not complete without its children.
     if (job.openWait !== null && !job.isAbandoned) outcome = (await job.openWait) ?? outcome;
     const interruption = job.finish();
+    // A step that has finished before an interruption is still stored.
+    const journalClosed = job.closeJournal();
+    if (journalClosed !== undefined) await journalClosed;
     const thrown = "error" in outcome ? outcome : null;
     if (interruption !== null) await this.#endInterrupted(job, interruption, thrown);
     else if (job.hasEnded) await this.#endAfterOwnCall(job, thrown);
@@ -155,17 +159,15 @@ export class Runner<T> {
 
 function callFunction<T>(job: TakenJob<T>, run: (job: Job<T>) => unknown): Promise<Outcome> {
   return new Promise((resolve) => {
-    const onReturn = (returned: unknown): void => {
+    const onEnd = (ending: Ending): void => {
       job.finish(); // Before the encoding, which can take long.
-      resolve(encodeResult(returned));
+      resolve("error" in ending ? toThrown(ending.error) : encodeResult(ending.value));
     };
-    const onThrow = (error: unknown): void => {
-      job.finish();
-      resolve(toThrown(error));
-    };
-    job.start({ onAbandon: () => resolve({}) });
+    const finish = (ending: Ending): void => (job.steps === null ? onEnd(ending) : job.steps.finish(ending));
+    const onThrow = (error: unknown): void => finish({ error });
+    job.start({ onAbandon: () => resolve({}), onEnd });
     try {
-      Promise.resolve(job.runTraced(run)).then(onReturn, onThrow);
+      Promise.resolve(job.runTraced(run)).then((value) => finish({ value }), onThrow);
     } catch (error) {
       onThrow(error);
     }

@@ -7,6 +7,7 @@
  * the program ends the attempt, but for at most `MAX_STOP_MS`. So cleaning up does not overlap the next ordered job.
  */
 
+import { OWN_REQUEST } from "../../../client/call.ts";
 import { abortedError } from "../../../client/errors.ts";
 import { CALL_OPTIONS, type CallOptions } from "../../../client/options.ts";
 import { nameCaller } from "../../../platform/caller.ts";
@@ -25,6 +26,7 @@ import { checkBounds, isLackOfCapacity, mayWaitFor, type Origin, type Stops, sen
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { type EncodedResult, encodeData, encodeJobData, readData } from "../data.ts";
 import type { ReturnRequest } from "../machine/attempts.ts";
+import type { Recorded, StepsRequest } from "../machine/journal.ts";
 import type { Descendant } from "../machine/new-jobs.ts";
 import { type ChildJob, DELAY_OPTIONS, type DelayOptions, toDuration } from "../options.ts";
 import {
@@ -35,20 +37,35 @@ import {
   type OfConsumer,
   type PendingSchedule,
   type Report,
+  type Suspension,
   type TakeOptions,
 } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
-import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
+import {
+  ACK_OPTIONS,
+  type AckOptions,
+  DISPOSED,
+  type Job,
+  NACK_OPTIONS,
+  type NackOptions,
+  type ReceiveOptions,
+  type StepContext,
+} from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
 import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
 import { type Delivery, Reservation } from "./reservation.ts";
 import { JobSpan } from "./span.ts";
+import { JournalClient } from "./steps/journal-client.ts";
+import type { Ending } from "./steps/outcomes.ts";
+import { Steps } from "./steps/steps.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
 const NO_REASON = "`nack` was called without a reason";
 const NO_CHILDREN = "job.waitForChildren needs an array with at least one child. If there is none, skip the call.";
+const NO_STEPS =
+  "Steps work only while the function of `queue.work` runs, because a worker has to run that function again.";
 const CHILD_HAS_FAILED =
   "can't wait for more children, because a child that BullMQ has added has failed. Retry that child.";
 
@@ -74,6 +91,8 @@ interface Watcher {
   onAbandon(): void;
   /** For a function in a thread, whose result can arrive late if this thread is busy. */
   hasReturnedInTime?(): boolean;
+  /** For a function in this thread. Its steps can end the run before the function has ended. */
+  onEnd?(ending: Ending): void;
 }
 
 /**
@@ -103,7 +122,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   readonly damage: MissingPayload | null;
   readonly needsProbe: boolean;
   readonly createdAt: number;
-  readonly attempt: number;
+  attempt: number;
   readonly maxAttempts: number;
   readonly fencingToken: number;
   /** The schedule that has added this job, if it waits for this client to compute its next time. */
@@ -124,6 +143,8 @@ export class TakenJob<T> implements Job<T>, Origin {
   #span: JobSpan | null = null;
   #progress: ProgressSender | null = null;
   #log: LogSender | null = null;
+  #steps: Steps | null = null;
+  #journal: JournalClient | null = null;
   #run: Run = { state: "taken" };
   #attempt: Attempt = { state: "open" };
   /** Fires at `maxRunMs`, or `MAX_STOP_MS` after an interruption. */
@@ -163,29 +184,33 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   ack(options: AckOptions = {}): Promise<void> {
-    return this.#signal.guard(this.#ack(options));
+    return this.#signal.guard(this.#afterSteps("ack", () => this.#ack(options)));
   }
 
   nack(options: NackOptions = {}): Promise<void> {
-    return this.#signal.guard(this.#nack(options));
+    return this.#signal.guard(this.#afterSteps("nack", () => this.#nack(options)));
   }
 
   moveToDelayed(when: DelayOptions | DateObject): Promise<void> {
-    return this.#signal.guard(this.#moveToDelayed(when));
+    return this.#signal.guard(this.#afterSteps("moveToDelayed", () => this.#moveToDelayed(when)));
   }
 
   waitForChildren(children: readonly ChildJob[]): Promise<void> {
-    const waiting = this.#waitForChildren(children);
-    const reopen = this.#beginToEnd({ state: "adding-children", thrown: waiting.then(() => null, toThrown) });
-    return this.#signal.guard(waiting.finally(reopen));
+    const wait = (): Promise<void> => {
+      const waiting = this.#waitForChildren(children);
+      return waiting.finally(
+        this.#beginToEnd({ state: "adding-children", thrown: waiting.then(() => null, toThrown) }),
+      );
+    };
+    return this.#signal.guard(this.#afterSteps("waitForChildren", wait));
   }
 
   extend(options: CallOptions = {}): Promise<void> {
-    return this.#signal.guard(this.#extend(options));
+    return this.#signal.guard(this.#track(this.#extend(options)));
   }
 
   updateData(data: T, options: CallOptions = {}): Promise<void> {
-    return this.#signal.guard(this.#updateData(data, options));
+    return this.#signal.guard(this.#track(this.#updateData(data, options)));
   }
 
   async progress(value: unknown): Promise<void> {
@@ -195,7 +220,7 @@ export class TakenJob<T> implements Job<T>, Origin {
       signal: this.ended,
       store: (progress) => this.#client.machine().progress({ ...this.#reservation.job, progress }),
     });
-    await this.#progress.set(bytes);
+    await this.#track(this.#progress.set(bytes));
   }
 
   async log(line: string): Promise<void> {
@@ -207,15 +232,27 @@ export class TakenJob<T> implements Job<T>, Origin {
       store: async (line) => (await machine().log({ queue, id, token, line }))?.isFull === true,
       warn: (text, detail) => warnOfQueue(environment, "job-log", queue, `Job "${id}" ${text}`, detail),
     });
-    await this.#log.add(line);
+    await this.#track(this.#log.add(line));
   }
 
   async getChildrenValues<R>(): Promise<R[]> {
-    return (await nameCaller(this.fetchChildren())).map(toChildValue<R>);
+    return (await nameCaller(this.#track(this.fetchChildren()))).map(toChildValue<R>);
   }
 
   async getChildren<R>(): Promise<ChildResult<R>[]> {
-    return (await nameCaller(this.fetchChildren())).map(toChildResult<R>);
+    return (await nameCaller(this.#track(this.fetchChildren()))).map(toChildResult<R>);
+  }
+
+  step<R>(name: string, run: (context: StepContext) => R | Promise<R>): Promise<R> {
+    return this.#getSteps()?.step(name, run) ?? Promise.reject(invalidArgument(NO_STEPS));
+  }
+
+  sleep(name: string, duration: number | DateObject): Promise<void> {
+    return this.#getSteps()?.sleep(name, duration) ?? Promise.reject(invalidArgument(NO_STEPS));
+  }
+
+  receive<M>(name: string, options?: ReceiveOptions): Promise<M | null> {
+    return this.#getSteps()?.receive<M>(name, options) ?? Promise.reject(invalidArgument(NO_STEPS));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -272,6 +309,41 @@ export class TakenJob<T> implements Job<T>, Origin {
   /** The time until the job is lost, unless it is extended. */
   get remainingMs(): number {
     return this.#reservation.remainingMs;
+  }
+
+  /** Null until the function has used a step, or a call that steps have to know of. */
+  get steps(): Steps | null {
+    return this.#steps;
+  }
+
+  get journal(): JournalClient {
+    this.#journal ??= new JournalClient(this.#client, this.#reservation.job, this.#assigned.journal, this);
+    return this.#journal;
+  }
+
+  /** Returns undefined if the job has no steps. See `JournalClient.close`. */
+  closeJournal(): Promise<void> | undefined {
+    return this.#journal?.close();
+  }
+
+  /** Stores steps. Waits until the cluster is available, and until they fit. @throws the reason of `ended` */
+  async recordSteps(request: Pick<StepsRequest, "steps" | "resetsAttempts">): Promise<Recorded> {
+    const { environment, machine } = this.#client;
+    const options = { ...OWN_REQUEST, signal: this.ended };
+    const send = () => machine().recordSteps({ ...this.#reservation.job, ...request }, options);
+    const recorded = await this.#sendResult(() => retryUntilAvailable(environment, send, this.ended), true);
+    if (recorded === null) {
+      this.#reservation.stop("lost");
+      throw this.ended.reason;
+    }
+    if (request.resetsAttempts) this.attempt = 1;
+    return recorded;
+  }
+
+  /** Gives the job back between two steps. Without a suspension, the job returns to its position. */
+  suspend(suspension: Suspension | undefined): Promise<void> {
+    // If the cluster does not answer, another worker gets the job after its visibility timeout.
+    return this.#return({ suspension }, { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs });
   }
 
   /**
@@ -379,7 +451,7 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   /** Waits until the result fits. Only the job of a worker waits, because nothing would extend a job of `take`. */
-  async #sendResult(send: () => Promise<boolean>, mayWait: boolean): Promise<boolean> {
+  async #sendResult<R>(send: () => Promise<R>, mayWait: boolean): Promise<R> {
     const waits = mayWait && this.#worker !== null;
     const closing = waits && this.canRepeat ? this.closing : undefined;
     const getStops = () => (waits && !this.isCancelled ? [this.ended, closing] : null);
@@ -424,13 +496,17 @@ export class TakenJob<T> implements Job<T>, Origin {
   async #moveToDelayed(when: DelayOptions | DateObject): Promise<void> {
     const nowMs = this.#client.environment.clock.timeMs();
     const [delayMs, options] = requireDelay("job.moveToDelayed", when, DELAY_OPTIONS, nowMs);
+    await this.#return({ delayMs }, options);
+  }
+
+  async #return(until: Pick<ReturnRequest, "delayMs" | "suspension">, options: CallOptions): Promise<void> {
     if (this.failIfStopped() !== null || this.isAbandoned) return this.#rejectLateCall();
     if (isAborted(options.signal)) throw abortedError(options.signal);
     this.#setReturned();
     this.#reservation.stop("finished");
     this.#signal.suspend();
     const { queue, consumer, progress } = this.#toReport();
-    const request = { queue, consumer, progress, delayMs, hasStarted: true };
+    const request = { queue, consumer, progress, ...until, hasStarted: true };
     if (!(await translateRejections(this.#client.machine().giveBack(request, options)))) throw this.#error("LOST");
   }
 
@@ -486,6 +562,27 @@ export class TakenJob<T> implements Job<T>, Origin {
     const isStored = !this.hasEnded && (await translateRejections(this.#client.machine().updateData(request, options)));
     if (!isStored) throw this.interruption ?? this.#error("LOST");
     this.data = data;
+  }
+
+  /** Returns null unless the function of a worker runs in this thread, or has used steps. */
+  #getSteps(): Steps | null {
+    const onEnd = this.#run.watcher?.onEnd;
+    if (this.#steps !== null || onEnd === undefined) return this.#steps;
+    const { environment } = this.#client;
+    this.#steps = new Steps({
+      ...{ job: this, journal: this.journal, clock: environment.clock, closing: this.closing, onEnd },
+      hasEnded: () => this.hasEnded,
+      warn: (kind, text) => warnOfQueue(environment, kind, this.queue, text),
+    });
+    return this.#steps;
+  }
+
+  #track<R>(call: Promise<R>): Promise<R> {
+    return this.#getSteps()?.track(call) ?? call;
+  }
+
+  #afterSteps(method: keyof Job<T> & string, endAttempt: () => Promise<void>): Promise<void> {
+    return this.#steps?.endAttempt(method, endAttempt) ?? endAttempt();
   }
 
   /** Rejects a call that comes too late to end the attempt, once a timeout or a cancellation is reported. */

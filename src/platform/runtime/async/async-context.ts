@@ -7,7 +7,7 @@
  * - The functions of actors and the methods of a `StateMachine` serve many callers, and run in an empty context.
  */
 
-const { AsyncResource } = process.getBuiltinModule("node:async_hooks");
+const { AsyncLocalStorage, AsyncResource } = process.getBuiltinModule("node:async_hooks");
 
 class Context extends AsyncResource {
   /** Without this method, `jest --detectOpenHandles` reports each context as an open handle. */
@@ -15,6 +15,10 @@ class Context extends AsyncResource {
     return false;
   }
 }
+
+/** Returns a variable whose value follows asynchronous calls. It costs nothing until it first gets a value. */
+export const newContextVariable = <T>(): { run<R>(value: T, run: () => R): R; getStore(): T | undefined } =>
+  new AsyncLocalStorage<T>();
 
 /** Returns a function that calls `callback` in the current context. */
 export function bindContext<Args extends unknown[], T>(callback: (...args: Args) => T): (...args: Args) => T {

@@ -57,6 +57,17 @@ export interface TraceContexts {
     /** A subscriber to `start` can set it, to run the function of a worker within a context of its own. */
     around?: <T>(run: () => T) => T;
   };
+  /** An attempt of a job's step, while its function runs. A step whose result is stored has no further event. */
+  readonly "conclave.step": {
+    readonly queue: string;
+    /** The id of the job. */
+    readonly id: string;
+    readonly name: string;
+    /** 1 for the first attempt of the step. */
+    readonly attempt: number;
+    /** A subscriber to `start` can set it, to run the step's function within a context of its own. */
+    around?: <T>(run: () => T) => T;
+  };
   /**
    * A call of a virtual actor. The phase "call" lasts until the caller has the result. The phase "run" lasts while the
    * method runs, in the actor's process.
@@ -146,6 +157,7 @@ export const tracing = {
   query: new TracingChannel<TraceContexts["conclave.query"]>("conclave.query"),
   lock: new TracingChannel<TraceContexts["conclave.lock"]>("conclave.lock"),
   job: new TracingChannel<TraceContexts["conclave.job"]>("conclave.job"),
+  step: new TracingChannel<TraceContexts["conclave.step"]>("conclave.step"),
   actor: new TracingChannel<TraceContexts["conclave.actor"]>("conclave.actor"),
   apply: new TracingChannel<TraceContexts["conclave.apply"]>("conclave.apply"),
 } as const;

@@ -63,6 +63,8 @@ export function parseState<State extends JobState>(text: string, states: readonl
 const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
   worker: "it needs its turn and a free worker",
   delay: "its delay or back-off has not ended",
+  sleep: "it sleeps",
+  message: "it waits for a message",
   children: "not all of its children have finished",
   "earlier-job": "an earlier job of its ordered group, schedule or deduplication id has not finished",
   resume: "the queue or its group is paused",

@@ -6,6 +6,7 @@ import type { CallOptions } from "../../../../client/options.ts";
 import { nameCaller } from "../../../../platform/caller.ts";
 import { invalidArgument } from "../../../../platform/errors.ts";
 import { isAborted } from "../../../../platform/runtime/async/abort.ts";
+import { withResolvers } from "../../../../platform/runtime/async/resolvers.ts";
 import { standardClock as clock } from "../../../../platform/runtime/clock.ts";
 import type { Timer } from "../../../../platform/runtime/environment.ts";
 import { warn } from "../../../../platform/runtime/process/warning.ts";
@@ -22,6 +23,10 @@ import { toChildResult, toChildValue } from "../child-results.ts";
 import { type AckOptions, DISPOSED, type Job } from "../job.ts";
 import { INTERRUPTIONS, interruptionError, JobSignal } from "../job-signal.ts";
 import { LogSender } from "../log.ts";
+import type { JournalAccess } from "../steps/journal-client.ts";
+import type { Ending } from "../steps/outcomes.ts";
+import { Steps } from "../steps/steps.ts";
+import { isUnrecoverable } from "../unrecoverable.ts";
 import {
   ABORTED,
   type JobMethod,
@@ -82,14 +87,6 @@ function createProgress(fencingToken: number): Progress {
   return { set, flush };
 }
 
-/** Compares names instead of using `instanceof`, because the job's module might import another copy of the class. */
-function isUnrecoverable(error: unknown): boolean {
-  for (let type = error; typeof type === "object" && type !== null; type = Object.getPrototypeOf(type)) {
-    if ([(type as Error).name, type.constructor?.name].includes("UnrecoverableError")) return true;
-  }
-  return false;
-}
-
 function encodeThrown(error: unknown): SentThrown {
   const [reason, stack] = [describeThrown(error), formatStack(error)];
   const plain = { name: "Error", message: reason, stack: "" };
@@ -106,7 +103,28 @@ function encodeChild(child: ChildJob): ChildJob {
   throw invalidArgument("In a thread, the `queue` of a child must be a name, because the main thread adds the child.");
 }
 
-function createJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Stops): Job<unknown> {
+/** @param onReset is called when the attempt has become the job's first */
+function createJournal(fencingToken: number, progress: Progress, onReset: () => void): JournalAccess {
+  const ask = <R>(method: keyof JournalAccess, ...args: unknown[]) =>
+    bridge.ask("journal", fencingToken, method, args) as Promise<R>;
+  return {
+    read: (firstMessage) => ask("read", firstMessage),
+    begin: (step) => void ask("begin", step).catch(() => {}), // The step's `write` gets the same error.
+    async write(write) {
+      const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", write);
+      if (write.resetsAttempts) onReset();
+      return written;
+    },
+    poll: (dueMs, needsMessages) => ask("poll", dueMs, needsMessages),
+    suspend(waits, messageCount) {
+      progress.flush();
+      return ask("suspend", waits, messageCount);
+    },
+  };
+}
+
+/** Runs the function with a job. Resolves when the function has ended, or when its steps have ended the run. */
+function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Stops): Promise<Ending> {
   const { queue, id, name, group, createdAt, attempt, maxAttempts, fencingToken } = sent;
   let hasEnded = false;
   const call = async (method: JobMethod, { signal: own, result, ...options }: AckOptions = {}): Promise<void> => {
@@ -115,7 +133,8 @@ function createJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: 
     const encoded = result === undefined ? undefined : encodeData("result", result);
     await bridge.ask("call", fencingToken, method, options, encoded);
   };
-  const end = async (send: () => Promise<void>): Promise<void> => {
+  const end = (method: string, send: () => Promise<void>) => signal.guard(steps.endAttempt(method, () => endNow(send)));
+  const endNow = async (send: () => Promise<void>): Promise<void> => {
     signal.suspend();
     try {
       await send();
@@ -139,7 +158,7 @@ function createJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: 
     progress.flush();
     return bridge.ask("waitForChildren", fencingToken, mapChildren(children, encodeChild));
   };
-  const fetchChildren = () => nameCaller(bridge.ask("children", fencingToken));
+  const fetchChildren = () => nameCaller(steps.track(bridge.ask("children", fencingToken)));
   const log = new LogSender({
     clock,
     store: (line) => bridge.ask("log", fencingToken, line).then(() => false), // The main thread warns of a full log.
@@ -150,19 +169,31 @@ function createJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: 
     signal: signal.signal,
     data: decodeData("data", sent.data),
     progress: async (value) => progress.set(encodeData("progress", value, MAX_PROGRESS_BYTES)),
-    log: (line) => log.add(line),
-    ack: (options) => signal.guard(end(() => call("ack", options))),
-    nack: (options) => signal.guard(end(() => call("nack", options))),
-    moveToDelayed: (when) => signal.guard(end(() => moveToDelayed(when))),
-    waitForChildren: (children) => signal.guard(end(() => waitForChildren(children))),
-    extend: (options) => signal.guard(call("extend", options)),
-    updateData: (data, options) => signal.guard(updateData(data, options)),
+    log: (line) => steps.track(log.add(line)),
+    ack: (options) => end("ack", () => call("ack", options)),
+    nack: (options) => end("nack", () => call("nack", options)),
+    moveToDelayed: (when) => end("moveToDelayed", () => moveToDelayed(when)),
+    waitForChildren: (children) => end("waitForChildren", () => waitForChildren(children)),
+    extend: (options) => signal.guard(steps.track(call("extend", options))),
+    updateData: (data, options) => signal.guard(steps.track(updateData(data, options))),
+    step: (name, run) => steps.step(name, run),
+    sleep: (name, duration) => steps.sleep(name, duration),
+    receive: (name, options) => steps.receive(name, options),
     getChildrenValues: async <R>() => (await fetchChildren()).map(toChildValue<R>),
     getChildren: async <R>() => (await fetchChildren()).map(toChildResult<R>),
     [Symbol.asyncDispose]: async () =>
       hasEnded || signal.check() !== null ? undefined : job.nack({ reason: DISPOSED }),
   };
-  return job;
+  const ended = withResolvers<Ending>();
+  const steps = new Steps({
+    ...{ job, clock, closing: closing.signal, hasEnded: () => hasEnded, onEnd: ended.resolve, warn },
+    journal: createJournal(fencingToken, progress, () => Object.assign(job, { attempt: 1 })),
+  });
+  new Promise((resolve) => resolve(stages.run(sent.stage, run, job))).then(
+    (value) => steps.finish({ value }),
+    (error) => steps.finish({ error }),
+  );
+  return ended.promise;
 }
 
 const functions: ThreadFunctions = {
@@ -183,13 +214,13 @@ const functions: ThreadFunctions = {
     const progress = createProgress(sent.fencingToken);
     const ended = new AbortController();
     try {
-      const job = createJob(sent, signal, progress, [signal.signal, ended.signal, closing.signal]);
-      const returned = await stages.run(stage, run, job);
+      const ending = await runJob(sent, signal, progress, [signal.signal, ended.signal, closing.signal]);
+      if ("error" in ending) throw ending.error;
       // A function that has seen the abort might have returned a partial result. The main thread might not have noticed
       // yet that the job is lost, so it would complete the job.
       const interruption = signal.suspend();
       if (interruption?.code === "LOST") throw interruption;
-      return encodeResult(returned);
+      return encodeResult(ending.value);
     } catch (error) {
       signal.suspend();
       return encodeThrown(error);

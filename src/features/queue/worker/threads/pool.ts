@@ -11,6 +11,7 @@ import { startJobThread } from "../../../../platform/runtime/thread/job-thread.t
 import { formatStack } from "../../../../platform/stack.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
+import type { Step } from "../../journal.ts";
 import type { Thrown } from "../failures.ts";
 import { type Interruption, MAX_STOP_MS } from "../job-signal.ts";
 import type { TakenJob } from "../taken-job.ts";
@@ -72,6 +73,11 @@ class JobThread {
       children: async (fencingToken) => this.#jobWith(fencingToken).fetchChildren(),
       updateData: async (fencingToken, data, options) =>
         this.#jobWith(fencingToken).updateData(decodeData("data", data), options),
+      journal: async (fencingToken, method, args) => {
+        const job = this.#jobWith(fencingToken);
+        if (method !== "begin") return Reflect.apply(job.journal[method], job.journal, args);
+        job.runTraced(() => job.journal.begin(args[0] as Step)); // The context of a span can't enter another thread.
+      },
       call: async (fencingToken, method, options, result) => {
         const job = this.#jobWith(fencingToken);
         const all = result === undefined ? options : { ...options, result: decodeData("result", result) };

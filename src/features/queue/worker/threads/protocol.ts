@@ -6,6 +6,7 @@ import type { EncodedResult } from "../../data.ts";
 import type { ChildJob } from "../../options.ts";
 import type { SentChild } from "../child-results.ts";
 import type { Interruption } from "../job-signal.ts";
+import type { JournalAccess } from "../steps/journal-client.ts";
 
 /** The values of `SentJob.expiry` after the job's signal was aborted, by the code of its reason. */
 export const ABORTED: Readonly<Record<Interruption, bigint>> = { LOST: -1n, RELEASED: -2n, TIMEOUT: -3n, ABORTED: -4n };
@@ -93,5 +94,7 @@ export type WorkerFunctions = {
   waitForChildren(fencingToken: number, children: readonly ChildJob[]): Promise<void>;
   children(fencingToken: number): Promise<readonly SentChild[]>;
   updateData(fencingToken: number, data: Uint8Array, options: object): Promise<void>;
+  /** Calls a method of the job's `JournalAccess`. */
+  journal(fencingToken: number, method: keyof JournalAccess, args: readonly unknown[]): Promise<unknown>;
   call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
 };

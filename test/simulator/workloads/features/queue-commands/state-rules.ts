@@ -129,12 +129,13 @@ function waitsFor(job: OpenJob, earlier: OpenJob): boolean {
 
 /** Compares the counters of each parent with its outcomes, and those with the children. */
 function* findWrongLinks(state: State, name: string, jobs: readonly StoredJob[]): Generator<string> {
-  const { links, outcomes, garbage } = state.children;
+  const { links, outcomes } = state.children;
   const unused = {
     links: new Set(Array.from(links.valuesOf(name), ({ id }) => id)),
     outcomes: new Set(Array.from(outcomes.valuesOf(name), ({ id }) => id)),
   };
-  for (const { table, key, count } of garbage.valuesOf("")) {
+  for (const { table, key, count } of state.garbage.rows.valuesOf("")) {
+    if (table !== "links" && table !== "outcomes") continue;
     for (let index = 0; index < count; index++) unused[table].delete(`${key} ${index}`);
   }
   for (const job of jobs) {

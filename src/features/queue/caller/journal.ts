@@ -1,0 +1,82 @@
+/** Reads the journal of a job, and turns it into the timeline that `queue.getJobSteps` returns. */
+
+import type { StoredStep } from "../journal.ts";
+import type { JournalRequest, journalQueries } from "../machine/journal.ts";
+
+/** A step of a job, or a message to it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
+export interface StepInfo {
+  /** The method of the job that was called. "message" stands for a call of `queue.send`. */
+  readonly type: "step" | "sleep" | "receive" | "message";
+  readonly name: string;
+  /**
+   * - `running`: the function of the step has run for at least 200 ms.
+   * - `waiting`: the job is suspended in this `sleep` or `receive`. For a message: the job has not received it.
+   * - `completed`, `failed`: the outcome is stored. For a message: the job has received it.
+   * - `unfinished`: any other step, such as one between two attempts, or a wait that has lost a race.
+   */
+  readonly state: "running" | "waiting" | "completed" | "failed" | "unfinished";
+  readonly startedAt: number;
+  readonly finishedAt: number | null;
+  /** The number of attempts of a step, including one that runs. 0 for the other types. */
+  readonly attempts: number;
+  /** The first 200 characters of the most recent failed attempt's error, also if a later attempt has succeeded. */
+  readonly error: string | null;
+  /** The end of a `sleep`, or the timeout of a `receive`. Null if there is none. */
+  readonly dueAt: number | null;
+  /** True for a `receive` that has returned null. */
+  readonly hasTimedOut: boolean;
+}
+
+/** The `delayMs` of a wait without an end. */
+const NEVER = Number.MAX_SAFE_INTEGER;
+
+type Page = NonNullable<ReturnType<typeof journalQueries.journal>>;
+
+/** Reads a journal, page by page. Returns null if there is no such job, or if it is deleted between two pages. */
+export async function readJournal(
+  request: JournalRequest,
+  query: (request: JournalRequest) => Promise<Page | null>,
+): Promise<Page | null> {
+  const { steps, messages }: Pick<Page, "steps" | "messages"> = { steps: [], messages: [] };
+  for (let { serial } = request; ; ) {
+    const next = { firstStep: request.firstStep + steps.length, firstMessage: request.firstMessage + messages.length };
+    const page = await query({ ...request, ...next, serial });
+    if (page === null) return null;
+    steps.push(...page.steps);
+    messages.push(...page.messages);
+    if (!page.hasMore) return { ...page, steps, messages };
+    serial = page.serial;
+  }
+}
+
+export function toTimeline({ steps, messages, waits, token }: Page): StepInfo[] {
+  const awaited = new Set(waits);
+  const receivedAt = new Map(steps.map(({ message, finishedAt }) => [message, finishedAt]));
+  const stateOf = (step: StoredStep, index: number): StepInfo["state"] => {
+    if (step.order !== undefined) return step.hasFailed ? "failed" : "completed";
+    if (token !== undefined && step.token === token) return "running";
+    return awaited.has(index) ? "waiting" : "unfinished";
+  };
+  const ofSteps = steps.map((step, index): StepInfo => {
+    const { type, name, startedAt, finishedAt = null, attempts = 0, reason: error = null, delayMs = NEVER } = step;
+    const dueAt = delayMs === NEVER ? null : startedAt + delayMs;
+    const hasTimedOut = type === "receive" && finishedAt !== null && step.message === undefined;
+    return { type, name, state: stateOf(step, index), startedAt, finishedAt, attempts, error, dueAt, hasTimedOut };
+  });
+  const ofMessages = messages.map(({ name, sentAt: startedAt }, index): StepInfo => {
+    const finishedAt = receivedAt.get(index) ?? null;
+    const state = finishedAt === null ? "waiting" : "completed";
+    return {
+      type: "message",
+      name,
+      state,
+      startedAt,
+      finishedAt,
+      attempts: 0,
+      error: null,
+      dueAt: null,
+      hasTimedOut: false,
+    };
+  });
+  return [...ofSteps, ...ofMessages].sort((a, b) => a.startedAt - b.startedAt);
+}

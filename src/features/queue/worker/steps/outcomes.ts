@@ -1,0 +1,54 @@
+/** Encodes the outcome of a step, and decodes it. The first run also gets the decoded outcome, so all runs agree. */
+
+import { isObject } from "../../../../platform/codec/plain-value.ts";
+import { ConclaveError, hasCode, isError, shorten } from "../../../../platform/errors.ts";
+import { decodeError, encodeError, type SentError } from "../../../../platform/runtime/thread/bridge.ts";
+import { describeThrown, SAFE_FIELDS } from "../../../../platform/stack.ts";
+import { MAX_STEP_REASON_LENGTH } from "../../bounds.ts";
+import { decodeData, encodeJobData } from "../../data.ts";
+import type { Message, Step } from "../../journal.ts";
+import type { JobData } from "../../records.ts";
+import { markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
+
+/** How a function has ended. */
+export type Ending = { readonly value: unknown } | { readonly error: unknown };
+
+const MAX_ERROR_BYTES = 64 * 1024;
+
+export const toStepReason = (error: unknown): string =>
+  shorten(describeThrown(error), MAX_STEP_REASON_LENGTH - 1).toWellFormed();
+
+/** @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`. Both are unrecoverable, because the step has done its work */
+export function encodeStepResult({ name }: Step, result: unknown): JobData | undefined {
+  try {
+    return result === undefined ? undefined : encodeJobData(result, `result of step "${name}"`);
+  } catch (error) {
+    if (!hasCode(error, "TOO_LARGE")) throw markUnrecoverable(error as Error);
+    throw markUnrecoverable(new ConclaveError("TOO_LARGE", `${error.message} Store it elsewhere, and return its key.`));
+  }
+}
+
+/** Never throws, although the step might have thrown an object whose getters throw. */
+export function encodeStepError(error: unknown): JobData {
+  try {
+    const entries = SAFE_FIELDS.map((key) => [key, isObject(error) ? Reflect.get(error, key) : undefined]);
+    const fields = Object.fromEntries(entries.filter(([, field]) => ["string", "number"].includes(typeof field)));
+    const sent = isError(error) ? encodeError(error) : { name: "Error", message: describeThrown(error), stack: "" };
+    return encodeJobData({ ...sent, fields }, "error", MAX_ERROR_BYTES);
+  } catch {
+    return encodeJobData({ name: "Error", message: toStepReason(error), stack: "" });
+  }
+}
+
+/** Returns the outcome of a finished step. @throws ConclaveError `DATA_CORRUPT`, `BAD_MESSAGE` */
+export function decodeOutcome(step: Step, messages: readonly Message[]): Ending {
+  const { type, name, message, hasFailed } = step;
+  if (type === "receive")
+    return { value: message === undefined ? null : decodeData(`message "${name}"`, messages[message]?.value) };
+  const value = decodeData(`result of step "${name}"`, step.value);
+  if (!hasFailed) return { value };
+  const { fields, ...sent } = value as SentError & { readonly fields?: object };
+  const error = Object.assign(decodeError(sent), fields);
+  if (error.name === "UnrecoverableError") Object.setPrototypeOf(error, UnrecoverableError.prototype);
+  return { error: markUnrecoverable(error) }; // A further attempt would only get the same error.
+}

@@ -1,0 +1,73 @@
+/**
+ * The promise of a step, which knows whether the job's function still waits for it. A `receive` that has lost a race must
+ * not take a message, and a `sleep` that has lost a race must not suspend the job.
+ *
+ * JavaScript tells no promise that it has lost, but its specification makes that visible. `await` and `Promise.race` both
+ * read the promise's `constructor`. `Promise.race` then calls `then` of all its promises with the same callbacks. So
+ * once one promise has called such a callback, the other promises have lost.
+ */
+
+type Callback = ((value: never) => unknown) | null | undefined;
+
+/** `none` means that the function has not used the promise yet, and `lost` that it has used it only in decided races. */
+export type Interest = "none" | "awaited" | "lost";
+
+/** How often the promises of steps have called each callback. */
+const calls = new WeakMap<object, number>();
+const callsOf = (callback: Callback): number => (typeof callback === "function" && calls.get(callback)) || 0;
+
+function counted<C extends Callback>(callback: C): C {
+  if (typeof callback !== "function") return callback;
+  return ((value: never) => {
+    calls.set(callback, callsOf(callback) + 1);
+    return callback(value);
+  }) as C;
+}
+
+export class StepPromise<T> extends Promise<T> {
+  readonly #onListener: () => void;
+  /** The reads of `constructor` that no call of `then` has followed. Each is an `await`. */
+  #awaits = 0;
+  /** For each call of `then`, a function that returns true if that listener has lost. Null before the first call. */
+  #listeners: (() => boolean)[] | null = null;
+
+  static {
+    Object.defineProperty(StepPromise.prototype, "constructor", {
+      get(this: object) {
+        if (#awaits in this) {
+          this.#awaits++;
+          this.#onListener();
+        }
+        return Promise; // For any other class, `Promise.race` would wrap the promise, and so hide its callbacks.
+      },
+    });
+  }
+
+  /** @param onListener is called whenever the function awaits this promise, or one that `then` has derived from it */
+  constructor(source: Promise<T>, onListener: () => void) {
+    super((resolve, reject) => void source.then(resolve, reject));
+    this.#onListener = onListener;
+  }
+
+  get interest(): Interest {
+    if (this.#awaits > 0) return "awaited";
+    if (this.#listeners === null) return "none";
+    this.#listeners = this.#listeners.filter((hasLost) => !hasLost());
+    return this.#listeners.length > 0 ? "awaited" : "lost";
+  }
+
+  override then<A = T, B = never>(
+    onValue?: ((value: T) => A | PromiseLike<A>) | null,
+    onError?: ((reason: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    const awaits = this.#awaits;
+    const next = new StepPromise(super.then(counted(onValue), counted(onError)), this.#onListener);
+    this.#awaits = Math.max(0, awaits - 1);
+    const countCalls = (): number => callsOf(onValue) + callsOf(onError);
+    const callsBefore = countCalls();
+    this.#listeners ??= [];
+    // Without a read of `constructor`, the program has called `then` itself, and might use one callback many times.
+    this.#listeners.push(() => (awaits > 0 && countCalls() > callsBefore) || next.interest === "lost");
+    return next;
+  }
+}
