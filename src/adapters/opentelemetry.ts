@@ -61,8 +61,8 @@ const STATUS_ERROR = 2;
 const SAMPLED = 1;
 
 /**
- * Records a span for each command, query, lock and job of this process, and for each call of a virtual actor. The
- * active span of the caller is the parent. Also records, in the trace of the caller, a span for each method of an actor
+ * Records a span for each command, query, lock, job and step of this process, and for each call of a virtual actor.
+ * The active span of the caller is the parent. Also records, in the trace of the caller, a span for each method of an actor
  * that runs here, and for each command that a node of this process applies.
  *
  * @example
@@ -91,9 +91,9 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
       isRemote: true,
     });
   };
-  /** Starts the span of a method or job in the trace of its caller, and makes it the active span of its function. */
+  /** Starts the span of a method, job or step in the trace of its caller, and makes it the active span of its function. */
   const startRun = (
-    operation: TraceContexts["conclave.actor" | "conclave.job"],
+    operation: Partial<Pick<TraceContexts["conclave.actor"], "traceparent" | "around">>,
     name: string,
     kind: number,
     attributes: Attributes,
@@ -138,6 +138,14 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
         "messaging.destination.name": job.queue,
         "messaging.message.id": job.id,
         "conclave.attempt": job.attempt,
+      }),
+    ),
+    recordChannel(tracing.step, "asyncEnd", (step) =>
+      startRun(step, `step ${step.name}`, Kind.internal, {
+        "messaging.destination.name": step.queue,
+        "messaging.message.id": step.id,
+        "conclave.step": step.name,
+        "conclave.attempt": step.attempt,
       }),
     ),
     recordChannel(tracing.apply, "end", (command) => {

@@ -14,13 +14,14 @@ import {
 } from "@opentelemetry/sdk-trace-base";
 import * as assert from "uvu/assert";
 import { recordSpans } from "../../src/adapters/opentelemetry.ts";
-import { defineActor, type Job, join } from "../../src/index.ts";
+import { defineActor, type Job, join, type Queue } from "../../src/index.ts";
 import { tracing } from "../../src/platform/runtime/process/tracing.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
 import { whenAborted } from "../features/clients.ts";
 import { codeOf, eventually } from "../support/network.ts";
 import { afterTest, virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
+import runSteps from "./steps-job.ts";
 
 const storage = new AsyncLocalStorage<Context>();
 const contextManager: ContextManager = {
@@ -211,6 +212,42 @@ test("a trace follows a job to its worker, and to what its function writes", asy
   });
   assert.is(only(spans, "process mails").parentSpanContext?.spanId, only(spans, "push queues").spanContext().spanId);
   assert.is(only(spans, "put").parentSpanContext?.spanId, only(spans, "process mails").spanContext().spanId);
+});
+
+/** Runs the job of `steps-job.ts`, and checks that each attempt of a step has a span within a span of the job. */
+async function spansOfSteps(queue: Queue<unknown>, run: typeof runSteps | URL): Promise<Map<string, ReadableSpan[]>> {
+  const worker = queue.work(run, { backoff: 0, onError() {} });
+  const spans = await spansOf(1, async () => {
+    await queue.result(await queue.push(null, { id: "7" }));
+    await worker.close();
+  });
+  const runs = (spans.get("process orders") ?? []).map((span) => span.spanContext().spanId);
+  assert.equal(
+    [only(spans, "step charge"), ...(spans.get("step ship") ?? [])].map(({ parentSpanContext, attributes, status }) => [
+      runs.indexOf(parentSpanContext?.spanId ?? ""),
+      attributes["messaging.message.id"],
+      attributes["conclave.attempt"],
+      status.message,
+    ]),
+    [
+      [0, "7", 1, undefined],
+      [0, "7", 1, "status 503"],
+      [1, "7", 2, undefined],
+    ],
+  );
+  return spans;
+}
+
+test("each attempt of a step has a span, which is the parent of the spans that the step starts", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  const spans = await spansOfSteps(cluster.client.queue("orders"), runSteps);
+  assert.is(only(spans, "bank").parentSpanContext?.spanId, only(spans, "step charge").spanContext().spanId);
+  assert.is(only(spans, "between").parentSpanContext?.spanId, spans.get("process orders")?.[0]?.spanContext().spanId);
+});
+
+test.real("each attempt of a step in a thread has a span", async () => {
+  await using cluster = await testCluster({ nodes: 1 });
+  await spansOfSteps(cluster.client.queue("orders"), new URL("./steps-job.ts", import.meta.url));
 });
 
 test("a method continues a trace that is not sampled, and starts no other one", async () => {
