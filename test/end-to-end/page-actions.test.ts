@@ -197,6 +197,32 @@ inBrowser("an operator sees why the jobs of a group wait, a flow and a stack, an
   }),
 );
 
+inBrowser("an operator sees the steps of a job and the message that it needs, but not their values", (browser) =>
+  withSecureCluster(async (cluster, secretFor) => {
+    const orders = (await cluster.client()).queue("orders");
+    await using _worker = orders.work(async (job) => {
+      await Promise.all(Array.from({ length: 60 }, (_, i) => job.step(`<b>part ${i + 1}</b>`, () => "private")));
+      await job.receive("<b>approval</b>");
+    });
+    await orders.push("", { id: "order-7" });
+    const secret = secretFor({ right: "read", allow: "all" });
+    await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
+      const page = await browser.newPage();
+      const see = (name: string | RegExp) => page.getByRole("row", { name }).waitFor();
+      await page.goto(`${url}#jobs/orders`);
+      await see(/^order-7 .* never it needs a message/);
+      await page.getByRole("link", { name: "order-7" }).click();
+      await see('it needs the message "<b>approval</b>", and waits without a timeout');
+      await orders.send("order-7", "<b>approval</b>", "private");
+      await see("receive <b>approval</b> completed");
+      await page.getByRole("link", { name: "12 more" }).click();
+      await see("1 step <b>part 1</b> completed");
+      assert.is(await page.locator("#tables b").count(), 0);
+      assert.not.match(String(await page.locator("#tables").textContent()), "private");
+    });
+  }),
+);
+
 inBrowser("the page of conclave start isolates a leader, and connects it again", async (browser) => {
   const cluster = await Cluster.prepare(3);
   const args = ["start", "--no-prompt", "--config", cluster.configFile, "--data-dir", cluster.dataDir];

@@ -32,6 +32,7 @@ import {
   readQueue,
   STATES,
 } from "./queue-listings.ts";
+import { stepTable, waitTexts } from "./step-listings.ts";
 
 /** The number of jobs that a list of all states shows for each state. */
 const OVERVIEW_LIMIT = 10;
@@ -64,7 +65,7 @@ const WAITS_BECAUSE: Readonly<Record<WaitingFor, string>> = {
   worker: "it needs its turn and a free worker",
   delay: "its delay or back-off has not ended",
   sleep: "it sleeps",
-  message: "it waits for a message",
+  message: "it needs a message",
   children: "not all of its children have finished",
   "earlier-job": "an earlier job of its ordered group, schedule or deduplication id has not finished",
   resume: "the queue or its group is paused",
@@ -83,6 +84,10 @@ function waitText({ waitingFor }: Pick<FlowNode, "waitingFor">, summary?: QueueS
   return waitingFor === "worker" && hasNoWorker ? "no worker takes jobs from the queue" : WAITS_BECAUSE[waitingFor];
 }
 
+/** Returns true if a job with steps waits for a sleep or a message. */
+const isSuspended = ({ waitingFor }: Pick<JobInfo<unknown>, "waitingFor">): boolean =>
+  waitingFor === "sleep" || waitingFor === "message";
+
 const CAUSES: Readonly<Record<FailureCause, string>> = {
   error: "its function has thrown an error, or has called nack",
   timeout: "it has run for longer than maxRunMs",
@@ -99,7 +104,8 @@ function attemptsText({ state, attemptsMade, maxAttempts }: JobInfo<unknown>): s
 
 const CANCELLING = "cancelled, its worker has not stopped it yet";
 
-function jobButtons(queue: string, { id, state, parent, children, isCancelling }: JobInfo<unknown>): Button[] {
+function jobButtons(queue: string, job: JobInfo<unknown>): Button[] {
+  const { id, state, parent, children, isCancelling } = job;
   const button = (label: string, name: string, consequence: string): Button => {
     return { label, question: `${label} job ${id} of ${queue}?`, consequence, command: commandOf(name, [queue, id]) };
   };
@@ -112,7 +118,7 @@ function jobButtons(queue: string, { id, state, parent, children, isCancelling }
   return [
     ...(canCancel ? [{ ...button("Cancel", "cancel-job", cancel), label: "Cancel job" }] : []),
     ...(state === "failed" ? [button("Retry", "retry-job", retry)] : []),
-    ...(state === "delayed" ? [button("Promote", "promote-job", "Its delay ends now.")] : []),
+    ...(state === "delayed" && !isSuspended(job) ? [button("Promote", "promote-job", "Its delay ends now.")] : []),
     ...(state === "active" ? [] : [button("Remove", "remove-job", remove)]),
   ];
 }
@@ -163,7 +169,7 @@ function jobTable(
       groupCell(queue, group),
       attemptsText(job),
       agoText(job[field] ?? job.createdAt, context),
-      state === "waiting" ? waitText(job, summary) : NOTHING,
+      state === "waiting" || isSuspended(job) ? waitText(job, summary) : NOTHING,
       textOf(job.process ?? NOTHING),
       isCancelling ? { text: CANCELLING, isBad: true } : NOTHING,
       data === undefined ? "…" : textOf(data),
@@ -240,16 +246,20 @@ const noSuchJob = (queue: string, id: string) => ({
 
 const job = listingCommand({
   name: "job",
-  usage: "job QUEUE ID",
-  help: "show why a job waits or has failed, and its data, attempts, progress, log, result and times",
+  usage: "job QUEUE ID [--limit N]",
+  help: "show why a job waits or has failed, and its data, attempts, progress, log, result and last N steps",
   words: [2, 2],
+  options: PAGE_OPTIONS,
   complete: completeJob(),
-  read: async ({ words: [queue = "", id = ""] }, context) => {
+  read: async (args, context) => {
+    const [queue = "", id = ""] = args.words;
     const found = await context.client.queue(queue).getJob(id, { signal: context.signal });
     if (found === null) return noSuchJob(queue, id);
     const { state, group, waitingFor, parent, children, resultError, stacktrace } = found;
     const summary = await readQueue(queue, context);
     const logs = (await context.client.queue(queue).getJobLogs(id, { signal: context.signal })) ?? [];
+    const steps = (await context.client.queue(queue).getJobSteps(id, { signal: context.signal })) ?? [];
+    const waits = isSuspended(found) ? waitTexts(steps, context) : [];
     const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): Row[] =>
       value === null ? [] : [row([name, toCell(value)])];
     const time = (name: string, atMs: number | null): Row[] => field(name, atMs, (ms) => timeText(ms, context));
@@ -270,7 +280,8 @@ const job = listingCommand({
           : { text: state, isBad: state === "failed" },
       ]),
       ...field("process", found.process, (name) => textOf(name)),
-      ...field("waits because", waitingFor, () => waitText(found, summary)),
+      ...field("waits because", waitingFor, () => waits[0] ?? waitText(found, summary)),
+      ...waits.slice(1).map((text) => row(["", text])),
       ...field("flow", flowText || null, (text) => ({ text, link: commandOf("flow", [queue, id]) })),
       row(["attempts", attemptsText(found)]),
       ...field("cause", found.failureCause, (cause) => `${cause}: ${CAUSES[cause]}`),
@@ -287,7 +298,8 @@ const job = listingCommand({
       row(["data", dataText(found.data, MAX_DATA_LENGTH)]),
     ];
     const table = { title: `Job ${id}`, columns: [], rows, buttons: jobButtons(queue, found) };
-    return { tables: [table], result: { ...found, logs } };
+    const tables = steps.length === 0 ? [table] : [table, stepTable(steps, args, context)];
+    return { tables, result: { ...found, logs, steps } };
   },
 });
 

@@ -1,4 +1,4 @@
-/** Commands that retry, cancel and remove jobs, and empty, pause and limit queues. */
+/** Commands that retry, cancel and remove jobs, send them messages, and empty, pause and limit queues. */
 
 import type { JobLimits, JobRateLimit } from "../../../features/queue/records.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
@@ -17,6 +17,7 @@ import {
   readQueue,
   STATES,
 } from "./queue-listings.ts";
+import { isAwaited } from "./step-listings.ts";
 
 const REMOVABLE_STATES = STATES.filter((state) => state !== "active");
 
@@ -101,6 +102,46 @@ const removeJob = jobCommand({
   rule: `A job can't be removed while a worker has it, or while it is the next one of a schedule. "cancel-job" stops it.`,
   change: (queue, id, { client, signal }) => client.queue(queue).remove(id, { signal }),
 });
+
+/** @throws ConclaveError `INVALID_ARGUMENT` */
+function parseMessage(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    throw invalidArgument(`VALUE has to be JSON in single quotes, such as '{"by":"ann"}', '"yes"' or true.`);
+  }
+}
+
+const sendMessage: ConsoleCommand = {
+  name: "send-message",
+  aliases: ["send"],
+  usage: "send-message QUEUE ID NAME [VALUE] [--id MESSAGE-ID]",
+  help: "send a message to a job with steps; VALUE is JSON (experimental)",
+  words: [3, 4],
+  options: { "--id": "an id that deduplicates the message" },
+  complete: async (words, context) => {
+    if (words.length !== 3) return completeJob(OPEN_STATES)(words, context);
+    const [queue = "", id = ""] = words;
+    const steps = (await context.client.queue(queue).getJobSteps(id, { signal: context.signal })) ?? [];
+    return steps.filter(({ type, finishedAt }) => type === "receive" && finishedAt === null).map(({ name }) => name);
+  },
+  run: async ({ words: [queue = "", id = "", name = "", text], options }, { client, signal, print }) => {
+    const [jobs, messageId] = [client.queue(queue), options.get("--id")];
+    const value = text === undefined ? undefined : parseMessage(text);
+    // Tells the user what the job has waited for, because the cluster also accepts a misspelt name.
+    const steps = (await jobs.getJobSteps(id, { signal })) ?? [];
+    const awaited = new Set(steps.filter((step) => isAwaited(step) && step.type === "receive").map(({ name }) => name));
+    const isSent = await jobs.send(id, name, value, { ...(messageId !== undefined && { id: messageId }), signal });
+    const [other] = awaited;
+    const state = other === undefined ? "does not wait for a message now" : `waits for "${other}"`;
+    const warning = awaited.has(name) ? "" : `, which ${state}. The message is kept until the job receives it`;
+    const sent = `sent "${name}" to job ${id} of ${queue}${warning}`;
+    print(
+      onOneLine(isSent ? sent : `sent nothing, because job ${id} of ${queue} has the message ${messageId} already`),
+    );
+    return { queue, id, name, isSent };
+  },
+};
 
 const drainQueue: ConsoleCommand = {
   name: "drain-queue",
@@ -224,6 +265,7 @@ export const QUEUE_COMMANDS: readonly ConsoleCommand[] = [
   promoteJob,
   cancelJob,
   removeJob,
+  sendMessage,
   drainQueue,
   removeSchedule,
   limitQueue,

@@ -1,0 +1,154 @@
+/** The commands of the prompt for jobs with steps. */
+
+// @slow
+
+import * as assert from "uvu/assert";
+import { type StepInfo, UnrecoverableError } from "../../../../src/client.ts";
+import { secretFor } from "../../../support/secure-cluster.ts";
+import { virtualSuite } from "../../../support/suite.ts";
+import { sleep } from "../../../support/virtual-time.ts";
+import { ESCAPED, ESCAPES, withPrompt } from "./prompt.ts";
+
+const test = virtualSuite("console: jobs with steps");
+const HOUR_MS = 3_600_000;
+
+/** Removes the times of day, and durations of milliseconds. */
+const withoutTimes = (lines: readonly string[]): string[] =>
+  lines.map((line) => line.replace(/\S+Z (\| )?/, "").replace(/\d+ ms/, "0 s"));
+const timelineOf = (lines: readonly string[]): string[] => withoutTimes(lines.slice(lines.indexOf("Steps") + 1));
+
+test("job shows a timeline of the steps, with their durations, attempts and errors", () =>
+  withPrompt(async ({ client, run, json }) => {
+    const orders = client.queue("orders");
+    await using _worker = orders.work(
+      async (job) => {
+        await job.step("charge", ({ attempt }) => (attempt === 1 ? Promise.reject(new Error("503")) : sleep(2_000)));
+        await job.step("reserve", () => Promise.reject(new UnrecoverableError("sold out"))).catch(() => {});
+        await job.receive("coupon", { timeoutMs: 3_000 });
+        await job.receive("approval");
+        await job.sleep("pause", 4_000);
+        await job.step("ship", () => sleep(20_000));
+      },
+      { backoff: 0, onError() {} },
+    );
+    await orders.push("", { id: "7" });
+    await sleep(10_000);
+    await orders.send("7", "approval");
+    await sleep(10_000);
+    await orders.send("7", "late");
+    assert.equal(timelineOf(await run("job orders 7")), [
+      "# | type | name | state | started | duration | attempts | error",
+      "1 | step | charge | completed | 2 s | 2 | 503",
+      "2 | step | reserve | failed | 0 s | 1 | sold out",
+      "3 | receive | coupon | timed out | 3 s | – | –",
+      "4 | receive | approval | completed | 5 s | – | –",
+      "5 | message | approval | received | – | – | –",
+      "6 | sleep | pause | completed | 4 s | – | –",
+      "7 | step | ship | running | 6 s so far | 1 | –",
+      "8 | message | late | not received | – | – | –",
+    ]);
+    assert.equal(((await json("job orders 7")) as { steps: StepInfo[] }).steps, await orders.getJobSteps("7"));
+    await orders.result("7");
+  }));
+
+test("job and jobs say which message or sleep a job waits for, and until when", () =>
+  withPrompt(async ({ client, run }) => {
+    const orders = client.queue("orders");
+    await using _worker = orders.work((job) => {
+      if (job.id === "sleeps") return job.sleep("survey", HOUR_MS);
+      if (job.id === "asks") return job.receive("approval");
+      if (job.id === "many") return Promise.all(Array.from({ length: 7 }, (_, i) => job.sleep(`${i}`, 3 * HOUR_MS)));
+      return Promise.race([job.sleep("reminder", 2 * HOUR_MS), job.receive("reply", { timeoutMs: 72.5 * HOUR_MS })]);
+    });
+    await orders.pushBulk(["sleeps", "asks", "races", "many"].map((id) => ({ id, data: "" })));
+    await sleep(60_000);
+    const why = async (id: string) => {
+      const lines = withoutTimes(await run(`job orders ${id}`));
+      return lines.slice(lines.indexOf("state | delayed") + 1, lines.indexOf("attempts | 0"));
+    };
+    assert.equal(await why("sleeps"), ['waits because | its sleep "survey" lasts until (in 59 min 0 s)']);
+    assert.equal(await why("asks"), ['waits because | it needs the message "approval", and waits without a timeout']);
+    assert.equal(await why("races"), [
+      'waits because | it needs the message "reply", and waits until (in 3 days 0 h)',
+      ' | its sleep "reminder" lasts until (in 1 h 59 min)',
+    ]);
+    assert.equal((await why("many")).slice(5), [" | it has 2 more waits"]);
+    assert.equal((await run("jobs orders")).slice(-5), [
+      "id | name | attempts | due | waits because | data | reason",
+      "sleeps | – | 0 | in 59 min 0 s | it sleeps | –",
+      "races | – | 0 | in 1 h 59 min | it needs a message | –",
+      "many | – | 0 | in 2 h 59 min | it sleeps | –",
+      "asks | – | 0 | never | it needs a message | –",
+    ]);
+  }));
+
+test("job shows the newest and the unfinished steps of a long timeline, and all others page by page", () =>
+  withPrompt(async ({ client, run, json }) => {
+    const agents = client.queue("agents");
+    await using _worker = agents.work(async (job) => {
+      await job.step("plan", () => {});
+      const stop = job.receive("stop");
+      await Promise.all(Array.from({ length: 58 }, (_, i) => job.step(`tool ${i + 3}`, () => {})));
+      await stop;
+    });
+    await agents.push("", { id: "7" });
+    await sleep(5_000);
+    const names = async (options: string) =>
+      timelineOf(await run(`job agents 7 ${options}`))
+        .slice(1)
+        .map((line) => line.split(" | ").slice(0, 3).join(" "));
+    assert.is((await names("")).length, 53);
+    assert.equal(await names("--limit 3"), [
+      ...["… 1 more", "2 receive stop", "… 56 more", "59 step tool 59", "60 step tool 60"],
+      "3 of 60 are shown. From the start: job agents 7 --limit 3 --after 0",
+    ]);
+    assert.equal(await names("--limit 2 --after 2"), [
+      ...["3 step tool 3", "4 step tool 4", "2 of 60 are shown."],
+      "The next ones: job agents 7 --limit 2 --after 4",
+    ]);
+    assert.equal(await names("--after 59"), ["60 step tool 60", "1 of 60 are shown."]);
+    assert.is(((await json("job agents 7")) as { steps: StepInfo[] }).steps.length, 60);
+  }));
+
+test("send-message sends a value once, completes its name, and says if the job does not wait for it", () =>
+  withPrompt(async ({ client, run, complete }, connect) => {
+    const orders = client.queue("orders");
+    await using _worker = orders.work(async (job) => [await job.receive("approval"), await job.receive("go")]);
+    await orders.push("", { id: "7" });
+    await sleep(1_000);
+    assert.equal(await complete("send-message orders "), ["7 "]);
+    assert.equal(await complete("send-message orders 7 "), ["approval "]);
+    const reader = await connect({ secret: secretFor({ right: "read" }) });
+    assert.ok((await reader.run("job orders 7")).includes("Steps"));
+    assert.match((await reader.run("send-message orders 7 approval"))[0] ?? "", /^FORBIDDEN /);
+    for (const [rest, answer] of [
+      ['7 approval {"by":"ann"}', /^INVALID_ARGUMENT VALUE has to be JSON in single quotes/],
+      ["7 approval null", /^INVALID_ARGUMENT /],
+      ["8 approval", /^JOB_NOT_FOUND /],
+      ["7 aproval --id a", /^sent "aproval" to job 7 of orders, which waits for "approval"\. /],
+      ["7 aproval --id a", /^sent nothing, because job 7 of orders has the message a already$/],
+      [`7 approval '{"by":"ann"}'`, /^sent "approval" to job 7 of orders$/],
+      ["7 go", /^sent "go" to job 7 of orders$/],
+      ["7 go", /^JOB_FINISHED /],
+    ] as const) {
+      assert.match((await run(`send-message orders ${rest}`)).join("\n"), answer);
+      await sleep(1_000);
+    }
+    assert.equal(await orders.result("7"), [{ by: "ann" }, undefined]);
+  }));
+
+test("the names and errors of steps never control the terminal", () =>
+  withPrompt(async ({ client, run }) => {
+    const orders = client.queue("orders");
+    await using _worker = orders.work(async (job) => {
+      await job.step(ESCAPES, () => Promise.reject(new UnrecoverableError(ESCAPES))).catch(() => {});
+      await job.receive(ESCAPES);
+    });
+    await orders.push("", { id: "7" });
+    await sleep(1_000);
+    const text = [await run(`send-message orders 7 'a${ESCAPES}'`), await run("job orders 7")].flat().join(" ");
+    assert.is(text.split(ESCAPED).length - 1, 7, text);
+    assert.not.match(text, /[\p{Cc}\u202e]/u);
+  }));
+
+test.run();
