@@ -105,9 +105,9 @@ test("the first run and a replay get equal results and errors, and each step has
     const [runs, keys]: [unknown[], string[]] = [[], []];
     const value = { at: new Date(5), sizes: new Map([["a", 1n]]), text: "x".repeat(1_000) };
     await start(async (job) => {
-      const result = await job.step("same", ({ idempotencyKey }) => (keys.push(idempotencyKey), value));
+      const result = await job.step("same", ({ idempotencyKey }) => keys.push(idempotencyKey) && value);
       const error = await job
-        .step("same", ({ idempotencyKey }) => (keys.push(idempotencyKey), decline()))
+        .step("same", ({ idempotencyKey }) => keys.push(idempotencyKey) && decline())
         .catch((e) => e);
       runs.push([result, result === value, await job.step("empty", () => {}), error.message, { ...error }]);
       await job.sleep("nap", 1_000);
@@ -175,7 +175,7 @@ test("parallel steps run at the same time, are stored before the job suspends, a
   withWorkflow(async ({ queue, ran, step, start }) => {
     const winners: unknown[] = [];
     await start(async (job) => {
-      const slow = async () => (await step(job, "first", 10), step(job, "second", 3_000));
+      const slow = () => step(job, "first", 10).then(() => step(job, "second", 3_000));
       winners.push(await Promise.race([step(job, "slow", 2_000), slow(), step(job, "fast", 1_000)]));
       await job.sleep("nap", 10_000);
       return Promise.all([step(job, "x", 20), step(job, "y", 10)]);
@@ -280,7 +280,7 @@ test("each step has all attempts with the job's back-off, and `catch` sees only 
     const tries: string[] = [];
     const startMs = cluster.now();
     const flaky = (job: Job<unknown>, name: string, failures: number) =>
-      job.step(name, ({ attempt }) => (tries.push(`${name} ${attempt}`), attempt <= failures && decline()));
+      job.step(name, ({ attempt }) => tries.push(`${name} ${attempt}`) && attempt <= failures && decline());
     const run = async (job: Job<unknown>) => {
       await flaky(job, "charge", 2);
       await flaky(job, "ship", 3).catch(() => flaky(job, "refund", 1));
@@ -349,26 +349,23 @@ test("a deployment can add and remove steps while a job sleeps", () =>
     assert.equal(ran, ["kept", "removed", "added before", "added after"]);
   }));
 
-const MISUSES: readonly (readonly [RegExp, (job: Job<unknown>, count: () => void) => unknown])[] = [
-  [/result of step "big" .* return its key/, (job, count) => job.step("big", () => (count(), "x".repeat(2 ** 20)))],
-  [/Invalid result of step "class"/, (job, count) => job.step("class", () => (count(), new URL("http://a")))],
+const MISUSES: readonly (readonly [RegExp, (job: Job<unknown>) => unknown])[] = [
+  [/result of step "big" .* return its key/, (job) => job.step("big", () => "x".repeat(2 ** 20))],
+  [/Invalid result of step "class"/, (job) => job.step("class", () => new URL("http://a"))],
   [
-    /job.sleep\("inner"\) was called inside step "outer"/,
-    (job, count) => job.step("outer", async () => (count(), await sleep(1), job.sleep("inner", 1))),
+    /sleep\("in"\) was called inside step "out"/,
+    (job) => job.step("out", () => sleep(1).then(() => job.sleep("in", 1))),
   ],
-  [
-    /waitForChildren was called inside step "outer"/,
-    (job, count) => job.step("outer", () => (count(), job.waitForChildren([{ data: 1 }]))),
-  ],
-  [/Step "value" needs a function/, (job, count) => (count(), job.step("value", 1 as never))],
-  [/The time of sleep "when" .* looks like the time/, (job, count) => (count(), job.sleep("when", 1.8e12))],
-  [/first argument of job.sleep is a name/, (job, count) => (count(), job.sleep(1_000 as never, 1))],
+  [/waitForChildren was called inside step "out"/, (job) => job.step("out", () => job.waitForChildren([{ data: 1 }]))],
+  [/Step "value" needs a function/, (job) => job.step("value", 1 as never)],
+  [/The time of sleep "when" .* looks like the time/, (job) => job.sleep("when", 1.8e12)],
+  [/first argument of job.sleep is a name/, (job) => job.sleep(1_000 as never, 1)],
 ];
 
 test("misuse fails the job at once, with an error that names the step", () =>
   withWorkflow(async ({ queue }) => {
     let runs = 0;
-    queue.work((job) => MISUSES[job.data as number]?.[1](job, () => runs++), { onError() {} });
+    queue.work((job) => ++runs && MISUSES[job.data as number]?.[1](job), { onError() {} });
     for (const [i, [message]] of MISUSES.entries()) {
       await queue.push(i, { id: "a" });
       assert.match(await failureOf(queue), message);
@@ -429,7 +426,7 @@ test("`maxRunMs` limits each run, and the result of an interrupted step is not s
 
 test("a sleeping job holds no worker, blocks its ordered group, and can be cancelled and retried", () =>
   withWorkflow(async ({ queue, ran, step, waitsIn }) => {
-    queue.work(async (job) => (await step(job, job.id), job.id === "a" && job.receive("go")));
+    queue.work(async (job) => (await step(job, job.id)) === "a" && job.receive("go"));
     await queue.pushBulk(["a", "b"].map((id) => ({ id, data: null, group: "g", ordered: true })));
     await waitsIn("go");
     await queue.result(await queue.push(null, { id: "other" }));

@@ -10,7 +10,6 @@
  */
 
 import { encodeText } from "../../../../platform/codec/bytes.ts";
-import { isMissingPayload } from "../../../../platform/codec/payload.ts";
 import { type DateObject, isDateObject } from "../../../../platform/codec/plain-value.ts";
 import { sha256 } from "../../../../platform/codec/sha256.ts";
 import { ConclaveError, invalidArgument } from "../../../../platform/errors.ts";
@@ -22,11 +21,11 @@ import type { Clock } from "../../../../platform/runtime/environment.ts";
 import { checkDuration, toTimeMs, type When } from "../../../../platform/when.ts";
 import { isName, NAME_RULE } from "../../../shared/checks.ts";
 import { MAX_JOURNAL_BYTES, MAX_MESSAGES, MAX_STEPS } from "../../bounds.ts";
-import { keyOfStep, type Message, type Step, type StoredStep } from "../../journal.ts";
-import { byteLengthOf, type JournalStatus } from "../../records.ts";
+import { keyOfStep, type Step } from "../../journal.ts";
 import { type Job, RECEIVE_OPTIONS, type ReceiveOptions, type StepContext } from "../job.ts";
 import { isUnrecoverable, markUnrecoverable } from "../unrecoverable.ts";
 import type { JournalAccess } from "./journal-client.ts";
+import { JournalCopy, type WaitEnd } from "./journal-copy.ts";
 import { decodeOutcome, type Ending, encodeStepError, encodeStepResult, toStepReason } from "./outcomes.ts";
 import { StepPromise } from "./step-promise.ts";
 
@@ -73,7 +72,6 @@ const currentCall = newContextVariable<readonly [Steps, Call]>();
 
 const hasLost = ({ promise }: Call): boolean => promise.interest === "lost";
 const isAwaited = ({ promise }: Call): boolean => promise.interest === "awaited";
-const misuse = (text: string): ConclaveError => markUnrecoverable(invalidArgument(text));
 
 export class Steps {
   readonly #host: StepsHost;
@@ -82,21 +80,9 @@ export class Steps {
   #isPolling = false;
   /** Set once the function has returned or thrown. */
   #ending: Ending | null = null;
-
-  /** The steps that earlier runs have stored, by `keyOfStep`. A step leaves the map when the function calls it. */
-  readonly #stored = new Map<string, StoredStep>();
-  /** The key of the newest finished step in that map. Until it has left the map, the run might be on a new path. */
-  #newestKey = "";
-  #stepCount = 0;
-  #resultBytes = 0;
-  #lastOrder = 0;
+  readonly #copy = new JournalCopy();
   /** The highest `order` among the outcomes that the function has received. */
   #receivedOrder = 0;
-  #status: JournalStatus = { elapsedMs: 0, messageCount: 0 };
-  readonly #messages: Message[] = [];
-  /** By name: the indexes of the messages that no `receive` has taken. */
-  readonly #inbox = new Map<string, Set<number>>();
-
   readonly #occurrences = new Map<string, number>();
   /** The calls whose promises have not settled. The next four collections are parts of it. */
   readonly #open = new Set<Call>();
@@ -149,7 +135,8 @@ export class Steps {
     const outer = this.#findOuterCall();
     if (outer !== undefined && method === "waitForChildren") {
       const remedy = "Call it between steps, and only if `getChildren` does not have these children yet.";
-      return Promise.reject(misuse(`job.waitForChildren was called inside step "${outer.step.name}". ${remedy}`));
+      const error = invalidArgument(`job.waitForChildren was called inside step "${outer.step.name}". ${remedy}`);
+      return Promise.reject(markUnrecoverable(error));
     }
     if (outer !== undefined && this.#running.has(outer)) outer.state = "ending";
     if (!this.#isBusy) return this.#holdUntil(send());
@@ -248,7 +235,7 @@ export class Steps {
     if (this.#isOver) this.#stop();
     else if (this.#state === "reading") return;
     else if (this.#ending !== null && "error" in this.#ending) this.#endWhenStored(this.#ending);
-    else if (this.#state === "unread" || this.#messages.length < this.#status.messageCount) void this.#read();
+    else if (this.#state === "unread" || this.#copy.hasUnreadMessages) void this.#read();
     else {
       for (const call of this.#called.splice(0)) this.#lookUp(call);
       if (this.#ending !== null) this.#endWhenStored(this.#ending);
@@ -260,21 +247,9 @@ export class Steps {
   async #read(): Promise<void> {
     this.#state = "reading";
     try {
-      const { steps, messages, ...status } = await this.#host.journal.read(this.#messages.length);
-      this.#learn(status);
-      for (const message of messages) {
-        const inbox = this.#inbox.get(message.name) ?? new Set();
-        this.#inbox.set(message.name, inbox.add(this.#messages.push(message) - 1));
-        this.#learn({ ...status, elapsedMs: message.sentMs });
-      }
-      for (const step of steps) {
-        const { name, order = 0, value = "", message = -1 } = step;
-        this.#stored.set(keyOfStep(step), step);
-        this.#stepCount++;
-        this.#resultBytes += isMissingPayload(value) ? 0 : byteLengthOf(value);
-        this.#inbox.get(name)?.delete(message);
-        if (order > this.#lastOrder) [this.#lastOrder, this.#newestKey] = [order, keyOfStep(step)];
-      }
+      const { steps, messages, ...status } = await this.#host.journal.read(this.#copy.messages.length);
+      this.#copy.add(steps, messages);
+      this.#copy.updateStatus(status);
     } catch (error) {
       this.#fail(error);
     }
@@ -282,19 +257,11 @@ export class Steps {
     this.#requestAdvance();
   }
 
-  #learn({ elapsedMs, messageCount }: JournalStatus): void {
-    this.#status = {
-      elapsedMs: Math.max(elapsedMs, this.#status.elapsedMs),
-      messageCount: Math.max(messageCount, this.#status.messageCount),
-    };
-  }
-
   /** Continues a call from where earlier runs have left it. */
   #lookUp(call: Call): void {
-    const stored = this.#stored.get(keyOfStep(call.step));
-    this.#stored.delete(keyOfStep(call.step));
+    const stored = this.#copy.replay(call.step);
     if (stored?.order !== undefined) this.#setFinished(call, stored);
-    else if (stored === undefined && ++this.#stepCount > MAX_STEPS) this.#failAtLimit(call, `${MAX_STEPS} steps`);
+    else if (this.#copy.stepCount > MAX_STEPS) this.#failAtLimit(call, `${MAX_STEPS} steps`);
     else {
       call.step = { ...call.step, attempts: stored?.attempts, reason: stored?.reason };
       if (stored?.dueMs !== undefined) [call.state, call.dueMs] = ["waiting", stored.dueMs];
@@ -312,7 +279,7 @@ export class Steps {
   #handOver(call: Call): void {
     let ending: Ending;
     try {
-      ending = decodeOutcome(call.step, this.#messages);
+      ending = decodeOutcome(call.step, this.#copy.messages);
     } catch (error) {
       this.#fail(markUnrecoverable(error as Error));
       return;
@@ -332,34 +299,26 @@ export class Steps {
     for (const call of select(({ state, step }) => state === "new" && step.type !== "step"))
       void this.#write(call, call.step, "waiting", call.work as When);
     const waits = select((call) => call.state === "waiting" && isAwaited(call));
-    const [over] = waits.flatMap((call) => this.#findEnd(call) ?? []).sort(compareEnds);
-    if (over !== undefined) {
+    const ends = waits.flatMap((call) => {
+      const end = this.#copy.findEnd(call.step, call.dueMs);
+      return end === null ? [] : { ...end, call };
+    });
+    const [first] = ends.sort(compareEnds);
+    if (first !== undefined) {
+      const { call, message } = first;
       // A step that is being stored might still win a race against this wait.
-      if (this.#writeCount === 0) this.#endWait(over);
+      if (this.#writeCount === 0) void this.#write(call, { ...call.step, message }, "finished");
       return;
     }
-    if (!isAborted(this.#host.closing)) for (const call of select(({ state }) => state === "new")) void this.#run(call);
+    // A closing worker leaves the next steps to another worker.
+    const [steps, { closing }] = [select(({ state }) => state === "new"), this.#host];
+    if (!isAborted(closing)) for (const call of steps) void this.#run(call);
     if (this.#running.size > 0 && waits.length > 0) void this.#poll(waits);
     if (this.#running.size > 0 || this.#writeCount > 0 || this.#ending !== null) return;
     const [failed] = select(({ state }) => state === "failed");
     if (failed !== undefined) this.#end({ error: failed.error });
-    else if (select(({ state }) => state === "new").length > 0)
-      this.#suspend([]); // Another worker runs these steps.
+    else if (isAborted(closing) && steps.length > 0) this.#suspend([]);
     else if (waits.length > 0) this.#suspend(waits);
-  }
-
-  /** Returns null if a wait is not over. */
-  #findEnd(call: Call): WaitEnd | null {
-    const { step, dueMs } = call;
-    const [message] = (step.type === "receive" && this.#inbox.get(step.name)) || [];
-    const sentMs = this.#messages[message ?? -1]?.sentMs ?? NEVER;
-    if (sentMs <= dueMs) return { call, atMs: sentMs, message };
-    return dueMs <= this.#status.elapsedMs ? { call, atMs: dueMs, message: undefined } : null;
-  }
-
-  #endWait({ call, message }: WaitEnd): void {
-    if (message !== undefined) this.#inbox.get(call.step.name)?.delete(message);
-    void this.#write(call, { ...call.step, message }, "finished");
   }
 
   async #poll(waits: readonly Call[]): Promise<void> {
@@ -368,7 +327,7 @@ export class Steps {
     const dueMs = Math.min(...waits.map((call) => call.dueMs));
     const needsMessages = waits.some(({ step }) => step.type === "receive");
     await this.#host.journal.poll(dueMs, needsMessages).then(
-      (status) => this.#learn(status),
+      (status) => this.#copy.updateStatus(status),
       (error) => this.#fail(error),
     );
     this.#isPolling = false;
@@ -377,12 +336,12 @@ export class Steps {
 
   async #run(call: Call): Promise<void> {
     const { job, journal } = this.#host;
-    if (this.#resultBytes >= MAX_JOURNAL_BYTES) return this.#failAtLimit(call, `${MAX_JOURNAL_BYTES} bytes of results`);
+    if (this.#copy.resultBytes >= MAX_JOURNAL_BYTES)
+      return this.#failAtLimit(call, `${MAX_JOURNAL_BYTES} bytes of results`);
     const attempt = (call.step.attempts ?? 0) + 1;
     const step = { ...call.step, attempts: attempt };
-    const idempotencyKey = sha256(
-      encodeText(JSON.stringify([job.queue, job.id, job.createdAt, keyOfStep(step)])),
-    ).slice(0, 32);
+    const identity = JSON.stringify([job.queue, job.id, job.createdAt, keyOfStep(step)]);
+    const idempotencyKey = sha256(encodeText(identity)).slice(0, 32);
     call.state = "busy";
     this.#pending.delete(call);
     this.#running.add(call);
@@ -410,16 +369,15 @@ export class Steps {
 
   /** Stores the next version of a call, which then enters a state. */
   async #write(call: Call, next: Step, state: "waiting" | "failed" | "finished", until?: When): Promise<void> {
-    const step = state === "finished" ? { ...next, order: ++this.#lastOrder } : next;
+    const step = state === "finished" ? this.#copy.finish(next) : next;
     // A step with a changing name would otherwise give a failing job new attempts in each run.
-    const resetsAttempts = state === "finished" && !this.#stored.has(this.#newestKey);
+    const resetsAttempts = state === "finished" && this.#copy.hasCaughtUp;
     call.state = "busy";
     this.#pending.delete(call);
-    this.#resultBytes += byteLengthOf(step.value ?? "");
     this.#writeCount++;
     try {
       const { dueMs = NEVER, ...status } = await this.#host.journal.write({ step, until, resetsAttempts });
-      this.#learn(status);
+      this.#copy.updateStatus(status);
       [call.state, call.dueMs] = [state, dueMs];
       if (state === "finished") this.#setFinished(call, step);
       else this.#pending.add(call);
@@ -434,7 +392,7 @@ export class Steps {
     const { journal, onEnd } = this.#host;
     this.#state = "suspended";
     const steps = waits.map(({ step }) => step);
-    journal.suspend(steps, this.#messages.length).then(
+    journal.suspend(steps, this.#copy.messages.length).then(
       () => onEnd({ value: undefined }),
       (error) => onEnd({ error }),
     );
@@ -469,28 +427,20 @@ export class Steps {
   }
 
   #failAtLimit({ step }: Call, limit: string): void {
-    const problem = `Job "${this.#host.job.id}" can't start ${step.type} "${step.name}", because its journal has reached the limit of ${limit}.`;
-    this.#fail(markUnrecoverable(new ConclaveError("TOO_LARGE", `${problem} Let a new job continue the work.`)));
+    const problem = `Job "${this.#host.job.id}" can't start ${step.type} "${step.name}"`;
+    const text = `${problem}, because its journal has reached the limit of ${limit}. Let a new job continue the work.`;
+    this.#fail(markUnrecoverable(new ConclaveError("TOO_LARGE", text)));
   }
 
   #warnOfLateWork(what: string): void {
-    const problem = `The function of job "${this.#host.job.id}" ${what} after the job was suspended, so the job might wait for ever.`;
-    this.#host.warn(
-      "job-went-on",
-      `${problem} It has awaited something outside of a step. Move that into \`job.step\`.`,
-    );
+    const problem = `The function of job "${this.#host.job.id}" ${what} after the job was suspended`;
+    const remedy = "It has awaited something outside of a step. Move that into `job.step`.";
+    this.#host.warn("job-went-on", `${problem}, so the job might wait for ever. ${remedy}`);
   }
 }
 
-/** The end of a wait: the cluster's `elapsedMs` at which it has come, and the index of the message, if any. */
-interface WaitEnd {
-  readonly call: Call;
-  readonly atMs: number;
-  readonly message: number | undefined;
-}
-
 /** The earliest end comes first. Of several calls for one message, the function has probably given up the older ones. */
-const compareEnds = (a: WaitEnd, b: WaitEnd): number =>
+const compareEnds = (a: WaitEnd & { call: Call }, b: WaitEnd & { call: Call }): number =>
   a.atMs - b.atMs || (a.message ?? MAX_MESSAGES) - (b.message ?? MAX_MESSAGES) || b.call.step.after - a.call.step.after;
 
 function toWait(owner: string, delayMs: number): When {
