@@ -427,6 +427,8 @@ export const isFinished = (job: StoredJob): job is FinishedJob => "finishedAt" i
 
 export const stateOfAny = (job: StoredJob): JobState => (isFinished(job) ? job.state : stateOf(job));
 
+export const hasSteps = ({ journal }: JobRecord): boolean => journal !== undefined && journal.steps.count > 0;
+
 export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ?? children) !== undefined;
 
 /** Returns the retention that the program has asked for if a job ends in this state; undefined for the default. */

@@ -438,6 +438,14 @@ test("a sleeping job holds no worker, blocks its ordered group, and can be cance
     assert.equal([await queue.result("a"), ran], [1, ["a", "other", "b"]]);
   }));
 
+test("a job that wakes up goes before the jobs that were added after it", () =>
+  withWorkflow(async ({ queue, ran, step }) => {
+    await queue.pushBulk(["a", "b", "c"].map((id) => ({ id, data: null })));
+    queue.work(async (job) => [job.id === "a" && (await job.sleep("nap", 100)), await step(job, job.id, 1_000)]);
+    await queue.result("c");
+    assert.equal(ran, ["b", "a", "c"]);
+  }));
+
 test("a closing worker stores the step that runs, and leaves the next step to another worker", () =>
   withWorkflow(async ({ queue, ran, step, start }) => {
     const run = async (job: Job<unknown>) => [await step(job, "one", 1_000), await step(job, "two"), job.attempt];

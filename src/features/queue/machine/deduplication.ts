@@ -4,7 +4,7 @@
  */
 
 import { joinNames } from "../../shared/checks.ts";
-import { createdAtOf, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
+import { createdAtOf, hasSteps, type OfJob, type OpenJob, type StoredJob } from "../records.ts";
 import { type AddedJob, enqueued } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -66,7 +66,7 @@ export function deduplicate(
 }
 
 /** Returns true if a job is active, or is between two of its steps. */
-const hasStarted = ({ taken, journal }: OpenJob): boolean => taken !== undefined || (journal?.steps.count ?? 0) > 0;
+const hasStarted = (job: OpenJob): boolean => job.taken !== undefined || hasSteps(job);
 
 /** Replaces the newest job of an identity, and returns its id. If that is not possible, marks the job as outdated. */
 function replaceLatest(queue: QueueState, latest: OpenJob | undefined, added: AddedJob, context: Context) {

@@ -4,6 +4,7 @@ import {
   type Children,
   type FinishedJob,
   groupOf,
+  hasSteps,
   isDependency,
   isFinished,
   type JobData,
@@ -37,9 +38,12 @@ export function findWaitingParent(state: State, { parent: link }: StoredJob): Pa
   return parent && !state.children.outcomeOf(link.queue, link.key, link.index) ? parent : undefined;
 }
 
-/** Returns true if a job keeps its position when it waits again: a job of a flow does, and a dependency does not. */
-export const keepsPosition = ({ parent, children }: StoredJob): boolean =>
-  parent === undefined ? children?.dependencies === 0 : !isDependency(parent);
+/**
+ * Returns true if a job keeps its position when it waits again, so that work which has begun finishes before later work.
+ * A job with steps and a job of a flow do, and a dependency does not.
+ */
+export const keepsPosition = (job: StoredJob): boolean =>
+  hasSteps(job) || (job.parent === undefined ? job.children?.dependencies === 0 : !isDependency(job.parent));
 
 /**
  * Returns a child, unless the history has dropped it, or another job has taken its id. A dependency that has joined its

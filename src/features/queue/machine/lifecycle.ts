@@ -80,10 +80,7 @@ export function deepenFlow(state: State, job: StoredJob, below: number, context:
 
 export const toDueMs = (nowMs: number, delayMs: number): number => Math.min(nowMs + delayMs, Number.MAX_SAFE_INTEGER);
 
-/**
- * Returns a job as waiting or as delayed, at the end of its group. A job of a flow keeps its position instead, so that a
- * flow that has begun finishes before later flows.
- */
+/** Returns a job as waiting or as delayed, at the end of its group, unless it `keepsPosition`. */
 export function enqueued(job: OpenJob, delayMs: number, context: Context, at = context.loggedAt): OpenJob {
   const wholeMs = Math.ceil(delayMs);
   const dueAfterMs = at + wholeMs - createdAtOf(job);
