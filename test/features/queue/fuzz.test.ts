@@ -1,5 +1,5 @@
 /**
- * Fuzzes the machine of queues at its real sizes: few and reused ids, deep and wide flows, kept jobs, and the largest
+ * Fuzzes the machine of queues at its real sizes: few and reused ids, deep and wide flows, long journals, kept jobs, and the largest
  * legal values. No command or timer may throw, do unbounded work, or leave anything behind. `mixed-commands.test.ts`
  * sends the same commands with small values, and checks all rules after each of them.
  */
@@ -35,7 +35,7 @@ const ATOMIC = ["push", "waitForChildren", "ack"];
 const MAX_BATCH = { writes: 25_000, bytes: 2_500_000 };
 
 const LENGTHS: Readonly<Record<string, number>> = {
-  ...Object.fromEntries(["queue", "id", "job", "name", "group"].map((field) => [field, MAX_NAME_LENGTH])),
+  ...Object.fromEntries(["queue", "id", "job", "name", "group", "messageId"].map((field) => [field, MAX_NAME_LENGTH])),
   reason: MAX_REASON_LENGTH,
   line: bounds.MAX_LINE_LENGTH,
   metadata: bounds.MAX_METADATA_LENGTH,
@@ -50,6 +50,7 @@ function enlarge(value: unknown, field = ""): unknown {
   if (Array.isArray(value)) return value.map((item) => enlarge(item));
   if (typeof value !== "object" || value === null) return value;
   const copy = Object.fromEntries(Object.entries(value).map(([name, item]) => [name, enlarge(item, name)]));
+  if ("occurrence" in copy) copy["reason"] &&= String(copy["reason"]).slice(0, bounds.MAX_STEP_REASON_LENGTH);
   return "maxItems" in copy ? { ...copy, ...bounds.LARGEST_QUEUE } : copy;
 }
 
@@ -65,9 +66,9 @@ function createMachine() {
       return result;
     },
   ]);
-  const leftovers = ({ queues, children, payloadBytes, history }: State, _: undefined) => [
+  const leftovers = ({ queues, children, journals, payloadBytes, history }: State, _: undefined) => [
     queues.size,
-    [...children.links.names(), ...children.outcomes.names()].length,
+    [children.links, children.outcomes, journals.steps, journals.messages].flatMap((rows) => [...rows.names()]).length,
     payloadBytes,
     history.bytes,
   ];
@@ -130,11 +131,35 @@ async function runJobs(prng: Prng, send: Send): Promise<void> {
   }
 }
 
+/** Gives a few jobs the longest journals, and then suspends them, or lets them fail and retries them. */
+async function fillJournals(prng: Prng, send: Send): Promise<void> {
+  const [queue, count] = [QUEUES[0], prng.pick([1, 3])];
+  const job = { ...pickOptions(prng), delayMs: 0, retention: DEFAULT_RETENTION };
+  await send("push", { queue, ...bounds.LARGEST_QUEUE, jobs: range(count, () => ({ ...job, id: prng.pick(IDS) })) });
+  const request = { queue, consumer: "steps", first: 0, count, maxAttempts: 1, visibilityTimeoutMs: 500 };
+  const isSuspended = prng.chance(0.5);
+  const step = { type: "receive", name: "m", occurrence: 0, after: 0, delayMs: 300 } as const;
+  for (const [i, { id, token }] of (await send("take", request)).jobs.entries()) {
+    const attempt = { queue, id, token, consumer: consumerOf(request.consumer, i) };
+    for (let first = 0; first < bounds.MAX_STEPS; first += bounds.MAX_STEPS_PER_COMMAND) {
+      const failure = isSuspended ? {} : ({ order: 1, hasFailed: true } as const);
+      const steps = range(bounds.MAX_STEPS_PER_COMMAND, (i) => ({ ...step, ...failure, index: first + i }));
+      await send("recordSteps", { ...attempt, steps });
+    }
+    const suspension = { waits: range(bounds.MAX_STEPS, (index) => index), messageCount: 0 };
+    if (isSuspended) await send("giveBack", { queue, consumer: attempt.consumer, suspension });
+    else await send("nack", { ...attempt, delayMs: 0, reason: "r", isUnrecoverable: true });
+    await send("send", { queue, id, name: prng.pick(["m", "n"]), value: LARGEST_DATA });
+  }
+  await send("sweep", { queue, action: "retry", states: ["failed"] });
+}
+
 async function readPages(prng: Prng, send: Send): Promise<void> {
   const selection = { queue: QUEUES[0], state: prng.pick(JOB_STATES), cursor: null, limit: 1_000 };
   await send("jobs", selection);
   await send("ids", { ...selection, skip: 0 });
   await send("children", { queue: QUEUES[0], id: prng.pick(IDS), first: 0, withResults: true });
+  await send("journal", { queue: QUEUES[0], id: prng.pick(IDS), firstStep: 0, firstMessage: 0, withValues: true });
 }
 
 async function fuzz(seed: number): Promise<void> {
@@ -148,7 +173,9 @@ async function fuzz(seed: number): Promise<void> {
   for (let step = 0; step < STEPS; step++) {
     const isLarge = step < 2 || prng.chance(0.08);
     const large = prng.pick(
-      step < 2 ? [addFlow, addDependencies] : [addFlow, addDependencies, runJobs, runJobs, runJobs, readPages],
+      step < 2
+        ? [addFlow, addDependencies]
+        : [addFlow, addDependencies, runJobs, runJobs, runJobs, fillJournals, readPages],
     );
     await (isLarge ? large(prng, send) : commands.sendOne(prng, send, machine.timeMs)).catch((error: unknown) => {
       if (!(error instanceof RejectedCall && REJECTIONS.includes(error.message))) throw error;

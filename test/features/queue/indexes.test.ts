@@ -106,6 +106,23 @@ const steps = fc.oneof(
     }),
     weight: 2,
   },
+  {
+    arbitrary: step([consumer, group, fc.boolean()], (machine, taken, consumer, name, isSuspended) => {
+      const job = taken.get(consumer);
+      const call = { name, occurrence: 0, after: 0 };
+      const steps = [
+        { ...call, index: 0, type: "step", order: 1, hasFailed: true, value: name.repeat(300) },
+        { ...call, index: 1, type: "receive", delayMs: 600 },
+      ] as const;
+      const recorded = job && machine.command("recordSteps", { ...machine.taken(job), steps });
+      const suspension = { waits: [1], messageCount: 1 };
+      return recorded && isSuspended ? machine.command("giveBack", { queue: "q", consumer, suspension }) : recorded;
+    }),
+    weight: 2,
+  },
+  step([id, group, fc.option(group, { nil: undefined })], (machine, _, id, name, messageId) =>
+    machine.command("send", { queue: "q", id, name, messageId, value: "1" }),
+  ),
   step([], (machine) => machine.retryAll()),
   step(
     [group, fc.subarray(["waiting", "delayed", "waiting-children", "failed"] as const)],
@@ -137,6 +154,7 @@ const viewOf = (machine: TestQueues) => [
   [..."abcdefgh"].map((id) => [
     machine.query("logs", { queue: "q", id, start: 0, end: -1 }),
     machine.query("record", { queue: "q", id }),
+    machine.query("journal", { queue: "q", id, firstStep: 0, firstMessage: 0, withValues: true }),
   ]),
   machine.quotaBytes,
   machine.content,

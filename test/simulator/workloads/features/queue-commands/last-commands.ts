@@ -18,6 +18,7 @@ export async function stopAdding(send: Send): Promise<void> {
 
 /** Runs the jobs that can start now. Returns a description of the unfinished jobs, or null if there are none. */
 export async function runJobs(send: Send): Promise<string | null> {
+  for (const queue of QUEUES) await wakeJobs(send, queue);
   for (let hasRun = true; hasRun; ) {
     hasRun = false;
     for (const queue of QUEUES) {
@@ -32,6 +33,14 @@ export async function runJobs(send: Send): Promise<string | null> {
     if (Object.values(open).some(Boolean)) return `${queue} has the unfinished jobs ${JSON.stringify(open)}`;
   }
   return null;
+}
+
+/** Wakes the suspended jobs, because their waits might have no end. */
+async function wakeJobs(send: Send, queue: string): Promise<void> {
+  for (const { id } of (await send("jobs", { queue, state: "delayed", cursor: null, limit: 100 })).jobs) {
+    const journal = await send("journal", { queue, id, firstStep: 0, firstMessage: 0, withValues: false });
+    if (journal?.waits !== undefined) await send("changeDelay", { queue, id, delayMs: 0 });
+  }
 }
 
 /** Returns false if no job can start. */

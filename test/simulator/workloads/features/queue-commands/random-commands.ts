@@ -3,6 +3,8 @@
  * all use the same few ids, so that each command meets the jobs that any other command has left.
  */
 
+import { MAX_MESSAGES, MAX_STEPS } from "../../../../../src/features/queue/bounds.ts";
+import { type SentStep, STEP_TYPES } from "../../../../../src/features/queue/journal.ts";
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
@@ -41,6 +43,8 @@ export const VISIBILITY_TIMEOUT_MS = 1_000;
 /** `push` gives numbers to the jobs that have no id. */
 export const IDS = [..."abcdef", "2"];
 const KEYS = ["k", "l"];
+/** The names of steps and of messages. */
+const NAMES = ["m", "n"];
 const CONSUMERS = ["t", "u", "v"];
 const BOUNDS = { maxItems: 40, maxBytes: 100_000 };
 const RETENTIONS = [{ count: 0 }, { count: 1 }, { ageMs: 500 }, {}];
@@ -58,7 +62,7 @@ type Used = Exclude<keyof Commands, Unused>;
 // biome-ignore format: a table
 const WEIGHTS: Readonly<Record<Used, number>> = {
   push: 21, take: 16, giveBack: 2, extend: 1, progress: 1,
-  ack: 8, nack: 10, waitForChildren: 6,
+  ack: 8, nack: 10, waitForChildren: 6, recordSteps: 5, send: 4,
   updateData: 1, updateProgress: 1, log: 1, trimLog: 1, changePriority: 2, changeDelay: 1, releaseDeduplication: 1,
   retry: 5, cancel: 3, detach: 2, remove: 4, sweep: 5, continueOperation: 6, obliterate: 1,
   pause: 1, resume: 1, setLimits: 2, setGroupLimits: 1, throttle: 1, announce: 1,
@@ -81,7 +85,7 @@ export class RandomCommands {
     );
   }
 
-  /** Sends one command, and before it the query that its client would need. */
+  /** Sends one command, with the calls that its client would make before and after it. */
   async sendOne(prng: Prng, send: Send, timeMs: number): Promise<void> {
     const name = prng.pick(this.#names);
     const args = new Arguments(prng, this.#added, this.#attempts, timeMs).of(name);
@@ -103,6 +107,11 @@ export class RandomCommands {
     if (name === "push") {
       const ids = (result as Pushed[]).flatMap(({ id }) => id || []);
       this.#added = [...this.#added, ...ids].slice(-RECENT);
+    }
+    if (name === "recordSteps" && result !== null && prng.chance(0.6)) {
+      const { queue, consumer, steps } = args as ArgsOf<"recordSteps">;
+      const waits = steps.flatMap(({ index, delayMs }) => (delayMs === undefined ? [] : index));
+      await send("giveBack", { queue, consumer, hasStarted: true, suspension: { waits, messageCount: prng.below(3) } });
     }
     if (name === "take") {
       const { queue, consumer } = args as ArgsOf<"take">;
@@ -159,8 +168,21 @@ class Arguments {
       }),
       giveBack: () => {
         const { queue, consumer } = this.#attempt();
-        return { queue, consumer, ...this.#some({ hasStarted: true, delayMs: this.#delay(), isFirst: true }, 0.5) };
+        const waits = this.#list(3, () => this.#forge(prng.below(2), MAX_STEPS - 1));
+        const suspension = { waits, messageCount: this.#forge(0, MAX_MESSAGES) };
+        const optional = this.#some({ hasStarted: true, delayMs: this.#delay(), isFirst: true }, 0.5);
+        return { queue, consumer, ...optional, ...this.#some({ suspension }) };
       },
+      recordSteps: () => {
+        const first = this.#forge(0, 2);
+        const steps = this.#list(3, () => null).map((_, i) => this.#step(first + i));
+        return { ...this.#attempt(), steps, ...this.#some({ resetsAttempts: true }) };
+      },
+      send: () => ({
+        ...job,
+        name: prng.pick(NAMES),
+        ...this.#some({ value: this.#value(), messageId: prng.pick(KEYS) }, 0.5),
+      }),
       extend: () => this.#attempt(),
       progress: () => ({ ...this.#attempt(), progress: this.#bytes() }),
       ack: () => {
@@ -243,6 +265,28 @@ class Arguments {
 
   #bytes(): Uint8Array {
     return new Uint8Array(this.#prng.chance(0.1) ? MIN_PAYLOAD_BYTES : 1);
+  }
+
+  #value(): Uint8Array | string {
+    return this.#prng.chance(0.5) ? this.#bytes() : "0".repeat(this.#prng.pick([1, MIN_PAYLOAD_BYTES]));
+  }
+
+  /** Sometimes returns a number that no real client sends. */
+  #forge(usual: number, max = Number.MAX_SAFE_INTEGER): number {
+    return this.#prng.chance(0.1) ? max : usual;
+  }
+
+  /** The fields need not fit the type of the step, nor its earlier version. */
+  #step(index: number): SentStep {
+    const prng = this.#prng;
+    const [order, attempts, ranMs] = [this.#forge(1 + prng.below(3)), this.#forge(1), this.#forge(0)];
+    const name = { type: prng.pick(STEP_TYPES), name: prng.pick(NAMES), occurrence: this.#forge(0, MAX_STEPS - 1) };
+    return {
+      ...{ ...name, index, after: this.#forge(prng.below(2)) },
+      ...this.#some({ delayMs: this.#forge(this.#delay(0.8)) }, 0.7),
+      ...this.#some({ order, value: this.#value(), hasFailed: true, reason: "failed" }, 0.4),
+      ...this.#some({ attempts, ranMs, isRunning: true, message: this.#forge(0, MAX_MESSAGES) }),
+    };
   }
 
   /** Returns a recent attempt, which might have ended. */

@@ -1,5 +1,6 @@
 /** The rules that the tables and the indexes of a queue keep after every command. */
 
+import { rowIdOf } from "../../../../../src/features/queue/machine/garbage.ts";
 import type { JobList } from "../../../../../src/features/queue/machine/job-list.ts";
 import type { QueueState, State } from "../../../../../src/features/queue/machine/state.ts";
 import {
@@ -8,10 +9,13 @@ import {
   groupOf,
   isDependency,
   isFinished,
+  type JournalPart,
   type OpenJob,
   type StoredJob,
   stateOfAny,
 } from "../../../../../src/features/queue/records.ts";
+import { type Row, sizeOfRow, type Table } from "../../../../../src/machine/typed/tables.ts";
+import { payloadBytesOf } from "../../../../../src/platform/codec/payload.ts";
 import type { Invariant } from "../../../invariants.ts";
 import { OPEN_STATES } from "../queue-model/model-job.ts";
 
@@ -32,6 +36,7 @@ export function brokenRules(state: State, { queue: name }: { readonly queue: str
     ),
     ...toRules("queue-exact", queue === undefined ? [] : findWrongIndexes(queue, open)),
     ...toRules("flows-exact", findWrongLinks(state, name, [...open, ...finished])),
+    ...toRules("queue-exact", findWrongJournals(state, name, [...open, ...finished])),
   ];
 }
 
@@ -175,6 +180,30 @@ function* findWrongLinks(state: State, name: string, jobs: readonly StoredJob[])
     if (!isFinished(job) && failed > 0) yield `job ${job.id} is ${stateOfAny(job)}, although a child has failed`;
   }
   yield* compare("the list of rows without a parent", [...unused.links, ...unused.outcomes], []);
+}
+
+/** Compares the counters of each journal with its rows, each of which has to belong to one job, or to garbage. */
+function* findWrongJournals(state: State, name: string, jobs: readonly StoredJob[]): Generator<string> {
+  for (const part of ["steps", "messages"] as const) {
+    const table: Pick<Table<Row & { readonly value?: unknown }>, "valuesOf"> = state.journals[part];
+    const unused = new Map(Array.from(table.valuesOf(name), (row) => [row.id, row]));
+    const owners: (JournalPart & { readonly key: number; readonly id: string })[] = [
+      ...jobs.flatMap(({ id, journal }) => (journal ? { ...journal[part], key: journal.key, id: `job ${id}` } : [])),
+      ...[...state.garbage.rows.valuesOf("")].filter((garbage) => garbage.queue === name && garbage.table === part),
+    ];
+    for (const { id, key, count, bytes, payloadBytes } of owners) {
+      const rows = Array.from({ length: count }, (_, index) => unused.get(rowIdOf(key, index)) ?? []).flat();
+      const sum = (sizeOf: (row: (typeof rows)[number]) => number) => rows.reduce((all, row) => all + sizeOf(row), 0);
+      const sizes = [rows.length, sum(sizeOfRow), sum(({ value }) => payloadBytesOf(value))];
+      yield* compare(`the size of the ${part} of ${id}`, [[count, bytes, payloadBytes]], [sizes]);
+      for (const row of rows) unused.delete(row.id);
+    }
+    yield* compare(`the list of ${part} without a job`, [...unused.keys()], []);
+  }
+  for (const job of jobs) {
+    if (!isFinished(job) && job.journal?.waits !== undefined && stateOfAny(job) !== "delayed")
+      yield `the ${stateOfAny(job)} job ${job.id} is suspended`;
+  }
 }
 
 /** Returns true if a parent can still get the outcome of a child. A failed dependency can be retried or removed. */
