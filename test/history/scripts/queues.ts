@@ -24,6 +24,7 @@ export const TAKE = {
 };
 const JOB = { data: "0", delayMs: 0, retention: DEFAULT_RETENTION };
 const CHILD = { ...JOB, ...BOUNDS, parent: -1, isOptional: false };
+const STEP = { type: "step", name: "a", occurrence: 0, after: 0 } as const;
 const DAY_MS = 24 * 3_600_000;
 
 type Entry = Partial<ArgsOf<"push">["jobs"][number]>;
@@ -89,6 +90,13 @@ export const QUEUE_SCRIPTS: Scripts = {
     await log.snapshot();
     repeatJobs(log);
     for (const ms of [3_600_000, DAY_MS, 7 * DAY_MS, 30 * DAY_MS]) log.tick(ms);
+  },
+
+  async workflows(log) {
+    suspendJobs(log);
+    await log.snapshot();
+    retrySteps(log);
+    for (const ms of [1_100, DAY_MS, 30 * DAY_MS]) log.tick(ms);
   },
 
   /** Work that needs more than one command. */
@@ -256,6 +264,62 @@ function retryFlow(log: ScriptedLog): void {
     call("retry", { queue, id, state: "failed" });
     for (const job of take(2)) ack(job);
   }
+}
+
+/** Jobs wait for a time and for messages, which come before, during and after the suspension. */
+function suspendJobs(log: ScriptedLog): void {
+  const { queue, call, push, take, ack } = openQueue(log, "suspended");
+  const ids = ["early", "racing", "late", "due", "overdue", "endless"];
+  const send = (id: string, name = "a") =>
+    call("send", { queue, id, name, value: new Uint8Array(300), messageId: name });
+  push(...ids.map((id) => ({ id, deduplication: { id } })));
+  send("early");
+  for (const job of take(ids.length)) {
+    const delayMs = job.id === "endless" ? Number.MAX_SAFE_INTEGER : 300;
+    const steps = [
+      { ...STEP, index: 0, type: "receive", delayMs: Number.MAX_SAFE_INTEGER },
+      { ...STEP, index: 1, type: "sleep", delayMs },
+    ] as const;
+    const { messageCount = 0 } = call("recordSteps", { ...job, steps }) ?? {};
+    if (job.id === "racing") send(job.id);
+    if (job.id === "overdue") log.skip(delayMs);
+    // The first suspension is rejected, because the journal has no such wait.
+    for (const waits of [[2], [0, 1]])
+      call("giveBack", { queue, consumer: job.consumer, hasStarted: true, suspension: { waits, messageCount } });
+    if (job.id === "late") for (const name of ["other", "a", "a"]) send(job.id, name);
+  }
+  push({ deduplication: { id: "endless", replace: true } });
+  log.tick(300);
+  for (const job of take(ids.length)) {
+    call("recordSteps", { ...job, steps: [{ ...STEP, index: 0, type: "receive", order: 1, message: 0 }] });
+    ack(job);
+  }
+  for (const id of ["late", "due", "missing"]) send(id);
+  call("remove", { queue, id: "late", scope: "job" });
+  push({ id: "early" });
+}
+
+/** A step gives its job new attempts. Of two failed steps, `retry` reopens only the one that nothing has followed. */
+function retrySteps(log: ScriptedLog): void {
+  const { queue, call, push, take } = openQueue(log, "steps");
+  const failure = { hasFailed: true, reason: "failed", value: new Uint8Array(300) } as const;
+  const steps = [
+    { ...STEP, index: 0, attempts: 1, isRunning: true, ranMs: 200 },
+    { ...STEP, ...failure, index: 0, attempts: 2, order: 1 },
+    { ...STEP, index: 0, order: 2 }, // Has no effect, because the step has finished.
+    { ...STEP, index: 2 }, // Is rejected, because it would leave a gap.
+    { ...STEP, ...failure, index: 1, occurrence: 1, after: 1, order: 2 },
+  ] as const;
+  push({ id: "job" });
+  for (const step of steps) {
+    for (const job of take()) {
+      call("recordSteps", { ...job, steps: [step], resetsAttempts: "order" in step });
+      call("nack", { ...job, delayMs: 0, isUnrecoverable: step === steps.at(-1) });
+      call("recordSteps", { ...job, steps: [step] });
+    }
+  }
+  call("retry", { queue, id: "job", state: "failed" });
+  for (const job of take()) call("nack", { ...job, delayMs: 0, isUnrecoverable: true });
 }
 
 /** Changes which job may start next. */
