@@ -29,6 +29,11 @@ export const NO_COVERAGE = {
   retriesContinued: 0,
   pushesContinued: 0,
   wakesContinued: 0,
+  /** In workflows: runs of the functions of steps, outcomes that a later run has got again, and so on. */
+  stepsRun: 0,
+  callsReplayed: 0,
+  suspensions: 0,
+  messagesReceived: 0,
   /** Times that the subscriber of a queue was told that it has missed events. */
   eventGaps: 0,
   /** Operations that clients have started with features other than actors and queues. */

@@ -99,7 +99,7 @@ export const INVARIANTS = {
   "jobs-exact":
     "A job has the attempts, the progress and the result that its clients gave it, and is kept as they asked.",
   "starts-bounded":
-    "A function starts at most as often as its attempts, its crashes, the closes of its workers and its own delays allow.",
+    "A function starts at most as often as its attempts, its crashes, the closes of its workers and its own delays allow. Only progress gives a workflow new attempts.",
   "group-order":
     "An ordered job starts only when the earlier jobs of its group have finished. No job starts before a more urgent job of its group.",
   "queue-limits": "No job starts beyond the concurrency or the rate limit of its group or its queue.",
@@ -120,6 +120,12 @@ export const INVARIANTS = {
     "Jobs with one deduplication id, or of one schedule, neither overlap nor pile up. The newest data runs last.",
   "order-kept":
     "The jobs of a group start in their order, also after they were given back, and through work that takes several commands.",
+  "steps-once":
+    "A workflow gets the outcome of a step only once it is stored, and then the step never runs again. Each step has its own idempotency key.",
+  "replays-equal": "Each run of a workflow makes the same calls, and gets the same outcomes in the same order.",
+  "messages-exact":
+    "A workflow receives each message once and in order, unless the timeout came first. A receive that has lost a race gets none.",
+  "waits-on-time": "A suspended workflow wakes when its message has come or its wait is due. No wait ends early.",
   "waiting-bounded": "The calls of `result` of one client for one queue share one watch.",
   "actors-exact":
     "A call of an actor that succeeds takes effect once, and a call that fails has no effect. Only the process that owns an actor saves its state.",

@@ -133,6 +133,7 @@ class Simulation {
       prng: prng.fork(),
     });
     this.#workload = workload;
+    scheduler.microtaskTurns = workload.microtaskTurns ?? scheduler.microtaskTurns;
     const timed = workload.prefersSlowTiming === true ? withSlowTiming(picked) : picked;
     const settings = { ...timed, nodes: options.nodes ?? picked.nodes };
     const createOldMachine = workload.oldMachine?.bind(workload) ?? null;

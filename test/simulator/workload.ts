@@ -75,6 +75,8 @@ export interface Workload {
   readonly prefersLoneNode?: boolean | undefined;
   /** If true, the nodes have the slow timing of long runs, so that the events of a run last for minutes. */
   readonly prefersSlowTiming?: boolean | undefined;
+  /** Replaces `Scheduler.microtaskTurns`, if long promise chains have to end before the next event. */
+  readonly microtaskTurns?: number | undefined;
   /** Replaces some limits of the nodes. */
   readonly limits?: Partial<Limits> | undefined;
   /** True if the processes need secrets, whatever the seed picks. */

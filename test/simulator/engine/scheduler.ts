@@ -31,13 +31,12 @@ interface ScheduledEvent {
 /** Called after each event. The owner is null if the event belonged to no process. */
 export type AfterEvent = (owner: EventOwner | null, kind: EventKind) => void;
 
-/**
- * The number of microtask turns between two events. A promise chain that needs more turns is interleaved with the next
- * events. No real event loop does that, but this way the order is the same on every runtime.
- */
-const MICROTASK_TURNS_PER_EVENT = 8;
-
 export class Scheduler {
+  /**
+   * The number of microtask turns between two events. A promise chain that needs more turns is interleaved with the
+   * next events. No real event loop does that, but this way the order is the same on every runtime.
+   */
+  microtaskTurns = 8;
   nowMs = 0;
   /** The number of events so far. */
   events = 0;
@@ -89,7 +88,7 @@ export class Scheduler {
       next.run = null;
       this.assignTo(owner);
       run();
-      for (let turn = 0; turn < MICROTASK_TURNS_PER_EVENT; turn++) await null;
+      for (let turn = 0; turn < this.microtaskTurns; turn++) await null;
       this.#afterEvent(this.#owner, next.kind);
       if (isDone()) return;
     }

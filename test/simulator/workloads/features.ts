@@ -46,6 +46,7 @@ import { TransitionLog } from "./features/queue-model/transition-log.ts";
 import { createQueueScheduleWorkload } from "./features/queue-schedule-workload.ts";
 import { createQueueWaitWorkload } from "./features/queue-wait-workload.ts";
 import { createQueueWorkerWorkload } from "./features/queue-worker-workload.ts";
+import { WorkflowWorkload } from "./features/queue-workflows/workload.ts";
 import { createQueueWorkload } from "./features/queue-workload.ts";
 import { createQuotaWorkload } from "./features/quota-workload.ts";
 import { createRateLimitWorkload } from "./features/rate-limit-workload.ts";
@@ -94,6 +95,7 @@ const MAIN_WORKLOADS: Readonly<Record<string, { readonly weight: number; readonl
   "queue-schedules": { weight: 1, create: createQueueScheduleWorkload },
   "queue-waits": { weight: 2, create: createQueueWaitWorkload },
   "queue-workers": { weight: 2, create: createQueueWorkerWorkload },
+  "queue-workflows": { weight: 3, create: (context) => new WorkflowWorkload(context) },
   queues: { weight: 1, create: createQueueWorkload },
   pages: { weight: 3, create: createPageWorkload },
   "page-users": { weight: 2, create: createUserWorkload },
@@ -227,6 +229,7 @@ export function featuresWorkload(context: WorkloadContext): Workload {
     faultKinds: workloads[0]?.faultKinds,
     prefersLoneNode: workloads[0]?.prefersLoneNode,
     prefersSlowTiming: workloads[0]?.prefersSlowTiming,
+    microtaskTurns: workloads.find((workload) => workload.microtaskTurns)?.microtaskTurns,
     probe: features.some((name) => ["fan-outs", "full-queues", "quota"].includes(name))
       ? (client, options) => client.delete("liveness", options)
       : keyValue.probe,

@@ -34,6 +34,8 @@ export interface FeatureWorkload {
   readonly prefersLoneNode?: boolean;
   /** As `Workload.prefersSlowTiming`. */
   readonly prefersSlowTiming?: boolean;
+  /** As `Workload.microtaskTurns`. */
+  readonly microtaskTurns?: number;
   /** The first operation of each client: starts what lasts as long as the client, such as a watch. */
   start?(worker: Worker): Promise<void> | void;
   /** As `Workload.work`. Errors for which `isExpected` returns true need not be caught. */

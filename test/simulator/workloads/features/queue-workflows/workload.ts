@@ -1,0 +1,182 @@
+/** Clients that add random workflows, send them messages, cancel and retry them, and workers that come and go. */
+
+import type { Job, Queue, QueueWorker } from "../../../../../src/client.ts";
+import { decodeData } from "../../../../../src/features/queue/data.ts";
+import type { JobAnswer } from "../../../../../src/features/queue/machine/queries.ts";
+import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
+import { consumerOf } from "../../../../../src/features/queue/records.ts";
+import { hasCode } from "../../../../../src/platform/errors.ts";
+import type { Worker } from "../../../workload.ts";
+import { type FeatureContext, type FeatureWorkload, isExpected } from "../feature.ts";
+import type { MachineReader, ObservedMachineEvent } from "../log-observer.ts";
+import type { ArgsOf } from "../queue-commands/random-commands.ts";
+import type { LoggedTransition } from "../queue-model/transition-log.ts";
+import { MAX_ATTEMPTS, type SentMessage, WorkflowChecker } from "./checker.ts";
+import { pad, Run } from "./run.ts";
+import { createWorkflow, MESSAGE_NAMES } from "./workflow.ts";
+
+const QUEUE = "workflows";
+/** Few jobs are open or kept, so that snapshots stay small. */
+const MAX_OPEN_JOBS = 8;
+const OPTIONS = {
+  visibilityTimeoutMs: 1_000,
+  maxAttempts: MAX_ATTEMPTS,
+  defaultJobOptions: { removeOnComplete: 2, removeOnFail: 3 },
+};
+const BACKOFF_MS = 50;
+const MAX_WORK_MS = 1_500;
+/** Some steps take longer than this. */
+const MAX_RUN_MS = 400;
+const MAX_SENDS = 3;
+/** After the recovery, one of the open jobs has to make progress within this time. */
+const MAX_STANDSTILL_MS = 10_000;
+const CHECK_INTERVAL_MS = 200;
+
+const getQueue = ({ client }: Worker): Queue<null> => client.queue<null>(QUEUE, OPTIONS);
+
+export class WorkflowWorkload implements FeatureWorkload {
+  /** A worker hands over one outcome in each turn of the event loop, and expects that the function has then reacted. */
+  readonly microtaskTurns = 64;
+  readonly #context: FeatureContext;
+  readonly #jobs = new Map<string, WorkflowChecker>();
+  /** The job that each consumer has taken most recently. */
+  readonly #consumers = new Map<string, { readonly id: string; readonly token: number }>();
+  #messageCount = 0;
+  #excusedMs = 0;
+
+  constructor(context: FeatureContext) {
+    this.#context = context;
+    context.transitions.on((event, emitted, machine) => this.#follow(event, emitted, machine));
+  }
+
+  start(worker: Worker): void {
+    if (worker.prng.chance(0.5)) this.#startWorker(worker);
+  }
+
+  async work(worker: Worker): Promise<void> {
+    const { prng } = worker;
+    const [choice, open] = [prng.next(), this.#open];
+    const recent = [...this.#jobs.values()].slice(-MAX_OPEN_JOBS);
+    if (choice < 0.15) return this.#workForAWhile(worker);
+    if (open.length === 0 || (choice < 0.45 && open.length < MAX_OPEN_JOBS)) return this.#push(worker);
+    const job = prng.pick(prng.chance(0.85) ? open : recent);
+    if (choice < 0.85) return this.#send(worker, job, prng.pick(MESSAGE_NAMES));
+    if (choice < 0.87) await getQueue(worker).cancel(job.id);
+    else if (choice < 0.92) await this.#checkTimeline(worker, job);
+    else await getQueue(worker).retry((recent.find(({ state }) => state === "failed") ?? job).id);
+  }
+
+  getExcusedMs(): number {
+    return this.#excusedMs;
+  }
+
+  /** Runs all jobs to their ends. A job gets a message only if it could otherwise wait for ever. */
+  async findUnreleased(worker: Worker): Promise<null> {
+    await using _running = this.#startWorker(worker, MAX_OPEN_JOBS);
+    const getProgress = (): number => [...this.#jobs.values()].reduce((sum, { progress }) => sum + progress, 0);
+    for (let standstillMs = 0; this.#open.length > 0; ) {
+      const [progress, startMs] = [getProgress(), this.#context.nowMs()];
+      for (const job of this.#open) {
+        const receive = job.waits.find(({ type }) => type === "receive");
+        const isEndless = job.waits.every(({ ms }) => ms > MAX_STANDSTILL_MS);
+        if (receive !== undefined && isEndless) await this.#send(worker, job, receive.name);
+      }
+      await worker.sleep(CHECK_INTERVAL_MS);
+      this.#excusedMs += this.#context.nowMs() - startMs;
+      standstillMs = getProgress() > progress ? 0 : standstillMs + CHECK_INTERVAL_MS;
+      const [stuck] = standstillMs > MAX_STANDSTILL_MS ? this.#open : [];
+      if (stuck === undefined) continue;
+      this.#context.report("waits-on-time", `job ${stuck.id} stays ${stuck.state}: ${JSON.stringify(stuck.waits)}`);
+      break;
+    }
+    return null;
+  }
+
+  get #open(): WorkflowChecker[] {
+    return [...this.#jobs.values()].filter(({ isOpen }) => isOpen);
+  }
+
+  #startWorker(worker: Worker, concurrency = 1 + worker.prng.below(4), limit = {}): QueueWorker {
+    const run = (job: Job<null>): Promise<void> => {
+      const checker = this.#jobs.get(job.id) as WorkflowChecker;
+      const one = new Run(worker, job, checker);
+      checker.addRun(one);
+      return one.start(checker.workflow);
+    };
+    const onError = (error: unknown, job: unknown): void => {
+      if (job === null) this.#context.report("no-unexpected-error", `a worker of ${worker.name} stops: ${error}`);
+    };
+    return getQueue(worker).work(run, { concurrency, backoff: BACKOFF_MS, onError, ...limit });
+  }
+
+  async #workForAWhile(worker: Worker): Promise<void> {
+    const { prng, sleep } = worker;
+    const running = this.#startWorker(worker, undefined, prng.chance(0.2) ? { maxRunMs: MAX_RUN_MS } : {});
+    await sleep(prng.between(0, MAX_WORK_MS));
+    await running.close(prng.chance(0.3) ? { timeoutMs: prng.between(0, MAX_RUN_MS) } : {});
+  }
+
+  async #push(worker: Worker): Promise<void> {
+    const id = `w${this.#jobs.size}`;
+    this.#jobs.set(id, new WorkflowChecker(this.#context, id, createWorkflow(worker.prng)));
+    await getQueue(worker).push(null, { id });
+  }
+
+  /** A message with an id is sent again after an unknown outcome, and sometimes without a reason. */
+  async #send(worker: Worker, job: WorkflowChecker, name: string): Promise<void> {
+    const value = `message ${++this.#messageCount}`;
+    const options = worker.prng.chance(0.6) ? { id: this.#messageCount } : {};
+    for (let sends = 1; ; sends++) {
+      const mayRepeat = "id" in options && sends < MAX_SENDS;
+      try {
+        const isNew = await getQueue(worker).send(job.id, name, pad(worker, value), options);
+        const count = job.messages.filter((message) => message.value === value).length;
+        if (count !== 1 || (!isNew && sends === 1))
+          this.#context.report("messages-exact", `send returns ${isNew}, and job ${job.id} has ${count} of "${value}"`);
+        if (!mayRepeat || worker.prng.chance(0.7)) return;
+      } catch (error) {
+        if (hasCode(error, "JOB_FINISHED", "JOB_NOT_FOUND")) return;
+        if (!mayRepeat || !isExpected(error)) throw error;
+      }
+    }
+  }
+
+  async #checkTimeline(worker: Worker, job: WorkflowChecker): Promise<void> {
+    const before = job.completedCalls;
+    const timeline = await getQueue(worker).getJobSteps(job.id);
+    const count = timeline?.filter(({ type, state }) => type !== "message" && state === "completed").length ?? before;
+    if (count < before || count > job.completedCalls)
+      this.#context.report("jobs-exact", `the timeline of job ${job.id} has ${count} of ${before} completed calls`);
+  }
+
+  #follow(event: ObservedMachineEvent, emitted: readonly LoggedTransition[], machine: MachineReader): void {
+    for (const transition of emitted.filter(({ queue }) => queue === QUEUE)) {
+      const { id, type } = transition;
+      this.#jobs.get(id)?.follow(transition);
+      if (type !== "retried") continue;
+      this.#jobs.get(id)?.retry((machine.query("job", { queue: QUEUE, id }) as JobAnswer).job?.serial ?? 0);
+    }
+    if (event.type !== "command" || event.result.type !== "done") return;
+    if ((event.args as { queue?: string } | undefined)?.queue === QUEUE)
+      this.#followCommand(event.name, event.args, event.result.value);
+  }
+
+  #followCommand(command: string, args: unknown, answer: unknown): void {
+    if (command === "take") {
+      const { consumer, first } = args as ArgsOf<"take">;
+      for (const [i, job] of (answer as TakeAnswer).jobs.entries())
+        this.#consumers.set(consumerOf(consumer, first + i), job);
+    } else if (command === "recordSteps" && answer !== null) {
+      const { id, token, steps } = args as ArgsOf<"recordSteps">;
+      this.#jobs.get(id)?.record(token, steps);
+    } else if (command === "giveBack" && answer === true) {
+      const { consumer, suspension } = args as ArgsOf<"giveBack">;
+      const { id = "", token = 0 } = this.#consumers.get(consumer) ?? {};
+      if (suspension !== undefined) this.#jobs.get(id)?.suspend(token);
+    } else if (command === "send") {
+      const { id, name, value, messageId } = args as ArgsOf<"send">;
+      const message: SentMessage = { name, messageId, value: String(decodeData("message", value)).trimEnd() };
+      this.#jobs.get(id)?.send(message, answer);
+    }
+  }
+}
