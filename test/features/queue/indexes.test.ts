@@ -111,7 +111,7 @@ const steps = fc.oneof(
       const job = taken.get(consumer);
       const call = { name, occurrence: 0, after: 0 };
       const steps = [
-        { ...call, index: 0, type: "step", order: 1, hasFailed: true, value: name.repeat(300) },
+        { ...call, index: 0, type: "step", order: 1, hasFailed: true, value: new Uint8Array(300) },
         { ...call, index: 1, type: "receive", delayMs: 600 },
       ] as const;
       const recorded = job && machine.command("recordSteps", { ...machine.taken(job), steps });

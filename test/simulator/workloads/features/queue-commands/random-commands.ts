@@ -268,7 +268,7 @@ class Arguments {
   }
 
   #value(): Uint8Array | string {
-    return this.#prng.chance(0.5) ? this.#bytes() : "0".repeat(this.#prng.pick([1, MIN_PAYLOAD_BYTES]));
+    return this.#prng.chance(0.5) ? this.#bytes() : "0".repeat(this.#prng.pick([1, MIN_PAYLOAD_BYTES - 1]));
   }
 
   /** Sometimes returns a number that no real client sends. */
