@@ -3,7 +3,7 @@
  * any call of `job.step`, `job.sleep` or `job.receive`, and a *wait* is one of the last two.
  */
 
-import type { JobData, Stored } from "./records.ts";
+import type { JobData, Journal, OfSerial, Stored } from "./records.ts";
 
 export const STEP_TYPES = ["step", "sleep", "receive"] as const;
 
@@ -63,4 +63,38 @@ export interface Message {
   /** The time of arrival: in milliseconds since 1970, and as the cluster's `elapsedMs`. */
   readonly sentAt: number;
   readonly sentMs: number;
+}
+
+export interface JournalRequest extends OfSerial {
+  readonly firstStep: number;
+  readonly firstMessage: number;
+  readonly withValues: boolean;
+}
+
+/** The answer to a `JournalRequest`. It has messages only after the last step. */
+export interface JournalPage extends Pick<Journal, "waits"> {
+  readonly steps: StoredStep[];
+  readonly messages: Message[];
+  readonly hasMore: boolean;
+  readonly messageCount: number;
+  readonly serial: number;
+  /** The fencing token of the job's attempt, if the job is active. */
+  readonly token: number | undefined;
+}
+
+/** Reads a journal, page by page. Returns null if there is no such job, or if it is deleted between two pages. */
+export async function readJournal(
+  request: JournalRequest,
+  query: (request: JournalRequest) => Promise<JournalPage | null>,
+): Promise<JournalPage | null> {
+  const { steps, messages }: Pick<JournalPage, "steps" | "messages"> = { steps: [], messages: [] };
+  for (let { serial } = request; ; ) {
+    const next = { firstStep: request.firstStep + steps.length, firstMessage: request.firstMessage + messages.length };
+    const page = await query({ ...request, ...next, serial });
+    if (page === null) return null;
+    steps.push(...page.steps);
+    messages.push(...page.messages);
+    if (!page.hasMore) return { ...page, steps, messages };
+    serial = page.serial;
+  }
 }

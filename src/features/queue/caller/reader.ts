@@ -9,6 +9,7 @@ import { rejectOnAbort } from "../../shared/waiting.ts";
 import { STACK_SEPARATOR } from "../bounds.ts";
 import type { QueueClientOptions } from "../context.ts";
 import { damagedError, decodeData, readData, resultNotStored } from "../data.ts";
+import { readJournal } from "../journal.ts";
 import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
 import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
@@ -16,7 +17,7 @@ import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSele
 import type { Child, FailureCause, JobState, OfJob, WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
 import { waitForPayloads } from "../unavailable.ts";
-import { readJournal, type StepInfo, toTimeline } from "./journal.ts";
+import { type StepInfo, toTimeline } from "./timeline.ts";
 
 /** A job as the cluster has stored it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface JobInfo<T> {

@@ -6,13 +6,12 @@
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { invalid } from "../../shared/checks.ts";
 import { MAX_JOURNAL_BYTES, MAX_MESSAGES } from "../bounds.ts";
-import type { Message, SentStep, StoredStep } from "../journal.ts";
+import type { JournalPage, JournalRequest, Message, SentStep, StoredStep } from "../journal.ts";
 import {
   isFinished,
   type JobData,
   type JournalStatus,
   type OfJob,
-  type OfSerial,
   type OfTakenJob,
   type OpenJob,
   sumOfBytes,
@@ -40,12 +39,6 @@ export interface Recorded extends JournalStatus {
 
 export interface SendRequest extends OfJob, Pick<Message, "name" | "messageId"> {
   readonly value?: JobData | undefined;
-}
-
-export interface JournalRequest extends OfSerial {
-  readonly firstStep: number;
-  readonly firstMessage: number;
-  readonly withValues: boolean;
 }
 
 export const journalCommands = {
@@ -94,11 +87,11 @@ export const journalCommands = {
 
 export const journalQueries = {
   /** Returns a page of a job's steps, followed by a page of its messages. Null if there is no such job. */
-  journal(state: State, request: JournalRequest) {
+  journal(state: State, request: JournalRequest): JournalPage | null {
     const { queue, firstStep, firstMessage, withValues } = request;
     const job = state.findJob(request);
     if (job?.data === undefined || job.serial !== (request.serial ?? job.serial)) return null;
-    const { journal = newJournal(0), serial, taken } = job as Partial<OpenJob>;
+    const { journal = newJournal(0), serial } = job;
     let bytes = 0;
     function readPage<R extends Partial<StoredStep & Message>>(first: number, get: (index: number) => R | undefined) {
       const page: R[] = [];
@@ -114,7 +107,7 @@ export const journalQueries = {
       hasMore: bytes >= MAX_PAGE_BYTES,
       messageCount: journal.messages.count,
       waits: isFinished(job) ? undefined : journal.waits,
-      token: taken?.token,
+      token: isFinished(job) ? undefined : job.taken?.token,
       serial,
     };
   },

@@ -444,7 +444,8 @@ const compareEnds = (a: WaitEnd & { call: Call }, b: WaitEnd & { call: Call }): 
   a.atMs - b.atMs || (a.message ?? MAX_MESSAGES) - (b.message ?? MAX_MESSAGES) || b.call.step.after - a.call.step.after;
 
 function toWait(owner: string, delayMs: number): When {
-  if (typeof delayMs !== "number") throw invalidArgument(`The time of ${owner} must be milliseconds, or a Date.`);
+  if (typeof delayMs !== "number")
+    throw invalidArgument(`The time of ${owner} must be milliseconds, or a date object.`);
   checkDuration(`The time of ${owner}`, delayMs);
   return { delayMs };
 }

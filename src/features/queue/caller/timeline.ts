@@ -1,7 +1,6 @@
-/** Reads the journal of a job, and turns it into the timeline that `queue.getJobSteps` returns. */
+/** Turns the journal of a job into the timeline that `queue.getJobSteps` returns. */
 
-import type { StoredStep } from "../journal.ts";
-import type { JournalRequest, journalQueries } from "../machine/journal.ts";
+import type { JournalPage, StoredStep } from "../journal.ts";
 
 /** A step of a job, or a message to it. Times are in milliseconds since 1970, by the clock of the cluster's leader. */
 export interface StepInfo {
@@ -30,26 +29,7 @@ export interface StepInfo {
 /** The `delayMs` of a wait without an end. */
 const NEVER = Number.MAX_SAFE_INTEGER;
 
-type Page = NonNullable<ReturnType<typeof journalQueries.journal>>;
-
-/** Reads a journal, page by page. Returns null if there is no such job, or if it is deleted between two pages. */
-export async function readJournal(
-  request: JournalRequest,
-  query: (request: JournalRequest) => Promise<Page | null>,
-): Promise<Page | null> {
-  const { steps, messages }: Pick<Page, "steps" | "messages"> = { steps: [], messages: [] };
-  for (let { serial } = request; ; ) {
-    const next = { firstStep: request.firstStep + steps.length, firstMessage: request.firstMessage + messages.length };
-    const page = await query({ ...request, ...next, serial });
-    if (page === null) return null;
-    steps.push(...page.steps);
-    messages.push(...page.messages);
-    if (!page.hasMore) return { ...page, steps, messages };
-    serial = page.serial;
-  }
-}
-
-export function toTimeline({ steps, messages, waits, token }: Page): StepInfo[] {
+export function toTimeline({ steps, messages, waits, token }: JournalPage): StepInfo[] {
   const awaited = new Set(waits);
   const receivedAt = new Map(steps.map(({ message, finishedAt }) => [message, finishedAt]));
   const stateOf = (step: StoredStep, index: number): StepInfo["state"] => {
