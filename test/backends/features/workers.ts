@@ -90,6 +90,25 @@ export const queueWorkers: Feature = {
       assert.match(job?.failedReason ?? "", "status: 503");
     });
 
+    test("a workflow keeps its steps and gets its message through a change of leader", async ([a, b], {
+      killLeader,
+    }) => {
+      const queue = a.queue("work");
+      const charged = Promise.withResolvers<void>();
+      let charges = 0;
+      await using _worker = b.queue("work").work(async (job) => {
+        const receipt = await job.step("charge", () => String(++charges).repeat(1_000));
+        charged.resolve();
+        await job.sleep("nap", 1);
+        return [receipt, await job.receive("approval")];
+      });
+      const id = await queue.push(null);
+      await charged.promise;
+      await killLeader();
+      await queue.send(id, "approval", "yes");
+      assert.equal([await queue.result(id), charges], [["1".repeat(1_000), "yes"], 1]);
+    });
+
     test("a `nack` that ends a job for good reaches `onError` once", async ([a]) => {
       const queue = a.queue("work", { maxAttempts: 2 });
       const errors: unknown[] = [];

@@ -44,6 +44,10 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
   await queue.push(1);
   const job = await queue.take();
   const worker = client.queue("b").work(() => {});
+  await client.queue("c").push(1);
+  const workflow = await new Promise<typeof job>((resolve) =>
+    client.queue("c").work((job) => job.step("a", () => resolve(job))),
+  );
   const redlock = new Redlock(client);
   const lock = await redlock.acquire(["a"], 60_000);
   const page = await cluster.connectPage({ accessToken: client.accessToken({ expiresInMs: 60_000 }) });
@@ -125,6 +129,8 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Queue.changeDelay(when)": (o) => queue.changeDelay("a", o),
     "Queue.changePriority(options)": (o) => queue.changePriority("a", 1, o),
     "Queue.getJobLogs(options)": (o) => queue.getJobLogs("a", o),
+    "Queue.getJobSteps(options)": (o) => queue.getJobSteps("a", o),
+    "Queue.send(options)": (o) => queue.send("a", "a", 1, o),
     "Queue.getDeduplicationJobId(options)": (o) => queue.getDeduplicationJobId("a", o),
     "Queue.removeDeduplicationId(options)": (o) => queue.removeDeduplicationId("a", o),
     "Queue.remove(options)": (o) => queue.remove("a", o),
@@ -143,6 +149,7 @@ async function createCalls(cluster: testing.TestCluster): Promise<{ rejecting: C
     "Job.nack(options)": (o) => job.nack(o),
     "Leadership.proclaim(options)": async (o) => (await client.elect("proclaimed")).proclaim(1, o),
     "Job.updateData(options)": (o) => job.updateData(1, o),
+    "Job.receive(options)": (o) => workflow.receive("a", o),
     "Job.extend(options)": (o) => job.extend(o),
     "Job.moveToDelayed(when)": (o) => job.moveToDelayed(o),
     "QueueWorker.close(options)": (o) => worker.close(o),

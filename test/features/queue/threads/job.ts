@@ -77,6 +77,21 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     void progress("started");
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(data));
   },
+  /** Logs each step that really runs. */
+  async workflow(job) {
+    const step = (name: string, failures = 0) =>
+      job.step(name, async ({ attempt }) => {
+        await job.log(`${name} ${attempt}`);
+        if (attempt <= failures) throw Object.assign(new Error("declined"), { code: "CARD" });
+        return new Date(5);
+      });
+    const date = await step("charge", 1);
+    const code = await step("ship", 2).catch((error) => error.code);
+    await Promise.race([job.receive("approval"), job.sleep("nap", 1)]);
+    const nested = await job.step("outer", () => step("inner")).catch((error) => error.code);
+    const hang = job.step("hang", () => job.progress("started").then(() => new Promise(() => {})));
+    return [date, code, nested, await Promise.race([hang, job.receive("approval")]), job.attempt];
+  },
   thread: () => threadId,
   /** Returns as soon as the main thread says on this channel that it begins to block. */
   untilBlocked({ data, progress }) {

@@ -40,6 +40,16 @@ const run = async (queue: Queue<unknown>, name: string, data: unknown = null) =>
 const hasStarted = (queue: Queue<unknown>, id: string): Promise<unknown> =>
   eventually("the start of the job", async () => (await queue.getJob(id))?.progress === "started");
 
+test("a job has steps, sleeps and messages in a thread", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    await using _worker = queue.work(MODULE, { backoff: 0, onError });
+    const id = await queue.push(null, { name: "workflow" });
+    await hasStarted(queue, id);
+    await queue.send(id, "approval", "yes");
+    assert.equal(await queue.result(id), [new Date(5), "CARD", "INVALID_ARGUMENT", "yes", 1]);
+    assert.equal([await queue.getJobLogs(id), errors.length], [["charge 1", "charge 2", "ship 1", "ship 2"], 2]);
+  }));
+
 test("a job has the same data, progress, result and errors in a thread, and one thread runs all of them", () =>
   withQueue(async ({ queue, errors, onError }) => {
     await using _worker = queue.work(MODULE, { backoff: 0, onError });
