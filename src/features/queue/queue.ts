@@ -3,8 +3,8 @@
 import type { CallOptions, ReadOptions } from "../../client/options.ts";
 import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
-import type { StepInfo } from "./caller/journal.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
+import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueEvent } from "./events.ts";
 import type { GroupInfo, JobCounts, QueueStatus } from "./machine/queries.ts";
 import type {
@@ -148,7 +148,7 @@ export interface Queue<T> {
    */
   result<R = unknown>(id: string | number, options?: CallOptions): Promise<R>;
   /**
-   * Calls a function for each step in the life of each job of the queue, from now on. Events come once each and in the
+   * Calls a function for each event in the life of each job of the queue, from now on. Events come once each and in the
    * order of the cluster's log, also when the leader changes.
    *
    * The cluster keeps only its most recent events. If this client is disconnected or blocked for so long that it may
@@ -231,10 +231,10 @@ export interface Queue<T> {
    */
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Empties the queue: calls `remove` for each job that waits or is delayed. Returns the number of removed jobs,
+   * Empties the queue: calls `remove` for each job that waits, is delayed, or sleeps between steps. Returns the number of removed jobs,
    * including descendants. Active jobs, schedules, and jobs that are added during the call stay.
    *
-   * A large queue is drained in several steps, and no job starts between the steps. The cluster finishes a drain that
+   * A large queue is drained by several commands, and no job starts between them. The cluster finishes a drain that
    * has begun, even if this call fails or its process ends.
    */
   drain(options?: DrainOptions): Promise<number>;

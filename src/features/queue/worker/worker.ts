@@ -38,6 +38,8 @@ export interface QueueWorker {
    * Stops taking jobs, and waits until the running jobs have ended. Jobs that still run after `timeoutMs` go to other
    * workers: their signals are aborted, and their attempts do not count. By default there is no time limit.
    *
+   * A job with steps is given back when its running steps are stored, and another worker runs its next step.
+   *
    * No job waits for capacity any longer: a `push` with `from` fails, and a job whose result does not fit is given back.
    */
   close(options?: { readonly timeoutMs?: number }): Promise<void>;
