@@ -295,6 +295,15 @@ test("each step has all attempts with the job's back-off, and `catch` sees only 
     );
   }));
 
+test("parallel steps that keep failing get no further attempts from each other's final errors", () =>
+  withWorkflow(async ({ queue, start }) => {
+    await start(async (job) => {
+      await Promise.allSettled([50, 100, 150].map((ms) => job.step("call", () => sleep(ms).then(decline))));
+    });
+    await queue.result("a");
+    assert.is((await queue.getJobSteps("a"))?.map(({ attempts }) => attempts).join(), "3,3,3");
+  }));
+
 test("a job whose steps have changing names does not get new attempts from them", () =>
   withWorkflow(async ({ queue, ran, step, start }) => {
     await start(async (job) => {

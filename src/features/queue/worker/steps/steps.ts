@@ -345,6 +345,7 @@ export class Steps {
     call.state = "busy";
     this.#pending.delete(call);
     this.#running.add(call);
+    const isLast = job.attempt >= job.maxAttempts; // A parallel step can reset the attempts before this one ends.
     let next: Step;
     let state: "finished" | "failed" = "finished";
     try {
@@ -354,7 +355,7 @@ export class Steps {
       });
       next = { ...step, value: encodeStepResult(step, result) };
     } catch (error) {
-      const isFinal = isUnrecoverable(error) || job.attempt >= job.maxAttempts;
+      const isFinal = isLast || isUnrecoverable(error);
       next = {
         ...step,
         reason: toStepReason(error),
