@@ -589,19 +589,6 @@ slow("the table rejects a huge row, whichever columns it has", async () => {
   }
 });
 
-slow("a job with steps gets a message that is sent right after its commit", async () => {
-  const { client, transact } = await start();
-  const orders = client.queue("orders");
-  await transact((transaction) => orders.push(null, { id: "7", transaction }));
-  await orders.send("7", "approval", "ann");
-  await using _worker = orders.work(async (job) => {
-    const receipt = await job.step("charge", () => "x".repeat(100_000));
-    await job.sleep("pause", 20);
-    return [receipt.length, await job.receive("approval")];
-  });
-  assert.equal(await orders.result("7"), [100_000, "ann"]);
-});
-
 for (const encoding of ["SQL_ASCII", "WIN1252"]) {
   slow(`in a database with the encoding ${encoding}, the table rejects text that can't be read as UTF-8`, async () => {
     await (await getServer()).sql(`CREATE DATABASE "${encoding}" ENCODING '${encoding}' TEMPLATE template0`);

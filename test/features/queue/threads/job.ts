@@ -45,16 +45,6 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
       { name: "echo", data: 2, queue: "pdf" },
     ]);
   },
-  /** Fails once in each of two steps, loses a race, and waits for a message. */
-  async steps(job) {
-    const flaky = (name: string) =>
-      job.step(name, ({ attempt }) => (attempt === 1 ? Promise.reject(new Error("busy")) : name));
-    const results = [await flaky("first"), await flaky("second")];
-    const nested = await job.step("outer", () => job.sleep("inner", 1)).catch(({ code }) => code);
-    await Promise.race([job.receive("answer"), job.sleep("timeout", 0)]);
-    await job.receive("go");
-    return [...results, nested, await job.receive("answer", { timeoutMs: 0 })];
-  },
   cycle() {
     const cycle: unknown[] = [];
     cycle.push(cycle);

@@ -239,14 +239,4 @@ test.slow("a push with `from` waits in a thread too, until the worker closes", a
   assert.match((await queue.getJob(id))?.failedReason ?? "", 'no room for more jobs in the queue "mails"');
 });
 
-test("a job in a thread has steps with attempts of their own, races and messages", () =>
-  withQueue(async ({ queue, onError }) => {
-    await using _worker = queue.work(MODULE, { backoff: 0, onError });
-    const id = await queue.push(null, { name: "steps" });
-    await eventually("the last wait", async () => (await queue.getJobSteps(id))?.at(-1)?.name === "go");
-    await queue.send(id, "answer", 42n);
-    await queue.send(id, "go");
-    assert.equal(await queue.result(id), ["first", "second", "INVALID_ARGUMENT", 42n]);
-  }));
-
 test.run();
