@@ -29,6 +29,8 @@ export interface Step extends StepName {
   /** The number of attempts that are known to have started, and the error message of the most recent failed one. */
   readonly attempts?: number | undefined;
   readonly reason?: string | undefined;
+  /** The number of attempts that have thrown, since the job was added or retried. */
+  readonly failures?: number | undefined;
   /** The index of the message that a finished `receive` has taken. Without it, the call has timed out. */
   readonly message?: number | undefined;
 }

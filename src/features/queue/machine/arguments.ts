@@ -190,7 +190,11 @@ const TRUE = v.optional(v.literal(true, "must be true"));
 const STEP = {
   ...{ index: STEP_INDEX, type: oneOf(STEP_TYPES), name: NAME, occurrence: STEP_INDEX, after: COUNT },
   ...{ order: v.optional(POSITIVE), value: v.optional(DATA), hasFailed: TRUE, message: v.optional(MESSAGE_COUNT) },
-  ...{ attempts: v.optional(POSITIVE), reason: v.optional(text(MAX_STEP_REASON_LENGTH)) },
+  ...{
+    attempts: v.optional(POSITIVE),
+    failures: v.optional(POSITIVE),
+    reason: v.optional(text(MAX_STEP_REASON_LENGTH)),
+  },
   ...{ ranMs: v.optional(COUNT), isRunning: TRUE, delayMs: v.optional(COUNT) },
 };
 const SUSPENSION = v.optional(fields({ waits: list(STEP_INDEX, MAX_STEPS), messageCount: MESSAGE_COUNT }));

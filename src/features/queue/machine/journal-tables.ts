@@ -79,8 +79,10 @@ export class JournalTables {
     let journal: Journal = { ...failed, waits: undefined };
     const steps = Array.from({ length: failed.steps.count }, (_, i) => this.step(queue, failed, i) as StoredStep);
     const handled = Math.max(0, ...steps.map(({ after }) => after));
-    for (const [index, { order = 0, value, hasFailed, finishedAt, ...unfinished }] of steps.entries())
-      if (hasFailed && order > handled) journal = this.putStep(queue, journal, index, unfinished);
+    for (const [index, { order, value, hasFailed, failures, finishedAt, ...unfinished }] of steps.entries()) {
+      if (order === undefined ? failures !== undefined : hasFailed && order > handled)
+        journal = this.putStep(queue, journal, index, unfinished);
+    }
     return journal;
   }
 

@@ -263,7 +263,7 @@ export class Steps {
     if (stored?.order !== undefined) this.#setFinished(call, stored);
     else if (this.#copy.stepCount > MAX_STEPS) this.#failAtLimit(call, `${MAX_STEPS} steps`);
     else {
-      call.step = { ...call.step, attempts: stored?.attempts, reason: stored?.reason };
+      call.step = { ...call.step, attempts: stored?.attempts, failures: stored?.failures, reason: stored?.reason };
       if (stored?.dueMs !== undefined) [call.state, call.dueMs] = ["waiting", stored.dueMs];
       this.#pending.add(call);
     }
@@ -345,7 +345,6 @@ export class Steps {
     call.state = "busy";
     this.#pending.delete(call);
     this.#running.add(call);
-    const isLast = job.attempt >= job.maxAttempts; // A parallel step can reset the attempts before this one ends.
     let next: Step;
     let state: "finished" | "failed" = "finished";
     try {
@@ -353,15 +352,14 @@ export class Steps {
         const around = journal.begin(step) ?? ((inner) => inner());
         return currentCall.run([this, call], () => around(() => run({ idempotencyKey, attempt })));
       });
-      next = { ...step, value: encodeStepResult(step, result) };
+      next = { ...step, value: encodeStepResult(step, result), failures: undefined };
     } catch (error) {
-      const isFinal = isLast || isUnrecoverable(error);
-      next = {
-        ...step,
-        reason: toStepReason(error),
-        ...(isFinal && { value: encodeStepError(error), hasFailed: true }),
-      };
-      if (!isFinal) [state, call.error] = ["failed", error];
+      // `job.attempt` is not enough, because other steps can finish, and so reset it.
+      const failures = (step.failures ?? 0) + 1;
+      const isFinal = isUnrecoverable(error) || Math.max(failures, job.attempt) >= job.maxAttempts;
+      next = { ...step, reason: toStepReason(error), failures };
+      if (isFinal) next = { ...next, value: encodeStepError(error), hasFailed: true };
+      else [state, call.error] = ["failed", error];
     }
     this.#running.delete(call);
     if (this.#isOver || this.#state === "ended") this.#requestAdvance();
