@@ -304,6 +304,25 @@ test("parallel steps that keep failing get no further attempts from each other's
     assert.is((await queue.getJobSteps("a"))?.map(({ attempts }) => attempts).join(), "3,3,3");
   }));
 
+test("a step that is not awaited has all its attempts, and then fails the job", () =>
+  withWorkflow(async ({ queue, ran, start }) => {
+    await start((job) => void job.step("mail", () => ran.push("mail") && decline()));
+    assert.equal([await failureOf(queue), ran.length], ['Job "a" has failed: Step "mail" has failed: declined', 3]);
+  }));
+
+test("a race of steps that have finished before it has the same winner in all runs", () =>
+  withWorkflow(async ({ queue, step, start }) => {
+    const winners: string[] = [];
+    await start(async (job) => {
+      const steps = [step(job, "slow", 2_000), step(job, "fast")];
+      await sleep(1_000);
+      winners.push(await Promise.race(steps));
+      await job.sleep("nap", 10_000);
+    });
+    await queue.result("a");
+    assert.equal(winners, ["fast", "fast"]);
+  }));
+
 test("a job whose steps have changing names does not get new attempts from them", () =>
   withWorkflow(async ({ queue, ran, step, start }) => {
     await start(async (job) => {

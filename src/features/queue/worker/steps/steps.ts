@@ -23,7 +23,7 @@ import { isName, NAME_RULE } from "../../../shared/checks.ts";
 import { MAX_JOURNAL_BYTES, MAX_MESSAGES, MAX_STEPS } from "../../bounds.ts";
 import { keyOfStep, type Step } from "../../journal.ts";
 import { type Job, RECEIVE_OPTIONS, type ReceiveOptions, type StepContext } from "../job.ts";
-import { isUnrecoverable, markUnrecoverable } from "../unrecoverable.ts";
+import { isUnrecoverable, markUnrecoverable, UnrecoverableError } from "../unrecoverable.ts";
 import type { JournalAccess } from "./journal-client.ts";
 import { JournalCopy, type WaitEnd } from "./journal-copy.ts";
 import { decodeOutcome, type Ending, encodeStepError, encodeStepResult, toStepReason } from "./outcomes.ts";
@@ -71,6 +71,7 @@ interface Call {
 const currentCall = newContextVariable<readonly [Steps, Call]>();
 
 const hasLost = ({ promise }: Call): boolean => promise.interest === "lost";
+const isUnused = ({ promise }: Call): boolean => promise.interest === "none";
 const isAwaited = ({ promise }: Call): boolean => promise.interest === "awaited";
 
 export class Steps {
@@ -91,7 +92,7 @@ export class Steps {
   /** The calls that are new, waiting or failed. One that has lost a race returns here if it is awaited again. */
   readonly #pending = new Set<Call>();
   readonly #running = new Set<Call>();
-  /** The calls whose outcomes are stored, and not handed over yet, by `order`. */
+  /** The finished calls, by `order`. One that the function has not used yet returns here when it is awaited. */
   readonly #finished: Call[] = [];
   #writeCount = 0;
   /** The number of the function's other calls of the job, such as `log`, that have not ended. */
@@ -167,8 +168,10 @@ export class Steps {
     this.#occurrences.set(`${type} ${name}`, occurrence + 1);
     const outcome = withResolvers<unknown>();
     const promise = new StepPromise(outcome.promise, () => {
-      if (call.state === "new" || call.state === "waiting" || call.state === "failed") this.#pending.add(call);
-      if (this.#open.has(call)) this.#requestAdvance();
+      if (!this.#open.has(call)) return;
+      if (call.state === "finished") this.#setFinished(call, call.step);
+      else if (call.state !== "busy" && call.state !== "ending") this.#pending.add(call);
+      this.#requestAdvance();
     });
     const step = { type, name, occurrence, after: this.#receivedOrder };
     const call: Call = { step, state: "new", work, dueMs: NEVER, outcome, promise };
@@ -277,19 +280,16 @@ export class Steps {
   }
 
   #handOver(call: Call): void {
-    let ending: Ending;
+    this.#requestAdvance();
+    if (isUnused(call) || !this.#open.delete(call)) return;
     try {
-      ending = decodeOutcome(call.step, this.#copy.messages);
+      const ending = decodeOutcome(call.step, this.#copy.messages);
+      this.#receivedOrder = Math.max(this.#receivedOrder, call.step.order as number);
+      if ("error" in ending) call.outcome.reject(ending.error);
+      else call.outcome.resolve(ending.value);
     } catch (error) {
       this.#fail(markUnrecoverable(error as Error));
-      return;
     }
-    this.#open.delete(call);
-    this.#receivedOrder = Math.max(this.#receivedOrder, call.step.order as number);
-    call.promise.catch(() => {}); // The function might await other steps first.
-    if ("error" in ending) call.outcome.reject(ending.error);
-    else call.outcome.resolve(ending.value);
-    this.#requestAdvance();
   }
 
   /** Ends a wait that is over, or starts new calls, or else ends the run. */
@@ -408,8 +408,12 @@ export class Steps {
     const hasReturned = "value" in ending;
     for (const call of hasReturned ? this.#pending : [])
       if (call.state === "new" && call.step.type === "step" && !hasLost(call)) void this.#run(call);
-    if (this.#writeCount === 0 && [...this.#running].every((call) => hasReturned && hasLost(call)))
-      this.#end(this.#ending ?? ending);
+    if (this.#writeCount > 0 || [...this.#running].some((call) => !hasReturned || !hasLost(call))) return;
+    // The job must not complete if a step has failed that the function has forgotten to await.
+    const failed = [...this.#open].find((call) => (call.state === "failed" || call.step.hasFailed) && isUnused(call));
+    if (failed === undefined || !hasReturned) this.#end(this.#ending ?? ending);
+    else if (failed.state === "failed") this.#end({ error: failed.error });
+    else this.#end({ error: new UnrecoverableError(`Step "${failed.step.name}" has failed: ${failed.step.reason}`) });
   }
 
   /** Ends a run whose attempt is over, unless a step or the function itself is still cleaning up. */
