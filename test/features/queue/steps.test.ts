@@ -288,6 +288,7 @@ test("each step has all attempts with the job's back-off, and `catch` sees only 
     await start(run, { backoff: 10_000 });
     await queue.result("a");
     assert.is(tries.join(), "charge 1,charge 2,charge 3,ship 1,ship 2,ship 3,refund 1,refund 2");
+    assert.is((await queue.getJob("a"))?.failedReason, null);
     assert.is(Math.floor((cluster.now() - startMs) / 10_000), 5);
     assert.equal(
       (await queue.getJobSteps("a"))?.map(({ state, attempts, error }) => `${state} ${attempts} ${error}`),

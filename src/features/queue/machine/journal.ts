@@ -128,14 +128,9 @@ function toStoredStep(sent: SentStep, before: StoredStep | undefined, token: num
   };
 }
 
-const inFirstAttempt = (job: OpenJob): OpenJob =>
-  job.attempts === 1
-    ? job
-    : {
-        ...job,
-        attempts: 1,
-        starts: job.starts ?? job.attempts,
-        stalls: undefined,
-        hasStalled: undefined,
-        stalledConsumer: undefined,
-      };
+/** Forgets the earlier attempts of an active job. The journal still has the errors of its steps. */
+function inFirstAttempt(job: OpenJob): OpenJob {
+  if (job.attempts === 1) return job;
+  const { stalls, hasStalled, stalledConsumer, reason, stack, cause, ...rest } = job;
+  return { ...rest, attempts: 1, starts: job.starts ?? job.attempts };
+}
