@@ -182,6 +182,29 @@ test.slow("game: a race continues after a process was killed", () =>
   }),
 );
 
+test.slow("agent: it continues after each kill, and repeats no finished call of a tool", () =>
+  withExamples(async (run) => {
+    const killAt = async (text: RegExp): Promise<Running> => {
+      const agent = run("agent.mjs");
+      await agent.text(text);
+      await agent.kill("SIGKILL");
+      return agent;
+    };
+    // A step starts only when the step before it is stored. The killed step may have finished, and may run again.
+    const first = await killAt(/calling trackParcel/);
+    const second = await killAt(/may I call refund/);
+    const person = run("agent.mjs", ["approve"]);
+    assert.is((await person.exited).code, 0, person.errors);
+    const third = run("agent.mjs");
+    assert.is((await third.exited).code, 0, third.errors);
+    const callsOf = ({ output }: Running): string => output.match(/(?<=^calling )\w+/gm)?.join() ?? "";
+    assert.is(callsOf(first), "findOrder,trackParcel");
+    assert.match(callsOf(second), /^(trackParcel)?$/);
+    assert.is(callsOf(third), "refund");
+    assert.match(third.output, "your refund was paid");
+  }),
+);
+
 const CHAT = "chat: users log in and talk in a private room, which the token of another user does not reach";
 const CHAT_PAGE =
   "chat: the page is accessible, shows who is here and who is typing, and keeps a line that it can't send";

@@ -1,0 +1,68 @@
+/**
+ * An agent that calls tools, and asks a person before it pays. Start it, and approve in a second terminal:
+ *
+ *     node scripts/examples/agent.mjs
+ *     node scripts/examples/agent.mjs approve      # or: reject
+ *
+ * End the agent at any time with `kill -9`, and start it again. It continues, and repeats no finished call of the model
+ * or of a tool, because each call is a step whose result is stored. Steps are experimental.
+ */
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { join } from "../../src/index.ts"; // In your program: "conclave".
+
+const DAY = 86_400_000;
+const MAX_TURNS = 20;
+
+/** Replace this script by a call of a real model. It returns the next call of a tool, or the answer. */
+async function askModel(messages) {
+  const { tool, result } = messages.at(-1);
+  if (tool === undefined) return { tool: "findOrder", input: { order: 7 } };
+  if (tool === "findOrder") return { tool: "trackParcel", input: { parcel: result.parcel } };
+  if (tool === "trackParcel") return { tool: "refund", input: { order: 7, euros: 40 } };
+  return { answer: `Your parcel is lost, and your refund was ${result}.` };
+}
+
+// A tool runs again if its process dies before the result is stored. So a real refund passes on `idempotencyKey`.
+const tools = {
+  findOrder: { run: () => sleep(1_000, { parcel: "P-12", euros: 40 }) },
+  trackParcel: { run: () => sleep(2_000, "lost") },
+  refund: { run: (_input, _idempotencyKey) => sleep(1_000, "paid"), needsApproval: true },
+};
+
+async function callTool(job, { tool, input }) {
+  const call = `${tool} ${JSON.stringify(input)}`;
+  if (tools[tool].needsApproval) {
+    await job.step("ask a person", () => console.log(`may I call ${call}? Run "agent.mjs approve" or "reject"`));
+    const decision = await job.receive("decision", { timeoutMs: 3 * DAY }); // The job holds no worker while it waits.
+    if (decision !== "approve") return "rejected";
+  }
+  return job.step(tool, ({ idempotencyKey }) => {
+    console.log(`calling ${call}`);
+    return tools[tool].run(input, idempotencyKey);
+  });
+}
+
+/** After a crash or a wait, this function starts again, and its finished steps return their stored results. */
+async function runAgent(job) {
+  const messages = [{ question: job.data }];
+  for (let turn = 0; turn < MAX_TURNS; turn++) {
+    const reply = await job.step("model", () => askModel(messages));
+    if (reply.answer !== undefined) return reply.answer;
+    messages.push(reply, { tool: reply.tool, result: await callTool(job, reply) });
+  }
+  return "A colleague will answer you.";
+}
+
+const node = await join();
+const tickets = node.client.queue("tickets");
+const [decision] = process.argv.slice(2);
+if (decision === undefined) {
+  console.log(`the agent runs in process ${process.pid}`);
+  await tickets.push("Where is my order 7?", { id: "ticket-1" }); // Adds no job while this ticket is unfinished.
+  tickets.work(runAgent);
+  console.log(await tickets.result("ticket-1"));
+} else {
+  await tickets.send("ticket-1", "decision", decision);
+}
+await node.close();
