@@ -10,7 +10,7 @@ import * as path from "node:path";
 import { Queue, Worker, type WorkerOptions } from "bullmq";
 import * as assert from "uvu/assert";
 import { createBackend } from "../src/adapters/bullmq.ts";
-import { type Client, connect, defineActor, join } from "../src/index.ts";
+import { type Client, connect, defineActor, type Job, join } from "../src/index.ts";
 import type { Network, Socket } from "../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../src/platform/runtime/real-environment.ts";
 import { Prng } from "./simulator/engine/prng.ts";
@@ -108,6 +108,22 @@ const startBullWorker: StartWorker = ({ open }, client, run, options) => {
   return () => Promise.all([queue.add("job", {}), new Promise<void>((resolve) => (end = resolve))]);
 };
 
+/** Starts a worker for a workflow, and returns a function that starts some runs and waits for their end. */
+function startWorkflow(client: Client, name: string, run: (job: Job<null>) => Promise<unknown>, runs = 1) {
+  const queue = client.queue<null>(name);
+  let [left, end] = [0, (): void => {}];
+  queue.work(run, { concurrency: runs, onCompleted: () => void (--left === 0 && end()) });
+  return () => {
+    left = runs;
+    const jobs = Array.from({ length: runs }, () => ({ data: null }));
+    return Promise.all([queue.pushBulk(jobs), new Promise<void>((resolve) => (end = resolve))]);
+  };
+}
+
+async function runTenSteps(job: Job<null>): Promise<void> {
+  for (let i = 0; i < 10; i++) await job.step("step", () => i);
+}
+
 async function measureTable(host: VirtualHost, size: number): Promise<Record<string, Costs>> {
   await using cluster = await start(host, size);
   const { measure } = cluster;
@@ -120,6 +136,12 @@ async function measureTable(host: VirtualHost, size: number): Promise<Record<str
     "`get`": await measure(() => client.get("key")),
     "a job of `client.queue`": await measure(ownJob),
     "a job of BullMQ": await measure(bullJob),
+    "a job with ten steps": await measure(startWorkflow(client, "steps", runTenSteps), 3),
+    "eight such jobs at the same time": await measure(startWorkflow(client, "together", runTenSteps, 8), 1),
+    "a job with one `sleep`": await measure(
+      startWorkflow(client, "sleep", (job) => job.sleep("nap", 10)),
+      3,
+    ),
     "`lock` and `release`": await measure(async () => (await client.lock("door")).release()),
     "a call that changes an actor in another process": await cluster
       .connect({ actors: [counter] })

@@ -58,6 +58,7 @@ import { ProgressSender } from "./progress.ts";
 import { type Delivery, Reservation } from "./reservation.ts";
 import { JobSpan } from "./span.ts";
 import { JournalClient } from "./steps/journal-client.ts";
+import { nextTurn } from "./steps/next-turn.ts";
 import type { Ending } from "./steps/outcomes.ts";
 import { Steps } from "./steps/steps.ts";
 
@@ -570,7 +571,8 @@ export class TakenJob<T> implements Job<T>, Origin {
     if (this.#steps !== null || onEnd === undefined) return this.#steps;
     const { environment } = this.#client;
     this.#steps = new Steps({
-      ...{ job: this, journal: this.journal, clock: environment.clock, closing: this.closing, onEnd },
+      ...{ job: this, journal: this.journal, closing: this.closing, onEnd },
+      clock: { defer: (run) => void nextTurn(this.#client).then(run) },
       hasEnded: () => this.hasEnded,
       warn: (kind, text) => warnOfQueue(environment, kind, this.queue, text),
     });
