@@ -50,6 +50,42 @@ test.virtual.slow(
   },
 );
 
+const WORKFLOW_BACKLOGS: Record<string, (i: number) => JobOptions & Pick<PushOptions, "group">> = {
+  "one group": () => ({}),
+  "a group for each job": (i) => ({ group: i }),
+  "priorities that put later jobs first": (i) => ({ priority: 1_000 - i, delayMs: 10 * i }),
+};
+
+for (const [name, optionsOf] of Object.entries(WORKFLOW_BACKLOGS)) {
+  test.virtual.slow(`a full queue drains if its jobs store steps and then sleep, with ${name}`, async () => {
+    await using cluster = await start();
+    const warnings = collectWarnings(name);
+    const queue = cluster.client.queue(name, ONE_ATTEMPT);
+    let [count, done] = [0, 0];
+    while ((await outcomeOf(queue.push("x".repeat(20_000), optionsOf(count)))) === "done") count++;
+    const run = async (job: Job<unknown>) => {
+      await job.step("before", () => "x".repeat(20_000));
+      await job.sleep("pause", 2_000);
+      await job.step("after", () => "x".repeat(20_000));
+      done++;
+    };
+    await using _worker = queue.work(run, { concurrency: 3 });
+    while (done < count) await sleep(1_000);
+    assert.match(warnings.join(), "need the rest of the quota to finish");
+  });
+}
+
+test.virtual.slow("the journal of a parent does not keep its children from starting in a full queue", async () => {
+  await using cluster = await start();
+  const queue = cluster.client.queue("parent");
+  await using _worker = queue.work(async (job) => {
+    if (job.id !== "parent" || (await job.getChildren()).length > 0) return;
+    for (let i = 0; i < 25; i++) await job.step("grow", () => LARGE);
+    await job.waitForChildren([{ data: null }]);
+  });
+  await queue.result(await queue.push(null, { id: "parent" }));
+});
+
 const BACKLOGS = [
   { name: "parents", groups: 1, limits: {} },
   { name: "parents", groups: 50, limits: {} },

@@ -8,6 +8,7 @@ import { LastRuns, type MissedRuns } from "../../schedule/last-runs.ts";
 import {
   byteLengthOf,
   groupOf,
+  hasSteps,
   isInFlow,
   type JobData,
   type JobLimits,
@@ -36,7 +37,7 @@ import {
   sizeOfJob,
   toOptionsText,
 } from "./job-rows.ts";
-import { JournalTables } from "./journal-tables.ts";
+import { JournalTables, sizeOfJournal } from "./journal-tables.ts";
 import type { Starts } from "./limits.ts";
 import type { Operation } from "./operation-records.ts";
 import { Statistics } from "./statistics.ts";
@@ -271,6 +272,11 @@ export class QueueState {
   readonly ordered = new JobList<OpenJob>(ORDERS.added);
   /** The jobs that have an identity, in any state. */
   readonly identified = new JobList<OpenJob>(ORDERS.identity);
+  /** The waiting jobs that have steps, and that wait for no earlier job. */
+  readonly begun = new JobList<OpenJob>(ORDERS.waiting);
+  /** The size of the journals of the jobs that have steps, and that wait for no other job: in memory, and as payloads. */
+  journalBytes = 0;
+  journalPayloadBytes = 0;
   /** The transitions of the running command. This is not an index: `settle.ts` emits and clears it. */
   readonly transitions: Transition[] = [];
   /** How many of them were emitted already. */
@@ -402,6 +408,11 @@ export class QueueState {
     if (job.parent !== undefined && (state === "waiting" || state === "active")) {
       this.childBytes += sign * sizeOfJob(job);
       this.childPayloadBytes += sign * payloadBytesOfJob(job);
+    }
+    if (job.journal !== undefined && hasSteps(job) && !job.isBehind && state !== "waiting-children") {
+      if (state === "waiting") this.begun.update(job, sign);
+      this.journalBytes += sign * sizeOfJournal(job.journal);
+      this.journalPayloadBytes += sign * job.journal.steps.payloadBytes;
     }
     if (job.taken !== undefined) updateMap(this.consumers, job.taken.consumer, job.id, sign);
     if (job.stalledConsumer !== undefined) updateMap(this.stalled, job.stalledConsumer, job.id, sign);

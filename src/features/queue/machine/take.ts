@@ -1,11 +1,21 @@
 /** The command with which clients take jobs. */
 
 import { OverQuota } from "../../../machine/quota.ts";
-import { type AssignedJob, consumerOf, type OfConsumer, type OpenJob, sumOfBytes } from "../records.ts";
+import { Rejection } from "../../../machine/typed/definition.ts";
+import {
+  type AssignedJob,
+  consumerOf,
+  groupOf,
+  hasSteps,
+  type OfConsumer,
+  type OpenJob,
+  sumOfBytes,
+} from "../records.ts";
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
 import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
-import { availableJobs, endGivenTurn, nextJob } from "./groups.ts";
+import { availableJobs, endGivenTurn, groupRow, nextJob } from "./groups.ts";
+import { startOf } from "./job-list.ts";
 import { finishCancelled } from "./lifecycle.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
@@ -18,6 +28,11 @@ const MAX_ANSWER_BYTES = 256 * 1024;
 
 /** About the memory that a job needs in addition while it is active, including its timer. */
 const ACTIVE_JOB_BYTES = 1_000;
+
+/** The most groups that `admit` skips because a limit or a pause holds them back. */
+const MAX_GROUP_VISITS = 1_000;
+const JOURNALS_GO_FIRST =
+  "The jobs with steps that have begun need the rest of the quota to finish. Raise the quota to let more jobs begin.";
 
 export interface TakeRequest extends OfConsumer, Omit<Start, "label">, Throttled {
   /** The `label` for each of the jobs. */
@@ -75,7 +90,8 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     // Ending a cancelled job can end all its ancestors, which is much work.
     if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;
     const held = heldJob(queue, consumer); // The answer with this job was lost.
-    const job = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
+    const next = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
+    const job = held ?? (next && admit(queue, next, jobs.length, context));
     if (job === undefined) break;
     if (held === undefined && !hasRoomToStart(queue, jobs.length, context)) break;
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
@@ -106,6 +122,28 @@ function hasRoomToStart({ name, consumers }: QueueState, count: number, context:
   const shortage = context.findShortage("accepted", name, { bytes: (count + 1) * ACTIVE_JOB_BYTES, payloadBytes: 0 });
   if (shortage !== null && count === 0) throw new OverQuota(shortage);
   return shortage === null;
+}
+
+/**
+ * Returns the job that starts in place of the next job. While the queue's journals lack the capacity to double, only
+ * jobs that have steps start. Otherwise a backlog would fill the quota with sleeping jobs, and none of them could store
+ * its next step. Small journals hold no job back, so that a full queue of other jobs still drains.
+ *
+ * @param count the number of jobs that the running command has taken so far
+ * @throws Rejection `QUOTA_EXCEEDED` instead of letting the command take no job
+ */
+function admit(queue: QueueState, next: OpenJob, count: number, context: Context): OpenJob | undefined {
+  const { name, begun, journalBytes: bytes, journalPayloadBytes: payloadBytes } = queue;
+  if (bytes === 0 || hasSteps(next)) return next;
+  const isSmall = bytes <= context.historyBytes && payloadBytes <= context.historyPayloadBytes;
+  if (isSmall || context.findShortage("accepted", name, { bytes, payloadBytes }) === null) return next;
+  let job = begun.firstOf(groupOf(next)) ?? begun.first;
+  for (let visits = 0; job !== undefined && visits < MAX_GROUP_VISITS; visits++) {
+    if (groupRow(queue, groupOf(job)).ready > 0) return job;
+    job = begun.after(startOf(groupOf(job), Number.POSITIVE_INFINITY));
+  }
+  if (count === 0) throw new Rejection("QUOTA_EXCEEDED", undefined, JOURNALS_GO_FIRST);
+  return undefined;
 }
 
 /** Returns the encoded size of the texts and bytes that an answer has for a job. The other fields are small. */

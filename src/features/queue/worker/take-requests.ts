@@ -10,7 +10,7 @@ import { consumerOf, type OfConsumer } from "../records.ts";
 
 const LAST_ATTEMPT =
   "gets its last attempt, and an earlier one was not acknowledged in time. Check whether the job crashes or blocks its process.";
-const NO_MEMORY = "A worker gets no further job until an active job has ended.";
+const NO_MEMORY = "A worker gets no further job until an earlier job has ended.";
 
 type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "process">;
 
