@@ -192,7 +192,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/deduplication.ts",
-        find: "latest.taken !== undefined ||",
+        find: "hasStarted(latest) ||",
         replace: "latest.taken !== undefined || latest.isBehind ||",
       },
     ],

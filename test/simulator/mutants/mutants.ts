@@ -37,6 +37,7 @@ import { TRANSACTION_MUTANTS } from "./transaction-mutants.ts";
 import { USER_MUTANTS } from "./user-mutants.ts";
 import { WAIT_MUTANTS } from "./wait-mutants.ts";
 import { WATCH_MUTANTS } from "./watch-mutants.ts";
+import { WORKFLOW_MUTANTS } from "./workflow-mutants.ts";
 
 export const MUTANTS: readonly Mutant[] = [
   ...ELECTION_MUTANTS,
@@ -66,6 +67,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...GROUP_MUTANTS,
   ...WAIT_MUTANTS,
   ...FLOW_MUTANTS,
+  ...WORKFLOW_MUTANTS,
   ...RESTORE_MUTANTS,
   ...ACTOR_MUTANTS,
   ...ACTOR_EXECUTOR_MUTANTS,

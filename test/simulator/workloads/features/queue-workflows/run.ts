@@ -59,8 +59,12 @@ export class Run {
     else if (part.type === "sequence") for (const one of part.parts) await this.#follow(one);
     else if (part.type === "race")
       await this.#follow(part.after[await Promise.race(this.#startAll(part.parts, true))] as Workflow);
-    else if (part.type === "try") await this.#follow(part.body).catch(() => this.#follow(part.compensation));
-    else if (part.type === "bug") {
+    else if (part.type === "try") {
+      await this.#follow(part.body).catch(async (error: unknown) => {
+        await this.#follow(part.compensation);
+        if (part.rethrows) throw error;
+      });
+    } else if (part.type === "bug") {
       const name = `${CHANGING_NAME} ${this.token}`;
       if (part.hasChangingName) await this.#call({ type: "step", name, failures: 0, isUnrecoverable: false }).promise;
       throw new Error("failed outside of a step");

@@ -24,7 +24,7 @@ export type Workflow =
   | { readonly type: "sequence" | "all"; readonly parts: readonly Workflow[] }
   /** Continues with the element of `after` that has the index of the winner. */
   | { readonly type: "race"; readonly parts: readonly Workflow[]; readonly after: readonly Workflow[] }
-  | { readonly type: "try"; readonly body: Workflow; readonly compensation: Workflow }
+  | { readonly type: "try"; readonly body: Workflow; readonly compensation: Workflow; readonly rethrows: boolean }
   /** Throws outside of any step. Before that, it can call a step whose name differs in each run. */
   | { readonly type: "bug"; readonly hasChangingName: boolean };
 
@@ -57,7 +57,7 @@ function createPart(prng: Prng, depth: number): Workflow {
   if (type === "race") return createRace(prng, create);
   if (type !== "try") return createCall(prng);
   const body: Workflow = { type: prng.pick(["sequence", "all"]), parts: [create(), createStep(prng, 0.6)] };
-  return { type, body, compensation: create() };
+  return { type, body, compensation: create(), rethrows: prng.chance(0.5) };
 }
 
 function createRace(prng: Prng, create: () => Workflow): Workflow {

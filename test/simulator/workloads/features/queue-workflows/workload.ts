@@ -56,14 +56,15 @@ export class WorkflowWorkload implements FeatureWorkload {
   async work(worker: Worker): Promise<void> {
     const { prng } = worker;
     const [choice, open] = [prng.next(), this.#open];
-    const recent = [...this.#jobs.values()].slice(-MAX_OPEN_JOBS);
+    const recent = [...this.#jobs.values()].slice(-2 * MAX_OPEN_JOBS);
+    const failed = recent.filter(({ state }) => state === "failed");
     if (choice < 0.15) return this.#workForAWhile(worker);
     if (open.length === 0 || (choice < 0.45 && open.length < MAX_OPEN_JOBS)) return this.#push(worker);
     const job = prng.pick(prng.chance(0.85) ? open : recent);
     if (choice < 0.85) return this.#send(worker, job, prng.pick(MESSAGE_NAMES));
     if (choice < 0.87) await getQueue(worker).cancel(job.id);
     else if (choice < 0.92) await this.#checkTimeline(worker, job);
-    else await getQueue(worker).retry((recent.find(({ state }) => state === "failed") ?? job).id);
+    else await getQueue(worker).retry((failed.length > 0 ? prng.pick(failed) : job).id);
   }
 
   getExcusedMs(): number {
