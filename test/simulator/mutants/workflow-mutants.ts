@@ -80,11 +80,16 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
     find: "if (!state.journals.awaitedMessages(",
     replace: "if (true || !state.journals.awaitedMessages(",
   }),
-  define("suspension-misses-message", "A message that the worker has not read prevents a suspension.", "waits-on-time", {
-    file: LIFECYCLE,
-    find: "let index = messageCount;",
-    replace: "let index = journal.messages.count;",
-  }),
+  define(
+    "suspension-misses-message",
+    "A message that the worker has not read prevents a suspension.",
+    "waits-on-time",
+    {
+      file: LIFECYCLE,
+      find: "let index = messageCount;",
+      replace: "let index = journal.messages.count;",
+    },
+  ),
   define("job-sleeps-until-last-wait", "A suspended job wakes when its first wait is due.", "waits-on-time", {
     file: LIFECYCLE,
     find: "Math.min(...waits",

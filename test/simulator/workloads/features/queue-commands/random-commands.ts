@@ -285,7 +285,7 @@ class Arguments {
       ...{ ...name, index, after: this.#forge(prng.below(2)) },
       ...this.#some({ delayMs: this.#forge(this.#delay(0.8)) }, 0.7),
       ...this.#some({ order, value: this.#value(), hasFailed: true, reason: "failed" }, 0.4),
-      ...this.#some({ attempts, ranMs, isRunning: true, message: this.#forge(0, MAX_MESSAGES) }),
+      ...this.#some({ attempts, failures: attempts, ranMs, isRunning: true, message: this.#forge(0, MAX_MESSAGES) }),
     };
   }
 

@@ -16,8 +16,10 @@ export interface MadeCall {
   /** As `keyOfStep`. */
   readonly key: string;
   /** `lost` means that another call has decided its `Promise.race` or `Promise.all`. An async function can't do that. */
-  state: "open" | "lost" | "settled";
+  state: "unused" | "open" | "lost" | "settled";
 }
+
+type Listen = (onSettled?: (hasFailed: boolean) => void) => Promise<void>;
 
 export interface RunListener {
   /** Is called for each call of the job, for each outcome, and for the end of the function. */
@@ -55,10 +57,11 @@ export class Run {
   }
 
   async #follow(part: Workflow): Promise<void> {
-    if (isCall(part)) await this.#call(part).promise;
+    if (isCall(part)) await this.#call(part)[1]();
     else if (part.type === "sequence") for (const one of part.parts) await this.#follow(one);
     else if (part.type === "race")
       await this.#follow(part.after[await Promise.race(this.#startAll(part.parts, true))] as Workflow);
+    else if (part.type === "later") await this.#awaitLater(part);
     else if (part.type === "try") {
       await this.#follow(part.body).catch(async (error: unknown) => {
         await this.#follow(part.compensation);
@@ -66,7 +69,7 @@ export class Run {
       });
     } else if (part.type === "bug") {
       const name = `${CHANGING_NAME} ${this.token}`;
-      if (part.hasChangingName) await this.#call({ type: "step", name, failures: 0, isUnrecoverable: false }).promise;
+      if (part.hasChangingName) await this.#follow({ type: "step", name, failures: 0, isUnrecoverable: false });
       throw new Error("failed outside of a step");
     } else await Promise.all(this.#startAll(part.parts, false));
   }
@@ -78,38 +81,53 @@ export class Run {
    */
   #startAll(parts: readonly Workflow[], isRace: boolean): Promise<number>[] {
     const calls: MadeCall[] = [];
-    const onSettled = (hasFailed: boolean): void => {
-      for (const made of calls) if ((isRace || hasFailed) && made.state === "open") made.state = "lost";
-    };
     return parts.map((part, index) => {
       if (!isCall(part)) return this.#follow(part).then(() => index);
-      const { made, promise } = this.#call(part, onSettled);
+      const [made, listen] = this.#call(part);
       calls.push(made);
-      return promise.then(() => index);
+      return listen((hasFailed) => lose(isRace || hasFailed ? calls : [])).then(() => index);
     });
   }
 
-  #call(call: Call, onSettled?: (hasFailed: boolean) => void): { made: MadeCall; promise: Promise<void> } {
+  async #awaitLater({ call, rival, between }: Extract<Workflow, { type: "later" }>): Promise<void> {
+    const [made, listen] = this.#call(call);
+    let promise: Promise<void> | undefined;
+    if (rival !== null) {
+      const [other, listenToOther] = this.#call(rival);
+      promise = listen(() => lose([other]));
+      await Promise.race([promise, listenToOther(() => lose([made]))]);
+    }
+    await this.#follow(between);
+    if (made.state === "lost") made.state = "open";
+    await (promise ?? listen());
+  }
+
+  /** Returns the call, and a function that begins to use its promise. */
+  #call(call: Call): [MadeCall, Listen] {
     const { type, name } = call;
     const occurrence = this.#occurrences.get(`${type} ${name}`) ?? 0;
     this.#occurrences.set(`${type} ${name}`, occurrence + 1);
-    const made: MadeCall = { call, key: keyOfStep({ type, name, occurrence }), state: "open" };
+    const made: MadeCall = { call, key: keyOfStep({ type, name, occurrence }), state: "unused" };
     this.calls.set(made.key, made);
     this.#listener.onPath(this, `a call of ${made.key}`);
-    const settle = (outcome: string, hasFailed: boolean): void => {
-      this.#listener.onOutcome(this, made, outcome);
-      this.#listener.onPath(this, `the outcome of ${made.key}`);
-      made.state = "settled";
-      onSettled?.(hasFailed);
+    const promise = this.#begin(made);
+    const listen: Listen = (onSettled) => {
+      const settle = (outcome: string, hasFailed: boolean): void => {
+        this.#listener.onOutcome(this, made, outcome);
+        this.#listener.onPath(this, `the outcome of ${made.key}`);
+        made.state = "settled";
+        onSettled?.(hasFailed);
+      };
+      made.state = "open";
+      return promise.then(
+        (value) => settle(String(value).trimEnd(), false),
+        (error: Error) => {
+          settle(error.message, true);
+          throw error;
+        },
+      );
     };
-    const promise = this.#begin(made).then(
-      (value) => settle(String(value).trimEnd(), false),
-      (error: Error) => {
-        settle(error.message, true);
-        throw error;
-      },
-    );
-    return { made, promise };
+    return [made, listen];
   }
 
   #begin({ call, key }: MadeCall): Promise<unknown> {
@@ -131,3 +149,7 @@ export class Run {
 }
 
 export const outcomeOfStep = (key: string, token: number): string => `${key} with token ${token}`;
+
+function lose(calls: readonly MadeCall[]): void {
+  for (const made of calls) if (made.state === "open") made.state = "lost";
+}

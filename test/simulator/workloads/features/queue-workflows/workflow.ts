@@ -25,6 +25,8 @@ export type Workflow =
   /** Continues with the element of `after` that has the index of the winner. */
   | { readonly type: "race"; readonly parts: readonly Workflow[]; readonly after: readonly Workflow[] }
   | { readonly type: "try"; readonly body: Workflow; readonly compensation: Workflow; readonly rethrows: boolean }
+  /** Makes a call, and awaits its promise only after `between`. With a `rival`, the promise is in a race before that. */
+  | { readonly type: "later"; readonly call: Call; readonly rival: Call | null; readonly between: Workflow }
   /** Throws outside of any step. Before that, it can call a step whose name differs in each run. */
   | { readonly type: "bug"; readonly hasChangingName: boolean };
 
@@ -32,6 +34,7 @@ export type Workflow =
 export const MESSAGE_NAMES = ["a", "b"];
 const NAMES = [...MESSAGE_NAMES, "c"];
 export const NEVER = Number.POSITIVE_INFINITY;
+const PART_TYPES = ["call", "call", "call", "sequence", "all", "race", "race", "try", "later"] as const;
 const MAX_DEPTH = 2;
 const MAX_WAIT_MS = 600;
 /** Longer than a simulation, so only a call that can lose a race waits for so long. */
@@ -51,11 +54,13 @@ const createList = <T>(prng: Prng, minLength: number, create: () => T): T[] =>
   Array.from({ length: minLength + prng.below(4 - minLength) }, create);
 
 function createPart(prng: Prng, depth: number): Workflow {
-  const type = depth === 0 ? "call" : prng.pick(["call", "call", "call", "sequence", "all", "race", "race", "try"]);
+  const type = depth === 0 ? "call" : prng.pick(PART_TYPES);
   const create = (): Workflow => createPart(prng, depth - 1);
   if (type === "sequence" || type === "all") return { type, parts: createList(prng, 2, create) };
   if (type === "race") return createRace(prng, create);
-  if (type !== "try") return createCall(prng);
+  if (type === "later")
+    return { type, call: createCall(prng), rival: prng.chance(0.5) ? createCall(prng) : null, between: create() };
+  if (type === "call") return createCall(prng);
   const body: Workflow = { type: prng.pick(["sequence", "all"]), parts: [create(), createStep(prng, 0.6)] };
   return { type, body, compensation: create(), rethrows: prng.chance(0.5) };
 }
