@@ -230,6 +230,20 @@ test("a receive counts from when it is awaited: before its first race, and again
     assert.equal([await queue.result("a"), warnings], [[1, [2, "beside"]], []]);
   }));
 
+test("a promise from `then` that has lost a race gets its message when it is awaited again", () =>
+  withWorkflow(async ({ queue, step, start, waitsIn }) => {
+    await start(async (job) => {
+      const answer = job.receive("answer").then(String);
+      await Promise.race([answer, job.sleep("reminder", 100)]);
+      await step(job, "remind");
+      return await answer;
+    });
+    await sleep(1_000);
+    await waitsIn("answer");
+    await queue.send("a", "answer", 1);
+    assert.is(await queue.result("a"), "1");
+  }));
+
 test("a message goes to the newest receive, if an earlier one has lost a race inside an async function", () =>
   withWorkflow(async ({ queue, start, waitsIn }) => {
     await start(async (job) => {

@@ -29,7 +29,7 @@ export class StepPromise<T> extends Promise<T> {
   /** The reads of `constructor` that no call of `then` has followed. Each is an `await`. */
   #awaits = 0;
   /** For each call of `then`, a function that returns true if that listener has lost. Null before the first call. */
-  #listeners: (() => boolean)[] | null = null;
+  #listeners: Set<() => boolean> | null = null;
 
   static {
     Object.defineProperty(StepPromise.prototype, "constructor", {
@@ -52,8 +52,8 @@ export class StepPromise<T> extends Promise<T> {
   get interest(): Interest {
     if (this.#awaits > 0) return "awaited";
     if (this.#listeners === null) return "none";
-    this.#listeners = this.#listeners.filter((hasLost) => !hasLost());
-    return this.#listeners.length > 0 ? "awaited" : "lost";
+    for (const hasLost of this.#listeners) if (hasLost()) this.#listeners.delete(hasLost);
+    return this.#listeners.size > 0 ? "awaited" : "lost";
   }
 
   override then<A = T, B = never>(
@@ -61,13 +61,16 @@ export class StepPromise<T> extends Promise<T> {
     onError?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
     const awaits = this.#awaits;
-    const next = new StepPromise(super.then(counted(onValue), counted(onError)), this.#onListener);
+    const next = new StepPromise(super.then(counted(onValue), counted(onError)), () => {
+      this.#listeners?.add(hasLost); // `next` might be awaited again after a lost race.
+      this.#onListener();
+    });
     this.#awaits = Math.max(0, awaits - 1);
     const countCalls = (): number => callsOf(onValue) + callsOf(onError);
     const callsBefore = countCalls();
-    this.#listeners ??= [];
     // Without a read of `constructor`, the program has called `then` itself, and might use one callback many times.
-    this.#listeners.push(() => (awaits > 0 && countCalls() > callsBefore) || next.interest === "lost");
+    const hasLost = (): boolean => (awaits > 0 && countCalls() > callsBefore) || next.interest === "lost";
+    this.#listeners = (this.#listeners ?? new Set()).add(hasLost);
     return next;
   }
 }
