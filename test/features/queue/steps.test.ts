@@ -363,6 +363,17 @@ test("a final error of a step fails the job at once, and `retry` continues at th
     assert.equal([await queue.result("a"), ran, new Set(keys).size], [["shipped", "beside"], ["instead", "beside"], 1]);
   }));
 
+test("`retry` repeats a failed step if later steps have run before the function has seen the failure", () =>
+  withWorkflow(async ({ queue, ran, step, start }) => {
+    await start(async (job) => {
+      const ship = job.step("ship", () => ran.push("ship") > 1 || Promise.reject(new UnrecoverableError("sold out")));
+      return [await step(job, "first", 100), await step(job, "second"), await ship];
+    });
+    await failureOf(queue);
+    await queue.retry("a");
+    assert.equal([await failureOf(queue), ran], ["completed", ["ship", "first", "second", "ship"]]);
+  }));
+
 test("`retry` does not repeat a failed step after its compensation", () =>
   withWorkflow(async ({ queue, ran, step, start }) => {
     await start(async (job) => {

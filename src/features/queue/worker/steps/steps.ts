@@ -63,6 +63,8 @@ interface Call {
   /** The `dueMs` of a waiting call, and the error of a failed one. */
   dueMs: number;
   error?: unknown;
+  /** The number of outcomes that the function had received when it made this call. */
+  readonly round: number;
   readonly outcome: Resolvers<unknown>;
   readonly promise: StepPromise<unknown>;
 }
@@ -82,8 +84,9 @@ export class Steps {
   /** Set once the function has returned or thrown. */
   #ending: Ending | null = null;
   readonly #copy = new JournalCopy();
-  /** The highest `order` among the outcomes that the function has received. */
-  #receivedOrder = 0;
+  /** The number of outcomes that the function has received, and the highest `order` of a failure among them. */
+  #receivedCount = 0;
+  #failureOrder = 0;
   readonly #occurrences = new Map<string, number>();
   /** The calls whose promises have not settled. The next four collections are parts of it. */
   readonly #open = new Set<Call>();
@@ -173,8 +176,8 @@ export class Steps {
       else if (call.state !== "busy" && call.state !== "ending") this.#pending.add(call);
       this.#requestAdvance();
     });
-    const step = { type, name, occurrence, after: this.#receivedOrder };
-    const call: Call = { step, state: "new", work, dueMs: NEVER, outcome, promise };
+    const step = { type, name, occurrence, after: this.#failureOrder };
+    const call: Call = { step, state: "new", work, dueMs: NEVER, outcome, promise, round: this.#receivedCount };
     this.#open.add(call);
     this.#called.push(call);
     this.#requestAdvance();
@@ -284,7 +287,8 @@ export class Steps {
     if (isUnused(call) || !this.#open.delete(call)) return;
     try {
       const ending = decodeOutcome(call.step, this.#copy.messages);
-      this.#receivedOrder = Math.max(this.#receivedOrder, call.step.order as number);
+      this.#receivedCount++;
+      if (call.step.hasFailed) this.#failureOrder = Math.max(this.#failureOrder, call.step.order as number);
       if ("error" in ending) call.outcome.reject(ending.error);
       else call.outcome.resolve(ending.value);
     } catch (error) {
@@ -444,7 +448,7 @@ export class Steps {
 
 /** The earliest end comes first. Of several calls for one message, the function has probably given up the older ones. */
 const compareEnds = (a: WaitEnd & { call: Call }, b: WaitEnd & { call: Call }): number =>
-  a.atMs - b.atMs || (a.message ?? MAX_MESSAGES) - (b.message ?? MAX_MESSAGES) || b.call.step.after - a.call.step.after;
+  a.atMs - b.atMs || (a.message ?? MAX_MESSAGES) - (b.message ?? MAX_MESSAGES) || b.call.round - a.call.round;
 
 function toWait(owner: string, delayMs: number): When {
   if (typeof delayMs !== "number")
