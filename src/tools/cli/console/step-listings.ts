@@ -20,7 +20,7 @@ export function waitTexts(steps: readonly StepInfo[], context: ConsoleContext): 
     const until = dueAt === null || isNever(dueAt) ? null : ` until ${timeText(dueAt, context)}`;
     return type === "receive"
       ? `it needs the message "${textOf(name)}", and waits${until ?? " without a timeout"}`
-      : `its sleep "${textOf(name)}" lasts${until ?? " for ever"}`;
+      : `its sleep "${textOf(name)}" lasts${until ?? " forever"}`;
   });
   const rest = waits.length - texts.length;
   return rest === 0 ? texts : [...texts, `it has ${rest} more ${rest === 1 ? "wait" : "waits"}`];
