@@ -52,8 +52,8 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
   }),
   define("losing-receive-takes-message", "A receive that has lost a race takes no message.", "messages-exact", {
     file: "features/queue/worker/steps/step-promise.ts",
-    find: '? "awaited" : "lost"',
-    replace: '? "awaited" : "awaited"',
+    find: 'return "lost";',
+    replace: 'return "awaited";',
   }),
   define("receive-overtakes-winner", "A receive takes no message while a step is being stored.", "messages-exact", {
     file: STEPS,

@@ -52,8 +52,11 @@ export class StepPromise<T> extends Promise<T> {
   get interest(): Interest {
     if (this.#awaits > 0) return "awaited";
     if (this.#listeners === null) return "none";
-    for (const hasLost of this.#listeners) if (hasLost()) this.#listeners.delete(hasLost);
-    return this.#listeners.size > 0 ? "awaited" : "lost";
+    for (const hasLost of this.#listeners) {
+      if (!hasLost()) return "awaited"; // A promise that a loop reuses has a listener for each of its races.
+      this.#listeners.delete(hasLost);
+    }
+    return "lost";
   }
 
   override then<A = T, B = never>(
