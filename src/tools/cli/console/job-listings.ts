@@ -247,7 +247,7 @@ const noSuchJob = (queue: string, id: string) => ({
 const job = listingCommand({
   name: "job",
   usage: "job QUEUE ID [--limit N]",
-  help: "show why a job waits or has failed, and its data, attempts, progress, log, result and last N steps",
+  help: "show why a job waits or has failed, and its data, progress, log, result and last N steps",
   words: [2, 2],
   options: PAGE_OPTIONS,
   complete: completeJob(),
