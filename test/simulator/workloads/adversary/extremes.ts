@@ -95,6 +95,7 @@ function deriveExtremes(given: Schema, path: string): CreateExtreme {
       return (prng) => prng.pick(schema.options);
     case "custom":
     case "boolean":
+    case "literal":
     case "number":
     case "string":
       return extremesOfLeaf(schema, path);
