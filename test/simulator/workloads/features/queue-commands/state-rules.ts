@@ -7,6 +7,7 @@ import {
   type ChildLink,
   EARLIER,
   groupOf,
+  hasSteps,
   isDependency,
   isFinished,
   type JournalPart,
@@ -73,6 +74,11 @@ function* findWrongIndexes(queue: QueueState, jobs: readonly OpenJob[]): Generat
     "the list identified",
     listed(queue.identified),
     ids((job) => identityOf(job)),
+  );
+  yield* compare(
+    "the list begun",
+    listed(queue.begun),
+    ids((job) => hasSteps(job) && !job.isBehind && stateOfAny(job) === "waiting"),
   );
   yield* compare(
     "consumers",
