@@ -13,10 +13,13 @@ import { rounded } from "./samples.ts";
 import { usageOf } from "./usage.ts";
 
 /** Creates a command with the options of all comparisons of speed. */
-export const createComparison = (typed: string, { rounds, warmUp = 25 }: { rounds: number; warmUp?: number }) =>
+export const createComparison = (
+  typed: string,
+  { rounds, seconds = 1.5, warmUp = 25 }: { rounds: number; seconds?: number; warmUp?: number },
+) =>
   createCommand(typed)
     .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), rounds)
-    .option("--seconds <n>", "the duration of each measurement", duration({ canBeZero: false }), 1.5)
+    .option("--seconds <n>", "the duration of each measurement", duration({ canBeZero: false }), seconds)
     .option(
       "--warm-up <n>",
       "the longest warm-up of each measurement, in seconds",
@@ -41,6 +44,8 @@ export const ONE_PROGRAM: readonly Load[] = [1, 64].map((callers) => ({ callers,
 export interface Contender {
   readonly name: string;
   readonly call: Call;
+  /** The number of operations in one call, 1 by default. Rates and CPU times count operations, and latencies count calls. */
+  readonly operationsPerCall?: number;
   /** The ids of the system's server processes, whose CPU time is measured. */
   readonly pids?: readonly number[];
   /** Prepares a measurement of about `seconds`, and returns the number of its calls. It is not measured itself. */
@@ -66,6 +71,15 @@ export interface Measurement extends Load {
   readonly rounds: Round[];
 }
 
+interface SpeedOptions {
+  readonly rounds: number;
+  readonly seconds: number;
+  /** The longest time, in seconds, for which a warm-up waits for a steady rate. */
+  readonly warmUp: number;
+  /** The number of calls that each system makes before that time, so that V8 has optimized a slow system too. */
+  readonly warmUpCalls?: number;
+}
+
 /**
  * Measures the cold rates, warms all systems up, and then measures the rounds. In each round the systems take turns.
  * Their order is reversed in every other round, so that no system profits from a quiet moment of the host.
@@ -76,7 +90,7 @@ export async function measureSpeed(
   work: string,
   loads: readonly Load[],
   contenders: readonly Contender[],
-  { rounds, seconds, warmUp }: { readonly rounds: number; readonly seconds: number; readonly warmUp: number },
+  { rounds, seconds, warmUp, warmUpCalls = 0 }: SpeedOptions,
 ): Promise<Measurement[]> {
   const stepSeconds = warmUp / MAX_STEPS;
   const rows = loads.flatMap((load) =>
@@ -98,6 +112,11 @@ export async function measureSpeed(
     onProgress(`cold: ${title}`);
     result.cold = (await measure(stepSeconds)).ops;
   }
+  for (const contender of warmUpCalls > 0 ? contenders : []) {
+    onProgress(`warming up: ${work}, ${warmUpCalls} calls, ${contender.name}`);
+    const beforeRound = async (): Promise<number> => warmUpCalls;
+    await measureRound({ ...contender, beforeRound }, loads.at(-1) as Load, warmUpCalls / MIN_CALLS_PER_SECOND);
+  }
   for (const { title, measure, result } of [...rows].reverse()) {
     onProgress(`warming up: ${title}`);
     const steps = await stepsUntilSteady(async () => (await measure(stepSeconds)).ops);
@@ -115,6 +134,8 @@ export async function measureSpeed(
 
 /** Before each round, a system runs unmeasured for this share of the round, because it has been idle. */
 const LEAD_IN = 0.1;
+/** The rate from which the timeout of `warmUpCalls` is computed. */
+const MIN_CALLS_PER_SECOND = 5;
 const MAX_STEPS = 25;
 /** A rate is steady when this many steps in a row have stayed below `MIN_GAIN` times its last high. */
 const STEADY_STEPS = 5;
@@ -135,7 +156,7 @@ export async function stepsUntilSteady(measureRate: () => Promise<number>): Prom
 export const TIMEOUT_MS = 60_000;
 
 async function measureRound(contender: Contender, load: Load, seconds: number): Promise<Round> {
-  const { name, call, pids = [] } = contender;
+  const { name, call, operationsPerCall = 1, pids = [] } = contender;
   const { callers, clients } = load;
   let callsLeft = await contender.beforeRound?.(load, seconds);
   const serversMs = async (): Promise<number> => {
@@ -153,6 +174,7 @@ async function measureRound(contender: Contender, load: Load, seconds: number): 
     runCallers({
       connections: callers,
       outstanding: 1,
+      operationsPerCall,
       call: (caller) => call(caller, caller % clients),
       shouldContinue: (nowMs) => (callsLeft === undefined ? nowMs < endMs || calls === 0 : callsLeft-- > 0),
       onResult: () => calls++,
@@ -163,7 +185,8 @@ async function measureRound(contender: Contender, load: Load, seconds: number): 
   const { user, system } = process.cpuUsage(clientBefore);
   const serversUs = 1_000 * ((await serversMs()) - serversBeforeMs);
   await contender.afterRound?.(load, figures);
-  return { ...figures, client_us: rounded((user + system) / calls, 2), servers_us: rounded(serversUs / calls, 2) };
+  const perOperation = (us: number): number => rounded(us / calls / operationsPerCall, 2);
+  return { ...figures, client_us: perOperation(user + system), servers_us: perOperation(serversUs) };
 }
 
 /** The jobs for which callers wait. */

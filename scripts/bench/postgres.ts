@@ -12,8 +12,8 @@ import {
   versionOf,
 } from "./comparison.ts";
 import { sleep } from "./leader-changes.ts";
+import { installPackages } from "./packages.ts";
 import { checkSave } from "./plan.ts";
-import { installPackages } from "./postgres/packages.ts";
 import { type JobQueue, QUEUES } from "./postgres/queues.ts";
 import { PostgresServer } from "./postgres-server.ts";
 import { report } from "./ratios.ts";
@@ -49,7 +49,7 @@ function inBatches(addJobs: (ids: readonly string[]) => Promise<unknown>): (id: 
 
 async function main(): Promise<void> {
   if (options.save !== undefined) checkSave(options.save);
-  const packages = installPackages();
+  const packages = installPackages("postgres");
   const server = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
   const setup = setupText([await server.version(), packages, versionOf("pg")]);
   const queues = new Map<string, JobQueue>();

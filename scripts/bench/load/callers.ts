@@ -8,6 +8,8 @@ export type SendReport = (report: LoadReport) => void;
 export interface CallersOptions extends Callers {
   /** Makes one call on this connection. */
   readonly call: (connection: number) => Promise<void>;
+  /** The number of operations that one call adds to the rate, 1 by default. */
+  readonly operationsPerCall?: number;
   /** Whether a caller makes another call. */
   readonly shouldContinue: (nowMs: number) => boolean;
   readonly onResult?: () => void;
@@ -15,7 +17,7 @@ export interface CallersOptions extends Callers {
 
 /** Runs all callers until `shouldContinue` returns false. Returns their speed. */
 export async function runCallers(options: CallersOptions): Promise<Figures> {
-  const { connections, outstanding, call, shouldContinue, onResult } = options;
+  const { connections, outstanding, call, operationsPerCall = 1, shouldContinue, onResult } = options;
   const latenciesMs = new Samples();
   const startMs = performance.now();
   const runCaller = async (connection: number): Promise<void> => {
@@ -31,7 +33,7 @@ export async function runCallers(options: CallersOptions): Promise<Figures> {
   const seconds = (performance.now() - startMs) / 1_000;
   const sorted = latenciesMs.sorted();
   return {
-    ops: Math.round(latenciesMs.count / seconds),
+    ops: Math.round((latenciesMs.count * operationsPerCall) / seconds),
     p50_ms: rounded(percentile(sorted, 0.5)),
     p99_ms: rounded(percentile(sorted, 0.99)),
   };

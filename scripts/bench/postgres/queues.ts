@@ -6,9 +6,9 @@ import * as path from "node:path";
 import { postgres } from "../../../src/backends/postgres/index.ts";
 import { createSecret, join, type StorageOptions } from "../../../src/index.ts";
 import { fail } from "../../../src/tools/cli/processes/command.ts";
+import { loadPackage } from "../packages.ts";
 import { freePorts } from "../ports.ts";
 import type { PostgresServer } from "../postgres-server.ts";
-import { loadPackage } from "./packages.ts";
 
 export interface JobQueue {
   /** Resolves when the job is stored. */

@@ -11,6 +11,7 @@ import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
 import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
 import { type CrowdResults, crowdText } from "../../../scripts/bench/crowd/results.ts";
+import { type JournalResults, longRunsText, sleepersText } from "../../../scripts/bench/journals/results.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
 import { type QuietResults, quietText } from "../../../scripts/bench/quiet/results.ts";
 import {
@@ -38,17 +39,19 @@ const TABLES = {
   quiet: quietText,
   crowd: crowdText,
   backends: backendsText,
+  sleepers: sleepersText,
+  replay: longRunsText,
 };
 /** A comment that names a table and its file, and the text up to the end of the next table. */
 const PUBLISHED =
-  /^(<!-- (ratios|details|moves|backlog|quiet|crowd|backends) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
+  /^(<!-- (ratios|details|moves|backlog|quiet|crowd|backends|sleepers|replay) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
 /** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
 const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
 /** The calls per second of one system, such as `2,600<!-- rate in compare.json: puts 64 Conclave -->`. */
 const RATE = /[\d.,]+(<!-- rate in (\w+\.json): (.+?) -->)/g;
 
-const readResults = (name: string): Comparison & BacklogResults & QuietResults & CrowdResults =>
+const readResults = (name: string): Comparison & BacklogResults & QuietResults & CrowdResults & JournalResults =>
   JSON.parse(readFileSync(path.join(PROJECT, "scripts/bench/published", name), "utf8"));
 
 function quote(_: string, comment: string, work: string, callers: string, system: string): string {

@@ -1,0 +1,35 @@
+/** `npm run bench:steps`: compares jobs with steps with the workflows of DBOS. */
+
+import * as os from "node:os";
+import { integer } from "../../src/tools/cli/processes/command.ts";
+import { createComparison, measureSpeed, ONE_PROGRAM, setupText, versionOf } from "./comparison.ts";
+import { installPackages } from "./packages.ts";
+import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
+import { PostgresServer } from "./postgres-server.ts";
+import { backendsText, report } from "./ratios.ts";
+import { CONCLAVE_SYSTEMS, startDbos } from "./steps/systems.ts";
+import { runProgram, withSystems } from "./systems.ts";
+
+const options = createComparison("npm run bench:steps --", { rounds: 5, seconds: 2, warmUp: 10 })
+  .description(
+    "Runs workflows of ten steps with Conclave and with DBOS, in about five minutes. It needs the programs of " +
+      "PostgreSQL. The data is in the temporary folder, which should be on a real disk.",
+  )
+  .option("--warm-up-calls <n>", "the number of runs with which each system warms up", integer(0, 1_000_000), 1_000)
+  .option("--connections <n>", "the size of the pool of DBOS", integer(2, 80), 10)
+  .parse()
+  .opts();
+
+await runProgram(async () => {
+  if (options.save !== undefined) checkSave(options.save);
+  await warnAboutMemoryDisk(os.tmpdir());
+  const packages = installPackages("steps");
+  await using database = await PostgresServer.start({ fsync: "on", synchronous_commit: "on" });
+  const setup = setupText([await database.version(), packages, versionOf("pg")]);
+  const starts = [
+    ...CONCLAVE_SYSTEMS.map((start) => () => start(database.url)),
+    () => startDbos(database.url, options.connections),
+  ];
+  const measurements = await withSystems(starts, (systems) => measureSpeed("steps", ONE_PROGRAM, systems, options));
+  report(setup, { measurements }, options, backendsText);
+});
