@@ -185,7 +185,7 @@ test("parallel steps run at the same time, are stored before the job suspends, a
       [winners, ran],
       [
         ["fast", "fast"],
-        ["first", "slow", "fast", "second", "x", "y"],
+        ["slow", "first", "fast", "second", "x", "y"],
       ],
     );
   }));

@@ -271,6 +271,7 @@ export class Steps {
     else {
       call.step = { ...call.step, attempts: stored?.attempts, failures: stored?.failures, reason: stored?.reason };
       if (stored?.dueMs !== undefined) [call.state, call.dueMs] = ["waiting", stored.dueMs];
+      this.#pending.delete(call); // An `await` might have added it, but steps start in the order of their calls.
       this.#pending.add(call);
     }
   }
