@@ -133,7 +133,7 @@ async function runJobs(prng: Prng, send: Send): Promise<void> {
 
 /** Gives a few jobs the longest journals, and then suspends them, or lets them fail and retries them. */
 async function fillJournals(prng: Prng, send: Send): Promise<void> {
-  const [queue, count] = [QUEUES[0], prng.pick([1, 3])];
+  const [queue, count] = [QUEUES[0], prng.pick([1, 1, 1, 3])];
   const job = { ...pickOptions(prng), delayMs: 0, retention: DEFAULT_RETENTION };
   await send("push", { queue, ...bounds.LARGEST_QUEUE, jobs: range(count, () => ({ ...job, id: prng.pick(IDS) })) });
   const request = { queue, consumer: "steps", first: 0, count, maxAttempts: 1, visibilityTimeoutMs: 500 };
