@@ -132,14 +132,16 @@ export class WorkQueue<T> implements Queue<T> {
     return new FunctionWorker(source, run, options);
   }
 
-  async send(jobId: string | number, name: string, given?: unknown, sendOptions: SendOptions = {}): Promise<boolean> {
+  async send(jobId: string | number, name: string, given: unknown, sendOptions: SendOptions = {}): Promise<boolean> {
     checkOptions("queue.send", sendOptions, SEND_OPTIONS);
     const { id: messageId, ...options } = sendOptions;
     const id = toId(jobId);
     if (!isJobId(id)) throw notFound(id);
-    if (given === null)
-      throw invalidArgument(`The message "${name}" can't be null, which stands for a timeout. Leave it out.`);
-    const value = given === undefined ? undefined : encodeJobData(given, `message "${name}"`);
+    if (given === null || given === undefined) {
+      const reason = "because null and undefined stand for a timeout and for a sleep";
+      throw invalidArgument(`The message "${name}" needs a value, ${reason}. If it has no content, send \`true\`.`);
+    }
+    const value = encodeJobData(given, `message "${name}"`);
     const request = {
       queue: this.name,
       id,

@@ -99,11 +99,11 @@ export interface Queue<T> {
    * Sends a message to an unfinished job, for `job.receive`. The cluster keeps the message until the job asks for it.
    * Returns false if the job already has a message with the same `options.id`.
    *
-   * @param value a plain value of up to 1 MiB. It can't be null, because `receive` returns null after a timeout
+   * @param value a plain value of up to 1 MiB. It can't be null or undefined, which stand for a timeout and a sleep
    * @throws ConclaveError `JOB_FINISHED`, `JOB_NOT_FOUND`, `TOO_LARGE`, `QUOTA_EXCEEDED`, `INVALID_ARGUMENT`
    * @experimental
    */
-  send(id: string | number, name: string, value?: unknown, options?: SendOptions): Promise<boolean>;
+  send(id: string | number, name: string, value: unknown, options?: SendOptions): Promise<boolean>;
   /** Returns a job in any state. Returns null if the queue has no job with this id, or this client may not read it. */
   getJob(id: string | number, options?: ReadOptions): Promise<JobInfo<T> | null>;
   /** Returns the lines that `job.log` has stored for a job, the oldest first. Returns null as `getJob` does. */

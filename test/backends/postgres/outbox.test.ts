@@ -298,7 +298,7 @@ slow("while a committed job waits for room, no push overtakes it, and calls for 
   const calls = [
     ...[large.push("late"), flow(), parent.waitForChildren([{ queue: large, data: "late" }])],
     ...[large.getJob("c"), large.remove("b"), large.cancel("c"), large.getJobLogs("c"), large.changePriority("c", 1)],
-    ...[large.send("c", "approval"), large.getJobSteps("c")],
+    ...[large.send("c", "approval", true), large.getJobSteps("c")],
   ];
   const [others, result] = [Promise.all([client.queue("other").push(1), client.put("a", "b")]), large.result("c")];
   for (const error of await Promise.all(calls.map((call) => call.catch((error) => error)))) {

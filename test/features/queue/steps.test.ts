@@ -136,13 +136,16 @@ test("a message is received once, whether it comes before the job starts, while 
       return [...values, ...(await Promise.all([job.receive("m"), job.receive("m")])), await job.receive("other")];
     });
     await waitsIn("m");
-    await queue.send("a", "other");
+    await queue.send("a", "other", false);
     await queue.send("a", "m", 3);
-    assert.equal(await queue.result("a"), [1, 2, 3, undefined]);
+    assert.equal(await queue.result("a"), [1, 2, 3, false]);
     const repeated = await queue.send("a", "m", 1, { id: 7 });
-    const codes = [queue.send("a", "m"), queue.send("b", "m"), queue.send("a", "m", null), queue.send("a", "")].map(
-      codeOf,
-    );
+    const codes = [
+      queue.send("a", "m", 1),
+      queue.send("b", "m", 1),
+      queue.send("a", "m", null),
+      queue.send("a", "m", undefined),
+    ].map(codeOf);
     assert.equal(
       [repeated, await Promise.all(codes)],
       [false, ["JOB_FINISHED", "JOB_NOT_FOUND", "INVALID_ARGUMENT", "INVALID_ARGUMENT"]],
@@ -398,7 +401,7 @@ test("a deployment can add and remove steps while a job sleeps", () =>
     await waitsIn("go");
     await old.close();
     queue.work(run(["added before", "kept", "go", "added after"]));
-    await queue.send("a", "go");
+    await queue.send("a", "go", true);
     await queue.result("a");
     assert.equal(ran, ["kept", "removed", "added before", "added after"]);
   }));

@@ -115,9 +115,9 @@ function parseMessage(text: string): unknown {
 const sendMessage: ConsoleCommand = {
   name: "send-message",
   aliases: ["send"],
-  usage: "send-message QUEUE ID NAME [VALUE] [--id MESSAGE-ID]",
+  usage: "send-message QUEUE ID NAME VALUE [--id MESSAGE-ID]",
   help: "send a message to a job with steps; VALUE is JSON (experimental)",
-  words: [3, 4],
+  words: [4, 4],
   options: { "--id": "an id that deduplicates the message" },
   complete: async (words, context) => {
     if (words.length !== 3) return completeJob(OPEN_STATES)(words, context);
@@ -125,9 +125,9 @@ const sendMessage: ConsoleCommand = {
     const steps = (await context.client.queue(queue).getJobSteps(id, { signal: context.signal })) ?? [];
     return steps.filter(({ type, finishedAt }) => type === "receive" && finishedAt === null).map(({ name }) => name);
   },
-  run: async ({ words: [queue = "", id = "", name = "", text], options }, { client, signal, print }) => {
+  run: async ({ words: [queue = "", id = "", name = "", text = ""], options }, { client, signal, print }) => {
     const [jobs, messageId] = [client.queue(queue), options.get("--id")];
-    const value = text === undefined ? undefined : parseMessage(text);
+    const value = parseMessage(text);
     // Tells the user what the job has waited for, because the cluster also accepts a misspelt name.
     const steps = (await jobs.getJobSteps(id, { signal })) ?? [];
     const awaited = new Set(steps.filter((step) => isAwaited(step) && step.type === "receive").map(({ name }) => name));

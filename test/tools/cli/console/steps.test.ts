@@ -33,9 +33,9 @@ test("job shows a timeline of the steps, with their durations, attempts and erro
     );
     await orders.push("", { id: "7" });
     await sleep(10_000);
-    await orders.send("7", "approval");
+    await orders.send("7", "approval", true);
     await sleep(10_000);
-    await orders.send("7", "late");
+    await orders.send("7", "late", true);
     assert.equal(timelineOf(await run("job orders 7")), [
       "# | type | name | state | started | duration | attempts | error",
       "1 | step | charge | completed | 2 s | 2 | 503",
@@ -120,21 +120,21 @@ test("send-message sends a value once, completes its name, and says if the job d
     assert.equal(await complete("send-message orders 7 "), ["approval "]);
     const reader = await connect({ secret: secretFor({ right: "read" }) });
     assert.ok((await reader.run("job orders 7")).includes("Steps"));
-    assert.match((await reader.run("send-message orders 7 approval"))[0] ?? "", /^FORBIDDEN /);
+    assert.match((await reader.run("send-message orders 7 approval true"))[0] ?? "", /^FORBIDDEN /);
     for (const [rest, answer] of [
       ['7 approval {"by":"ann"}', /^INVALID_ARGUMENT VALUE has to be JSON in single quotes/],
       ["7 approval null", /^INVALID_ARGUMENT /],
-      ["8 approval", /^JOB_NOT_FOUND /],
-      ["7 aproval --id a", /^sent "aproval" to job 7 of orders, which waits for "approval"\. /],
-      ["7 aproval --id a", /^sent nothing, because job 7 of orders has the message a already$/],
+      ["8 approval true", /^JOB_NOT_FOUND /],
+      ["7 aproval true --id a", /^sent "aproval" to job 7 of orders, which waits for "approval"\. /],
+      ["7 aproval true --id a", /^sent nothing, because job 7 of orders has the message a already$/],
       [`7 approval '{"by":"ann"}'`, /^sent "approval" to job 7 of orders$/],
-      ["7 go", /^sent "go" to job 7 of orders$/],
-      ["7 go", /^JOB_FINISHED /],
+      ["7 go true", /^sent "go" to job 7 of orders$/],
+      ["7 go true", /^JOB_FINISHED /],
     ] as const) {
       assert.match((await run(`send-message orders ${rest}`)).join("\n"), answer);
       await sleep(1_000);
     }
-    assert.equal(await orders.result("7"), [{ by: "ann" }, undefined]);
+    assert.equal(await orders.result("7"), [{ by: "ann" }, true]);
   }));
 
 test("the names and errors of steps never control the terminal", () =>
@@ -146,7 +146,7 @@ test("the names and errors of steps never control the terminal", () =>
     });
     await orders.push("", { id: "7" });
     await sleep(1_000);
-    const text = [await run(`send-message orders 7 'a${ESCAPES}'`), await run("job orders 7")].flat().join(" ");
+    const text = [await run(`send-message orders 7 'a${ESCAPES}' true`), await run("job orders 7")].flat().join(" ");
     assert.is(text.split(ESCAPED).length - 1, 7, text);
     assert.not.match(text, /[\p{Cc}\u202e]/u);
   }));
