@@ -500,6 +500,8 @@ export interface Failure {
   readonly stack?: string | undefined;
   /** If true, the job gets no further attempt. */
   readonly isUnrecoverable?: boolean | undefined;
+  /** The number of attempts to show if the job fails for good. Default: the number that the cluster has counted. */
+  readonly attempts?: number | undefined;
   /** Default: "error". A stalled job might not even have started. */
   readonly cause?: "timeout" | "stalled" | undefined;
 }

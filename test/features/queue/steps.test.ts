@@ -322,6 +322,17 @@ test("parallel steps that keep failing get no further attempts from each other's
     assert.is((await queue.getJobSteps("a"))?.map(({ attempts }) => attempts).join(), "3,3,3");
   }));
 
+test("a job that a step's final error fails shows the attempts of that step, also to onError", () =>
+  withWorkflow(async ({ queue, start }) => {
+    const attempts: unknown[] = [];
+    const worker = await start((job) => job.step("ship", decline), {
+      onError: (_, job) => attempts.push(job?.attempt),
+    });
+    await failureOf(queue);
+    await worker.close();
+    assert.equal([attempts, (await queue.getJob("a"))?.attemptsMade], [[1, 2, 3], 3]);
+  }));
+
 test("a step that is not awaited has all its attempts, and then fails the job", () =>
   withWorkflow(async ({ queue, ran, start }) => {
     await start((job) => void job.step("mail", () => ran.push("mail") && decline()));

@@ -240,6 +240,7 @@ export const createQueueArgs = () => ({
     reason: REASON,
     stack: v.optional(text(MAX_STACKS_LENGTH)),
     isUnrecoverable: v.optional(BOOLEAN),
+    attempts: v.optional(POSITIVE),
     cause: v.optional(oneOf(["timeout"])),
   }),
   updateData: args({ ...JOB, data: DATA, token: v.optional(COUNT) }),

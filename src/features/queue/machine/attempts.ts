@@ -336,7 +336,8 @@ function failAttempt(
     dropErrorWithoutRoom(queue, { ...next, position }, context);
     return stateOf(next);
   }
-  const failed = withFittingError(queue, withRetention(queue, job, "failed", failure), context);
+  const counted = { ...job, attempts: failure.attempts ?? job.attempts };
+  const failed = withFittingError(queue, withRetention(queue, counted, "failed", failure), context);
   finish(queue, failed, { state: "failed", token: job.taken.token, at, workerKeep }, context);
   return "failed";
 }

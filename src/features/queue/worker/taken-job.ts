@@ -661,11 +661,15 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Returns the new state of the job, or null if this client had already lost the job. */
   async #sendFailure(thrown: Thrown, options: CallOptions, givenMs: number | undefined): Promise<JobState | null> {
+    // A step that fails for good resets the attempts for its compensation. If the job fails instead, they count again.
+    const attempts = thrown.isUnrecoverable ? this.#journal?.failedAttempts : undefined;
+    this.attempt = Math.max(this.attempt, attempts ?? 0);
     const delayMs = givenMs ?? this.#getFailures().delayMs(this, this.#assigned.backoff, thrown);
     this.#reservation.stop("finished");
     this.#signal.suspend();
     const { reason, stack, isUnrecoverable, cause } = thrown;
     const failure = { reason: toReason(reason), stack, isUnrecoverable, cause, delayMs: toDuration(delayMs) };
+    if (attempts !== undefined) Object.assign(failure, { attempts: this.attempt });
     let state: JobState | null = null;
     try {
       state = await translateRejections(this.#client.machine().nack({ ...this.#toReport(), ...failure }, options));

@@ -63,6 +63,8 @@ interface RunningStep {
 }
 
 export class JournalClient implements JournalAccess {
+  /** The attempts of the step that has most recently failed for good in this run. */
+  failedAttempts: number | undefined;
   readonly #client: QueueAccess;
   readonly #job: OfTakenJob;
   readonly #owner: JournalOwner;
@@ -107,6 +109,7 @@ export class JournalClient implements JournalAccess {
     const delayMs = until && Math.ceil(delayOf("a wait", until, this.#clock.timeMs()) ?? 0);
     const sent = { ...this.#toSent(step), delayMs };
     this.#end(keyOfStep(step), step.order === undefined || step.hasFailed ? step.reason : undefined);
+    if (step.hasFailed) this.failedAttempts = step.failures;
     return this.#add(sent, resetsAttempts);
   }
 
