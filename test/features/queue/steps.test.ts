@@ -426,6 +426,7 @@ const MISUSES: readonly (readonly [RegExp, (job: Job<unknown>) => unknown])[] = 
   ],
   [/waitForChildren was called inside step "out"/, (job) => job.step("out", () => job.waitForChildren([{ data: 1 }]))],
   [/Step "value" needs a function/, (job) => job.step("value", 1 as never)],
+  [/Step "retried" has no options/, ({ step }) => Reflect.apply(step, null, ["retried", () => {}, { retries: 3 }])],
   [/The time of sleep "when" .* looks like the time/, (job) => job.sleep("when", 1.8e12)],
   [/first argument of job.sleep is a name/, (job) => job.sleep(1_000 as never, 1)],
 ];
@@ -439,6 +440,13 @@ test("misuse fails the job at once, with an error that names the step", () =>
       assert.match(await failureOf(queue), message);
     }
     assert.is(runs, MISUSES.length);
+  }));
+
+test("a sleep that is not awaited causes a warning", () =>
+  withWorkflow(async ({ queue, warnings, start }) => {
+    await start((job) => void job.sleep("nap", DAY));
+    await queue.result("a");
+    assert.match(warnings.join(), /has skipped sleep "nap"/);
   }));
 
 test("a job of `take` has no steps", () =>

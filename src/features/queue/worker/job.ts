@@ -167,7 +167,7 @@ export interface Job<T> {
   step<R>(name: string, run: (context: StepContext) => R | Promise<R>): Promise<R>;
   /**
    * Waits for some milliseconds, or until a date. The job holds no worker during the wait: its function ends here, and
-   * later runs again from its start. That is no attempt.
+   * later runs again from its start. That does not count as an attempt.
    *
    * @throws ConclaveError `INVALID_ARGUMENT`
    * @experimental

@@ -42,16 +42,7 @@ import {
 } from "../records.ts";
 import { type ChildResult, fetchChildren, type SentChild, toChildResult, toChildValue } from "./child-results.ts";
 import { Failures, type Thrown, toReason, toThrown } from "./failures.ts";
-import {
-  ACK_OPTIONS,
-  type AckOptions,
-  DISPOSED,
-  type Job,
-  NACK_OPTIONS,
-  type NackOptions,
-  type ReceiveOptions,
-  type StepContext,
-} from "./job.ts";
+import { ACK_OPTIONS, type AckOptions, DISPOSED, type Job, NACK_OPTIONS, type NackOptions } from "./job.ts";
 import { type Interruption, interruptionError, JobSignal, MAX_STOP_MS } from "./job-signal.ts";
 import { LogSender } from "./log.ts";
 import { ProgressSender } from "./progress.ts";
@@ -244,16 +235,18 @@ export class TakenJob<T> implements Job<T>, Origin {
     return (await nameCaller(this.#track(this.fetchChildren()))).map(toChildResult<R>);
   }
 
-  step<R>(name: string, run: (context: StepContext) => R | Promise<R>): Promise<R> {
-    return this.#getSteps()?.step(name, run) ?? Promise.reject(invalidArgument(NO_STEPS));
+  // These three are getters, so that a function can destructure them, as in `({ data, step }) => …`.
+
+  get step(): Job<T>["step"] {
+    return (...args) => this.#getSteps()?.step(...args) ?? Promise.reject(invalidArgument(NO_STEPS));
   }
 
-  sleep(name: string, duration: number | DateObject): Promise<void> {
-    return this.#getSteps()?.sleep(name, duration) ?? Promise.reject(invalidArgument(NO_STEPS));
+  get sleep(): Job<T>["sleep"] {
+    return (name, duration) => this.#getSteps()?.sleep(name, duration) ?? Promise.reject(invalidArgument(NO_STEPS));
   }
 
-  receive<M>(name: string, options?: ReceiveOptions): Promise<M | null> {
-    return this.#getSteps()?.receive<M>(name, options) ?? Promise.reject(invalidArgument(NO_STEPS));
+  get receive(): Job<T>["receive"] {
+    return (name, options) => this.#getSteps()?.receive(name, options) ?? Promise.reject(invalidArgument(NO_STEPS));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

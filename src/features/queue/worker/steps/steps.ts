@@ -107,8 +107,10 @@ export class Steps {
     this.#host = host;
   }
 
-  step<R>(name: string, run: (context: StepContext) => R | Promise<R>): Promise<R> {
+  step<R>(name: string, run: (context: StepContext) => R | Promise<R>, options?: never): Promise<R> {
     return this.#call("step", name, () => {
+      if (options !== undefined)
+        throw invalidArgument(`Step "${name}" has no options. It uses \`attempts\` and \`backoff\` of its job.`);
       if (typeof run !== "function") throw invalidArgument(`Step "${name}" needs a function, and not its result.`);
       return bindContext<Parameters<Work>, unknown>((start) => start(run));
     });
@@ -414,9 +416,15 @@ export class Steps {
     for (const call of hasReturned ? this.#pending : [])
       if (call.state === "new" && call.step.type === "step" && !hasLost(call)) void this.#run(call);
     if (this.#writeCount > 0 || [...this.#running].some((call) => !hasReturned || !hasLost(call))) return;
-    // The job must not complete if a step has failed that the function has forgotten to await.
-    const failed = [...this.#open].find((call) => (call.state === "failed" || call.step.hasFailed) && isUnused(call));
-    if (failed === undefined || !hasReturned) this.#end(this.#ending ?? ending);
+    const forgotten = hasReturned ? [...this.#open].filter(isUnused) : [];
+    const sleep = forgotten.find(({ step }) => step.type === "sleep")?.step.name;
+    if (sleep !== undefined)
+      this.#host.warn(
+        "job-sleep-unused",
+        `Job "${this.#host.job.id}" has skipped sleep "${sleep}". Put \`await\` before it.`,
+      );
+    const failed = forgotten.find(({ state, step }) => state === "failed" || step.hasFailed);
+    if (failed === undefined) this.#end(this.#ending ?? ending);
     else if (failed.state === "failed") this.#end({ error: failed.error });
     else this.#end({ error: new UnrecoverableError(`Step "${failed.step.name}" has failed: ${failed.step.reason}`) });
   }
@@ -443,7 +451,7 @@ export class Steps {
   #warnOfLateWork(what: string): void {
     const problem = `The function of job "${this.#host.job.id}" ${what} after the job was suspended`;
     const remedy = "It has awaited something outside of a step. Move that into `job.step`.";
-    this.#host.warn("job-went-on", `${problem}, so the job might wait for ever. ${remedy}`);
+    this.#host.warn("job-went-on", `${problem}, so the job might never wake up. ${remedy}`);
   }
 }
 

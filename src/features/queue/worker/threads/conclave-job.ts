@@ -176,7 +176,7 @@ function runJob(sent: SentJob, signal: JobSignal, progress: Progress, stops: Sto
     waitForChildren: (children) => end("waitForChildren", () => waitForChildren(children)),
     extend: (options) => signal.guard(steps.track(call("extend", options))),
     updateData: (data, options) => signal.guard(steps.track(updateData(data, options))),
-    step: (name, run) => steps.step(name, run),
+    step: (...args) => steps.step(...args),
     sleep: (name, duration) => steps.sleep(name, duration),
     receive: (name, options) => steps.receive(name, options),
     getChildrenValues: async <R>() => (await fetchChildren()).map(toChildValue<R>),
