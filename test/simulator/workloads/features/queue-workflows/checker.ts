@@ -44,6 +44,8 @@ export class WorkflowChecker implements RunListener {
   state: JobState | null = null;
   /** The number of finished calls and of failed attempts. */
   progress = 0;
+  /** The token of the most recent attempt. */
+  token = 0;
   readonly messages: StoredMessage[] = [];
   readonly #context: FeatureContext;
   /** By the key of the call, as in the next two maps. */
@@ -59,8 +61,8 @@ export class WorkflowChecker implements RunListener {
   /** The run that has suspended the job, until a call finishes. */
   #suspendedBy: Run | undefined;
   #isSuspended = false;
-  /** The failed attempts since the job has made progress. */
-  #failures = 0;
+  /** The tokens of the attempts that have failed since the job has made progress. */
+  #failures: number[] = [];
   #hasChangingName = false;
   #isNewestChanging = false;
 
@@ -141,7 +143,7 @@ export class WorkflowChecker implements RunListener {
       if (type !== "step" && message === undefined && elapsedMs < dueMs)
         this.#report("waits-on-time", `ends ${key} ${dueMs - elapsedMs} ms early`);
       const isChanging = name.startsWith(CHANGING_NAME);
-      if (!isChanging || !this.#isNewestChanging) this.#failures = 0;
+      if (!isChanging || !this.#isNewestChanging) this.#failures = [];
       [this.#isNewestChanging, this.#suspendedBy] = [isChanging, undefined];
       this.progress++;
     }
@@ -160,26 +162,30 @@ export class WorkflowChecker implements RunListener {
   }
 
   /** Follows an accepted command `giveBack` with a suspension. */
-  suspend(token: number): void {
+  suspend(): void {
     if (this.#suspendedBy !== undefined) this.#report("waits-on-time", "was woken, although no wait was over");
-    [this.#suspendedBy, this.#isSuspended] = [this.#runs.get(token), this.state === "delayed"];
+    [this.#suspendedBy, this.#isSuspended] = [this.#runs.get(this.token), this.state === "delayed"];
     this.#context.count("suspensions");
     this.#checkAwake();
   }
 
   follow({ type, to, attempt }: LoggedTransition): void {
     [this.state, this.#isSuspended] = [to, false];
-    if (type === "attempt-failed") this.progress++;
-    if (type === "attempt-failed" && ++this.#failures >= MAX_ATTEMPTS)
-      this.#report("starts-bounded", `gets a further attempt after ${this.#failures} failures without progress`);
+    if (type === "attempt-failed") {
+      this.progress++;
+      this.#failures.push(this.token);
+      // A stalled attempt is taken back if its function has never started.
+      const count = this.#failures.filter((token) => this.#runs.has(token)).length;
+      if (count >= MAX_ATTEMPTS) this.#report("starts-bounded", `goes on after ${count} failures without progress`);
+    }
     // A run that has not replayed the newest step makes progress without getting new attempts.
-    if (type === "started" && attempt > 1 + this.#failures && !this.#hasChangingName)
-      this.#report("jobs-exact", `has attempt ${attempt} after ${this.#failures} failures without progress`);
+    if (type === "started" && attempt > 1 + this.#failures.length && !this.#hasChangingName)
+      this.#report("jobs-exact", `has attempt ${attempt} after ${this.#failures.length} failures without progress`);
   }
 
   /** Forgets the failures after which the function has called nothing. @param serial is above all earlier tokens */
   retry(serial: number): void {
-    [this.#firstToken, this.#failures, this.#suspendedBy] = [serial, 0, undefined];
+    [this.#firstToken, this.#failures, this.#suspendedBy] = [serial, [], undefined];
     const handled = Math.max(0, ...Array.from(this.#stored.values(), ({ after }) => after));
     for (const [key, { order = 0, hasFailed, ...unfinished }] of this.#stored) {
       if (!hasFailed || order <= handled) continue;

@@ -40,7 +40,7 @@ export class WorkflowWorkload implements FeatureWorkload {
   readonly #context: FeatureContext;
   readonly #jobs = new Map<string, WorkflowChecker>();
   /** The job that each consumer has taken most recently. */
-  readonly #consumers = new Map<string, { readonly id: string; readonly token: number }>();
+  readonly #consumers = new Map<string, WorkflowChecker>();
   #messageCount = 0;
   #excusedMs = 0;
 
@@ -165,15 +165,17 @@ export class WorkflowWorkload implements FeatureWorkload {
   #followCommand(command: string, args: unknown, answer: unknown): void {
     if (command === "take") {
       const { consumer, first } = args as ArgsOf<"take">;
-      for (const [i, job] of (answer as TakeAnswer).jobs.entries())
+      for (const [i, { id, token }] of (answer as TakeAnswer).jobs.entries()) {
+        const job = this.#jobs.get(id) as WorkflowChecker;
+        job.token = token;
         this.#consumers.set(consumerOf(consumer, first + i), job);
+      }
     } else if (command === "recordSteps" && answer !== null) {
       const { id, token, steps } = args as ArgsOf<"recordSteps">;
       this.#jobs.get(id)?.record(token, steps);
     } else if (command === "giveBack" && answer === true) {
       const { consumer, suspension } = args as ArgsOf<"giveBack">;
-      const { id = "", token = 0 } = this.#consumers.get(consumer) ?? {};
-      if (suspension !== undefined) this.#jobs.get(id)?.suspend(token);
+      if (suspension !== undefined) this.#consumers.get(consumer)?.suspend();
     } else if (command === "send") {
       const { id, name, value, messageId } = args as ArgsOf<"send">;
       const message: SentMessage = { name, messageId, value: String(decodeData("message", value)).trimEnd() };
