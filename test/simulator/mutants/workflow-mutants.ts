@@ -23,7 +23,7 @@ export const WORKFLOW_MUTANTS: readonly Mutant[] = [
   define("outcome-before-storing", "A function gets the outcome of a step only once it is stored.", "steps-once", {
     file: STEPS,
     find: "this.#writeCount++;",
-    replace: 'this.#writeCount++; if (state === "finished") this.#handOver({ ...call, step });',
+    replace: 'this.#writeCount++; if (state === "finished") this.#handOver(Object.assign(call, { step }));',
   }),
   define("running-step-never-stored", "The result of a step replaces the row that shows it as running.", "steps-once", {
     file: MACHINE,
