@@ -92,6 +92,7 @@ const FUNCTIONS: Record<string, (job: Job<unknown>) => unknown> = {
     const hang = job.step("hang", () => job.progress("started").then(() => new Promise(() => {})));
     return [date, code, nested, await Promise.race([hang, job.receive("approval")]), job.attempt];
   },
+  manySteps: (job) => Promise.all(Array.from({ length: 10_000 }, () => job.step("one of many", () => {}))),
   thread: () => threadId,
   /** Returns as soon as the main thread says on this channel that it begins to block. */
   untilBlocked({ data, progress }) {

@@ -50,6 +50,13 @@ test("a job has steps, sleeps and messages in a thread", () =>
     assert.equal([await queue.getJobLogs(id), errors.length], [["charge 1", "charge 2", "ship 1", "ship 2"], 2]);
   }));
 
+test.full("a job in a thread runs the most steps that it can have at the same time", () =>
+  withQueue(async ({ queue, errors, onError }) => {
+    await using _worker = queue.work(MODULE, { backoff: 0, onError });
+    assert.equal([(await run(queue, "manySteps"))?.state, errors], ["completed", []]);
+  }),
+);
+
 test("a job has the same data, progress, result and errors in a thread, and one thread runs all of them", () =>
   withQueue(async ({ queue, errors, onError }) => {
     await using _worker = queue.work(MODULE, { backoff: 0, onError });

@@ -109,7 +109,7 @@ function createJournal(fencingToken: number, progress: Progress, onReset: () => 
     bridge.ask("journal", fencingToken, method, args) as Promise<R>;
   return {
     read: (firstMessage) => ask("read", firstMessage),
-    begin: (step) => void ask("begin", step).catch(() => {}), // The step's `write` gets the same error.
+    begin: (step) => void bridge.tell("beginStep", fencingToken, step),
     async write(write) {
       const written = await ask<Awaited<ReturnType<JournalAccess["write"]>>>("write", write);
       if (write.resetsAttempts) onReset();

@@ -11,7 +11,6 @@ import { startJobThread } from "../../../../platform/runtime/thread/job-thread.t
 import { formatStack } from "../../../../platform/stack.ts";
 import { rejectOnAbort } from "../../../shared/waiting.ts";
 import { decodeData, type EncodedResult, encodeAgain } from "../../data.ts";
-import type { Step } from "../../journal.ts";
 import type { Thrown } from "../failures.ts";
 import { type Interruption, MAX_STOP_MS } from "../job-signal.ts";
 import type { TakenJob } from "../taken-job.ts";
@@ -73,10 +72,14 @@ class JobThread {
       children: async (fencingToken) => this.#jobWith(fencingToken).fetchChildren(),
       updateData: async (fencingToken, data, options) =>
         this.#jobWith(fencingToken).updateData(decodeData("data", data), options),
+      beginStep: (fencingToken, step) => {
+        const job = this.#job;
+        // The context of the step's span is not used, because it can't enter another thread.
+        if (job?.fencingToken === fencingToken) job.runTraced(() => job.journal.begin(step));
+      },
       journal: async (fencingToken, method, args) => {
-        const job = this.#jobWith(fencingToken);
-        if (method !== "begin") return Reflect.apply(job.journal[method], job.journal, args);
-        job.runTraced(() => job.journal.begin(args[0] as Step)); // The context of a span can't enter another thread.
+        const { journal } = this.#jobWith(fencingToken);
+        return Reflect.apply(journal[method], journal, args);
       },
       call: async (fencingToken, method, options, result) => {
         const job = this.#jobWith(fencingToken);

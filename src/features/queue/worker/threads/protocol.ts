@@ -3,6 +3,7 @@
 import { isObject } from "../../../../platform/codec/plain-value.ts";
 import type { SentError } from "../../../../platform/runtime/thread/bridge.ts";
 import type { EncodedResult } from "../../data.ts";
+import type { Step } from "../../journal.ts";
 import type { ChildJob } from "../../options.ts";
 import type { SentChild } from "../child-results.ts";
 import type { Interruption } from "../job-signal.ts";
@@ -94,7 +95,9 @@ export type WorkerFunctions = {
   waitForChildren(fencingToken: number, children: readonly ChildJob[]): Promise<void>;
   children(fencingToken: number): Promise<readonly SentChild[]>;
   updateData(fencingToken: number, data: Uint8Array, options: object): Promise<void>;
-  /** Calls a method of the job's `JournalAccess`. */
+  /** Calls `begin` of the job's `JournalAccess`. It has no answer, so that each step needs only one open call. */
+  beginStep(fencingToken: number, step: Step): void;
+  /** Calls another method of the job's `JournalAccess`. */
   journal(fencingToken: number, method: keyof JournalAccess, args: readonly unknown[]): Promise<unknown>;
   call(fencingToken: number, method: JobMethod, options: object, result: Uint8Array | undefined): Promise<void>;
 };
