@@ -71,7 +71,7 @@ export class WorkflowWorkload implements FeatureWorkload {
     return this.#excusedMs;
   }
 
-  /** Runs all jobs to their ends. A job gets a message only if it could otherwise wait for ever. */
+  /** Runs all jobs to their ends. A job gets a message only if none of its waits ends soon. */
   async findUnreleased(worker: Worker): Promise<null> {
     await using _running = this.#startWorker(worker, MAX_OPEN_JOBS);
     const getProgress = (): number => [...this.#jobs.values()].reduce((sum, { progress }) => sum + progress, 0);
