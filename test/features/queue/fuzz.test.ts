@@ -148,7 +148,14 @@ async function fillJournals(prng: Prng, send: Send): Promise<void> {
     }
     const suspension = { waits: range(bounds.MAX_STEPS, (index) => index), messageCount: 0 };
     if (isSuspended) await send("giveBack", { queue, consumer: attempt.consumer, suspension });
-    else await send("nack", { ...attempt, delayMs: 0, reason: "r", isUnrecoverable: true });
+    else
+      await send("nack", {
+        ...attempt,
+        delayMs: 0,
+        reason: "r",
+        isUnrecoverable: true,
+        attempts: Number.MAX_SAFE_INTEGER,
+      });
     await send("send", { queue, id, name: prng.pick(["m", "n"]), value: LARGEST_DATA });
   }
   await send("sweep", { queue, action: "retry", states: ["failed"] });

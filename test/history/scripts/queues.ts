@@ -319,7 +319,7 @@ function retrySteps(log: ScriptedLog): void {
     }
   }
   call("retry", { queue, id: "job", state: "failed" });
-  for (const job of take()) call("nack", { ...job, delayMs: 0, isUnrecoverable: true });
+  for (const job of take()) call("nack", { ...job, delayMs: 0, isUnrecoverable: true, attempts: 3 });
 }
 
 /** Changes which job may start next. */
