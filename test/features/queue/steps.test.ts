@@ -247,6 +247,20 @@ test("a promise from `then` that has lost a race gets its message when it is awa
     assert.is(await queue.result("a"), "1");
   }));
 
+test("a receive that one branch awaits still counts after it has lost a race in another branch", () =>
+  withWorkflow(async ({ queue, start, timeline }) => {
+    await start(async (job) => {
+      const answer = job.receive("answer");
+      const main = async () => await answer;
+      const remind = () => Promise.race([answer.then(String), job.sleep("reminder", 100)]);
+      return (await Promise.all([main(), remind()]))[0];
+    });
+    await sleep(1_000);
+    assert.equal(await timeline(), ["answer waiting", "reminder completed"]);
+    await queue.send("a", "answer", 1);
+    assert.is(await queue.result("a"), 1);
+  }));
+
 test("a message goes to the newest receive, if an earlier one has lost a race inside an async function", () =>
   withWorkflow(async ({ queue, start, waitsIn }) => {
     await start(async (job) => {

@@ -16,6 +16,9 @@ export type Interest = "none" | "awaited" | "lost";
 const calls = new WeakMap<object, number>();
 const callsOf = (callback: Callback): number => (typeof callback === "function" && calls.get(callback)) || 0;
 
+/** Returns true for the callbacks that `Promise.race` and its relatives pass. */
+const isBuiltIn = (callback: Callback): boolean => String(callback).includes("[native code]");
+
 function counted<C extends Callback>(callback: C): C {
   if (typeof callback !== "function") return callback;
   return ((value: never) => {
@@ -26,7 +29,7 @@ function counted<C extends Callback>(callback: C): C {
 
 export class StepPromise<T> extends Promise<T> {
   readonly #onListener: () => void;
-  /** The reads of `constructor` that no call of `then` has followed. Each is an `await`. */
+  /** The reads of `constructor` that did not come from `Promise.race` or its relatives. Each is an `await`. */
   #awaits = 0;
   /** For each call of `then`, a function that returns true if that listener has lost. Null before the first call. */
   #listeners: Set<() => boolean> | null = null;
@@ -64,15 +67,16 @@ export class StepPromise<T> extends Promise<T> {
     onError?: ((reason: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
     const awaits = this.#awaits;
+    // If the program calls `then` itself, an earlier read of `constructor` was an `await`, and it might reuse its callbacks.
+    const isCombined = awaits > 0 && isBuiltIn(onError);
     const next = new StepPromise(super.then(counted(onValue), counted(onError)), () => {
       this.#listeners?.add(hasLost); // `next` might be awaited again after a lost race.
       this.#onListener();
     });
-    this.#awaits = Math.max(0, awaits - 1);
+    this.#awaits = awaits - Number(isCombined);
     const countCalls = (): number => callsOf(onValue) + callsOf(onError);
     const callsBefore = countCalls();
-    // Without a read of `constructor`, the program has called `then` itself, and might use one callback many times.
-    const hasLost = (): boolean => (awaits > 0 && countCalls() > callsBefore) || next.interest === "lost";
+    const hasLost = (): boolean => (isCombined && countCalls() > callsBefore) || next.interest === "lost";
     this.#listeners = (this.#listeners ?? new Set()).add(hasLost);
     return next;
   }
