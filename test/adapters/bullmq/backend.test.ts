@@ -199,6 +199,16 @@ test("getJobs reads a bounded number of jobs at once, and fails as a whole if th
   assert.is((await queue.getJobs()).length, 200);
 });
 
+test("deduplication does not replace a job that is suspended between its steps", async () => {
+  await using system = await start();
+  const own = system.client.queue("work");
+  await using _worker = own.work((job) => job.receive("go"));
+  const add = () => system.queue.add("a", {}, { deduplication: { id: "key", replace: true } });
+  const { id = "" } = await add();
+  await eventually("the suspension", async () => (await own.getJob(id))?.waitingFor === "message");
+  assert.is((await add()).id, id);
+});
+
 test("as in Redis, an id can be a number, a number can be text, and null stands for a missing option", async () => {
   await using system = await start();
   const { queue, work } = system;

@@ -4,7 +4,7 @@
  * unless the holder is delayed. `client.queue` guarantees the opposite of both.
  */
 
-import { stateOf } from "../../records.ts";
+import { hasSteps, stateOf } from "../../records.ts";
 import {
   type DeduplicationOptions,
   holderOf,
@@ -48,7 +48,7 @@ export function deduplicateAsBullmq(
   }
   const found = queue.job(holder);
   const job = found?.deduplicationId === key ? found : undefined;
-  const isDelayed = job !== undefined && stateOf(job) === "delayed";
+  const isDelayed = job !== undefined && stateOf(job) === "delayed" && !hasSteps(job); // A job with steps has begun.
   if (replace && isDelayed) {
     dropFollower(queue, key, holder, context);
     hold(id, extend === true); // First, because deleting the holder would end the `ttlMs`.
