@@ -6,7 +6,7 @@ import { type Client, connect } from "../../../src/index.ts";
 import { memoryOf, peakMemoryOf } from "../backlog/usage.ts";
 import { type Processes, startProcesses } from "../compare/conclave.ts";
 import { onProgress, TIMEOUT_MS } from "../comparison.ts";
-import { wrongAnswer } from "../failure.ts";
+import { failed, wrongAnswer } from "../failure.ts";
 import { sleep } from "../leader-changes.ts";
 import { rounded } from "../samples.ts";
 import { nextFolder } from "../systems.ts";
@@ -18,10 +18,16 @@ const QUEUE = "onboarding";
 const BATCH = 1_000;
 /** Limits the heap as for a container of 512 MiB. On a large host, V8 would let garbage fill much more memory. */
 const NODE_OPTIONS = "--max-old-space-size=320 --max-semi-space-size=4";
-/** The default quota is a quarter of the heap, which is too small for 100,000 runs. */
-const QUOTA_BYTES = 280 * 1_024 * 1_024;
+const MIB = 1_024 * 1_024;
 
-const toMib = (bytes: number): number => Math.round(bytes / 1_024 / 1_024);
+interface SleepersOptions {
+  readonly runs: number;
+  /** The memory quota in MiB. */
+  readonly quota: number;
+  readonly seconds: number;
+}
+
+const toMib = (bytes: number): number => Math.round(bytes / MIB);
 
 /** Starts the runs in batches, and resolves when all of them sleep. */
 async function fill(client: Client, runs: number): Promise<void> {
@@ -29,17 +35,18 @@ async function fill(client: Client, runs: number): Promise<void> {
   for (let added = 0; added < runs; ) {
     const jobs = Array.from({ length: Math.min(BATCH, runs - added) }, () => ({ data: { user: added++ } }));
     await queue.pushBulk(jobs);
-    for (let busy = BATCH; busy > (added < runs ? BATCH / 2 : 0); await sleep(20)) {
-      const { waiting, active } = await queue.getJobCounts();
-      busy = waiting + active;
+    const endMs = performance.now() + TIMEOUT_MS;
+    for (let asleep = 0; asleep < (added < runs ? added - BATCH / 2 : runs); await sleep(20)) {
+      asleep = (await queue.getJobCounts()).delayed;
+      if (performance.now() > endMs) throw failed(`Only ${asleep} runs sleep, and no more start. Raise --quota.`);
     }
   }
 }
 
-export async function measureSleepers({ runs, seconds }: { runs: number; seconds: number }): Promise<SleepersRow[]> {
+export async function measureSleepers({ runs, quota, seconds }: SleepersOptions): Promise<SleepersRow[]> {
   const dataDir = nextFolder();
   const start = (): Promise<Processes> =>
-    startProcesses(dataDir, PROGRAM, [{ oneHost: true, dataDir, quotaBytes: QUOTA_BYTES }], { NODE_OPTIONS });
+    startProcesses(dataDir, PROGRAM, [{ oneHost: true, dataDir, quotaBytes: quota * MIB }], { NODE_OPTIONS });
   let app = await start();
   const client = await connect({ dataDir, timeoutMs: TIMEOUT_MS });
 
