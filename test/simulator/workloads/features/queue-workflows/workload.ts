@@ -159,10 +159,10 @@ export class WorkflowWorkload implements FeatureWorkload {
     }
     if (event.type !== "command" || event.result.type !== "done") return;
     if ((event.args as { queue?: string } | undefined)?.queue === QUEUE)
-      this.#followCommand(event.name, event.args, event.result.value);
+      this.#followCommand(event.name, event.args, event.result.value, machine);
   }
 
-  #followCommand(command: string, args: unknown, answer: unknown): void {
+  #followCommand(command: string, args: unknown, answer: unknown, machine: MachineReader): void {
     if (command === "take") {
       const { consumer, first } = args as ArgsOf<"take">;
       for (const [i, { id, token }] of (answer as TakeAnswer).jobs.entries()) {
@@ -179,7 +179,8 @@ export class WorkflowWorkload implements FeatureWorkload {
     } else if (command === "send") {
       const { id, name, value, messageId } = args as ArgsOf<"send">;
       const message: SentMessage = { name, messageId, value: String(decodeData("message", value)).trimEnd() };
-      this.#jobs.get(id)?.send(message, answer);
+      const page = machine.query("journal", { queue: QUEUE, id, firstStep: 0, firstMessage: 0, withValues: false });
+      this.#jobs.get(id)?.send(message, answer, page !== null);
     }
   }
 }
