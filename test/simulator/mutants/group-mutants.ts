@@ -200,7 +200,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
         file: "features/queue/machine/take.ts",
         find: "    if (job === undefined) break;",
         replace:
-          "    const next = job === undefined ? queue.lists.waiting.first : undefined;\n    if (next) queue.state.jobs.put(queue.name, { ...next, attempts: (next.attempts ?? 0) + 1 });\n    if (job === undefined) break;",
+          "    const limited = job === undefined ? queue.lists.waiting.first : undefined;\n    if (limited) queue.state.jobs.put(queue.name, { ...limited, attempts: (limited.attempts ?? 0) + 1 });\n    if (job === undefined) break;",
       },
     ],
   },
