@@ -4,6 +4,7 @@
  */
 
 import * as path from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import type * as Conclave from "../../../src/index.ts";
 import { runCallers } from "../load/callers.ts";
@@ -19,6 +20,8 @@ export interface JobCost {
 
 const CONCURRENCY = 64;
 const LONE_JOBS = 50;
+const HEAP_SAMPLES = 4;
+const SAMPLE_INTERVAL_MS = 250;
 
 const { project, dataDir, jobs } = JSON.parse(process.argv[2] ?? "");
 const { join }: typeof Conclave = await import(pathToFileURL(path.join(project, "src", "index.ts")).href);
@@ -29,8 +32,14 @@ process.send?.("ready");
 async function readUsage() {
   const [status] = await node.client.cluster.status();
   if (status === undefined || "error" in status) throw new Error("The node has not reported its status.");
-  globalThis.gc?.();
-  return { entries: status.lastIndex, quotaBytes: status.stateBytes, heapBytes: process.memoryUsage().heapUsed };
+  // The lowest sample counts, because a snapshot that is being written holds memory for a while.
+  let heapBytes = Number.POSITIVE_INFINITY;
+  for (let i = 0; i < HEAP_SAMPLES; i++) {
+    await sleep(SAMPLE_INTERVAL_MS);
+    globalThis.gc?.();
+    heapBytes = Math.min(heapBytes, process.memoryUsage().heapUsed);
+  }
+  return { entries: status.lastIndex, quotaBytes: status.stateBytes, heapBytes };
 }
 
 const busy = node.client.queue("busy", { defaultJobOptions: { removeOnComplete: true } });
