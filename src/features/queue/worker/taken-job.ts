@@ -61,6 +61,8 @@ const NO_STEPS =
 const CHILD_HAS_FAILED =
   "can't wait for more children, because a child that BullMQ has added has failed. Retry that child.";
 
+const rejectSteps = (): Promise<never> => nameCaller(Promise.reject(invalidArgument(NO_STEPS)));
+
 /**
  * The state of the program's work on a job.
  *
@@ -238,15 +240,15 @@ export class TakenJob<T> implements Job<T>, Origin {
   // These three are getters, so that a function can destructure them, as in `({ data, step }) => …`.
 
   get step(): Job<T>["step"] {
-    return (...args) => this.#getSteps()?.step(...args) ?? Promise.reject(invalidArgument(NO_STEPS));
+    return (...args) => this.#getSteps()?.step(...args) ?? rejectSteps();
   }
 
   get sleep(): Job<T>["sleep"] {
-    return (name, duration) => this.#getSteps()?.sleep(name, duration) ?? Promise.reject(invalidArgument(NO_STEPS));
+    return (name, duration) => this.#getSteps()?.sleep(name, duration) ?? rejectSteps();
   }
 
   get receive(): Job<T>["receive"] {
-    return (name, options) => this.#getSteps()?.receive(name, options) ?? Promise.reject(invalidArgument(NO_STEPS));
+    return (name, options) => this.#getSteps()?.receive(name, options) ?? rejectSteps();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
