@@ -69,6 +69,10 @@ const OF_CLIENT: Readonly<Record<string, (client: Client, probe: () => undefined
     await asStranger(() => client.queue("retried").push(1));
   },
   "Queue.work(run)": (client, probe) => client.queue("mails").work(() => probe() ?? tenant.enterWith("last job")),
+  "Job.step(run)": async (client, probe) => {
+    client.queue("workflows").work((job) => job.step("probe", probe));
+    await asStranger(() => client.queue("workflows").push(1));
+  },
   "Queue.work(onCompleted)": (client, onCompleted) => client.queue("completing").work(ignore, { onCompleted }),
   "Queue.work(onError)": (client, onError) => client.queue("failing").work(fail, { onError }),
   "Queue.subscribe(onEvent)": (client, probe) => client.queue("mails").subscribe(probe),
