@@ -38,7 +38,8 @@ async function fill(client: Client, runs: number): Promise<void> {
     const endMs = performance.now() + TIMEOUT_MS;
     for (let asleep = 0; asleep < (added < runs ? added - BATCH / 2 : runs); await sleep(20)) {
       asleep = (await queue.getJobCounts()).delayed;
-      if (performance.now() > endMs) throw failed(`Only ${asleep} runs sleep, and no more start. Raise --quota.`);
+      if (performance.now() > endMs)
+        throw failed(`Only ${asleep} runs sleep, and no further run starts. Raise --quota.`);
     }
   }
 }
