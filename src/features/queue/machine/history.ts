@@ -331,8 +331,8 @@ export class JobHistory {
 
   #keepOutcome(queue: string, job: FinishedJob, context: Context): void {
     const place = { position: context.fencingToken(), sinceMs: context.elapsedMs };
-    const outcome = { ...withoutJournal(job), data: undefined, children: undefined, log: undefined };
-    this.#addToList(queue, Object.assign(outcome, place), context);
+    const outcome = { ...withoutJournal(job), data: undefined, children: undefined, log: undefined, ...place };
+    this.#addToList(queue, outcome, context);
   }
 
   /** Returns the bytes by which the shared options have grown or shrunk. */

@@ -20,11 +20,10 @@ import { findReported } from "./attempts.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { newJournal } from "./journal-tables.ts";
 import { checkBytes, enqueued, toDueMs } from "./lifecycle.ts";
+import { MAX_PAGE_BYTES } from "./queries.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";
 import { transition } from "./transition.ts";
-
-const MAX_PAGE_BYTES = 1024 * 1024;
 
 export interface StepsRequest extends OfTakenJob {
   readonly steps: readonly SentStep[];

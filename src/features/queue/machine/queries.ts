@@ -115,7 +115,7 @@ export interface JobsRequest extends Selection {
 }
 
 const MAX_BRIEF_BYTES = 2 * 1024;
-const MAX_PAGE_BYTES = 1024 * 1024;
+export const MAX_PAGE_BYTES = 1024 * 1024;
 /**
  * The maximum number of jobs that are scanned for one page, and for one metric in each queue. This keeps queries short.
  */
