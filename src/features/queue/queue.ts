@@ -231,8 +231,8 @@ export interface Queue<T> {
    */
   remove(id: string | number, options?: CallOptions): Promise<boolean>;
   /**
-   * Empties the queue: calls `remove` for each job that waits, is delayed, or sleeps between steps. Returns the number of removed jobs,
-   * including descendants. Active jobs, schedules, and jobs that are added during the call stay.
+   * Empties the queue: calls `remove` for each job that waits, is delayed, or sleeps between steps. Returns the number
+   * of removed jobs, including descendants. Active jobs, schedules, and jobs that are added during the call stay.
    *
    * A large queue is drained by several commands, and no job starts between them. The cluster finishes a drain that
    * has begun, even if this call fails or its process ends.

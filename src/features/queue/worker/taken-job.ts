@@ -317,7 +317,7 @@ export class TakenJob<T> implements Job<T>, Origin {
     return this.#journal;
   }
 
-  /** Returns undefined if the job has no steps. See `JournalClient.close`. */
+  /** Returns undefined if the journal was never opened. See `JournalClient.close`. */
   closeJournal(): Promise<void> | undefined {
     return this.#journal?.close();
   }

@@ -1,4 +1,4 @@
-/** The errors that end the attempts of a job. They have a file of their own, so that importing it loads no worker. */
+/** The errors that end the attempts of a job. They have a file of their own, so that importing them loads no worker. */
 
 /**
  * Throw this in a worker's function to fail the job without further attempts. Any error with this name does the same.

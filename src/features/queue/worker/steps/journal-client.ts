@@ -17,7 +17,7 @@ import { markUnrecoverable } from "../unrecoverable.ts";
 
 /** A step that has run for this time is stored as running, so that operators see it. */
 const SHOW_AFTER_MS = 200;
-/** While steps run, a job learns of a message within this time. */
+/** The pause between two checks for messages and due waits, while steps run. */
 const POLL_MS = 250;
 const MAX_BATCH_BYTES = 64 * 1024;
 
