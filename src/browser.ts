@@ -24,7 +24,7 @@ import { listenToPage, pageNetwork, toSocketUrl } from "./platform/runtime/netwo
 import { ownFields } from "./platform/security/own-fields.ts";
 
 export type { Subscription } from "./client/topics.ts";
-export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/answers.ts";
+export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/responses.ts";
 export { Rejection } from "./machine/typed/definition.ts";
 export type { PageActor, PageClient } from "./pages/client/client.ts";
 export type { PageState } from "./pages/client/connection.ts";

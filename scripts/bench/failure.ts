@@ -14,7 +14,7 @@ export class Failure extends Error {
   }
 }
 
-export const wrongAnswer = (message: string): Failure => new Failure("WRONG_ANSWER", message);
+export const wrongResult = (message: string): Failure => new Failure("WRONG_ANSWER", message);
 export const failed = (message: string): Failure => new Failure("FAILED", message);
 /** The error for a child process that Ctrl-C has ended before the child had installed its signal handler. */
 export const interrupted = (): Failure => new Failure("INTERRUPTED", "The benchmark was interrupted.");

@@ -1,6 +1,6 @@
 /** Records all writes of a benchmark, and finds writes that were lost, reordered or applied twice. */
 
-import { wrongAnswer } from "./failure.ts";
+import { wrongResult } from "./failure.ts";
 
 /** The value and revision of a key in the store. */
 export interface StoredValue {
@@ -52,7 +52,7 @@ export class Ledger {
   /** Records the result of a put. @throws Failure if the revision is invalid */
   acknowledge(put: number, revision: number | undefined): void {
     if (revision === undefined || !Number.isSafeInteger(revision) || revision < 1) {
-      throw wrongAnswer(`${this.#name(put)} was acknowledged with revision ${revision}, which is not valid.`);
+      throw wrongResult(`${this.#name(put)} was acknowledged with revision ${revision}, which is not valid.`);
     }
     this.#revisions[put] = revision;
   }
@@ -78,9 +78,9 @@ export class Ledger {
     for (let put = 0; put < this.#puts; put++) {
       const client = this.#clients[put] ?? 0;
       const before = last.get(client);
-      if (this.#revision(put) === UNACKNOWLEDGED) throw wrongAnswer(`${this.#name(put)} was never acknowledged.`);
+      if (this.#revision(put) === UNACKNOWLEDGED) throw wrongResult(`${this.#name(put)} was never acknowledged.`);
       if (before !== undefined && this.#revision(put) < this.#revision(before)) {
-        throw wrongAnswer(
+        throw wrongResult(
           `Reordered: ${this.#name(put)} took effect as revision ${this.#revision(put)}, before ${this.#name(before)}, which the same client had issued earlier, as revision ${this.#revision(before)}.`,
         );
       }
@@ -89,9 +89,9 @@ export class Ledger {
     const revisions = this.#revisions.slice(0, this.#puts).sort();
     for (let i = 1; i < revisions.length; i++) {
       const [before = 0, revision = 0] = [revisions[i - 1], revisions[i]];
-      if (revision === before) throw wrongAnswer(`Two puts were acknowledged with the same revision, ${revision}.`);
+      if (revision === before) throw wrongResult(`Two puts were acknowledged with the same revision, ${revision}.`);
       if (revision !== before + 1) {
-        throw wrongAnswer(`Applied twice: no put was acknowledged with a revision between ${before} and ${revision}.`);
+        throw wrongResult(`Applied twice: no put was acknowledged with a revision between ${before} and ${revision}.`);
       }
     }
   }
@@ -106,7 +106,7 @@ export class Ledger {
     const { value, revision } = stored ?? { value: null, revision: 0 };
     if (value === this.valueOf(put) && revision === this.#revision(put)) return;
     const found = stored == null ? "nothing" : `${JSON.stringify(value).slice(0, 40)} with revision ${revision}`;
-    throw wrongAnswer(
+    throw wrongResult(
       `Lost: ${keyOf(key)} has ${found}, instead of the value of ${this.#name(put)} with revision ${this.#revision(put)}.`,
     );
   }
@@ -125,7 +125,7 @@ export class Ledger {
       highest = Math.max(highest, this.#revision(put));
     }
     if (highest === 0 || revision === highest) return;
-    throw wrongAnswer(
+    throw wrongResult(
       `Applied twice: the store has revision ${revision}, and the last put was acknowledged with ${highest}.`,
     );
   }

@@ -80,15 +80,15 @@ export function rateLimitStore(
     }
 
     incr(key: unknown, callback: Callback, timeWindow: number, max: number): void {
-      answer(callback, this.#add(key, timeWindow, max));
+      respond(callback, this.#add(key, timeWindow, max));
     }
 
     read(key: unknown, callback: Callback): void {
-      answer(callback, this.#windows.get(key));
+      respond(callback, this.#windows.get(key));
     }
 
     decr(key: unknown, callback: Callback): void {
-      answer(callback, this.#windows.takeBack(key));
+      respond(callback, this.#windows.takeBack(key));
     }
 
     child(options: object): Store {
@@ -106,7 +106,7 @@ export function rateLimitStore(
   };
 }
 
-function answer(callback: Callback, result: Promise<Window | null>): void {
+function respond(callback: Callback, result: Promise<Window | null>): void {
   result.then(
     (window) => callback(null, { current: window?.count ?? 0, ttl: window?.leftMs ?? 0 }),
     (error) => callback(error),

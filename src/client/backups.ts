@@ -7,7 +7,7 @@ import { ByteWriter } from "../platform/codec/bytes.ts";
 import { hasCode } from "../platform/errors.ts";
 import { Backoff, isNodeFault, isRetryable } from "../platform/retry.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { AnswerTo } from "../transport/protocol/node.ts";
+import type { ResponseTo } from "../transport/protocol/node.ts";
 import { invalidResponse } from "./errors.ts";
 import type { LeaderTracker } from "./leader-tracker.ts";
 import type { BackupOptions } from "./options.ts";
@@ -39,8 +39,8 @@ const PART_TIMEOUT_MS = 10_000;
 const MAX_PART_FAILURES = 6;
 
 /** A snapshot that the node at `url` keeps for this client. */
-type KeptSnapshot = AnswerTo<{ type: "take-snapshot" }> & { readonly url: string };
-type Chunks = AnswerTo<{ type: "read-snapshot"; index: number; offset: number }>;
+type KeptSnapshot = ResponseTo<{ type: "take-snapshot" }> & { readonly url: string };
+type Chunks = ResponseTo<{ type: "read-snapshot"; index: number; offset: number }>;
 
 /** See `ClusterAdmin.backup`. */
 export async function* readBackup(
@@ -70,7 +70,7 @@ export async function* readBackup(
       return;
     } catch (error) {
       const isLost = isRetryable(error) || isNodeFault(error) || hasCode(error, "COMPACTED");
-      if (!isLost || hasCode(error, "ANSWER_TOO_LARGE", "CLOSED")) throw error;
+      if (!isLost || hasCode(error, "RESPONSE_TOO_LARGE", "CLOSED")) throw error;
       failure = error;
     } finally {
       leaderTracker.tell(url, { type: "release-snapshot", index });
@@ -94,9 +94,9 @@ function takeSnapshot(
   return requests.run({ to, preferred, asksAllNodes: true, repeatable: true, timeoutMs, signal }, async (attempt) => {
     // Waits for the answer even after the attempt has ended, and then releases the snapshot. Otherwise the node would
     // keep the snapshot, and reject other backups.
-    const answer = await attempt.ask({ type: "take-snapshot" }, { timeoutMs: timeoutMs + PART_TIMEOUT_MS });
-    if (attempt.waiting === 0) leaderTracker.tell(attempt.url, { type: "release-snapshot", index: answer.index });
-    return { ...answer, url: attempt.url };
+    const response = await attempt.ask({ type: "take-snapshot" }, { timeoutMs: timeoutMs + PART_TIMEOUT_MS });
+    if (attempt.waiting === 0) leaderTracker.tell(attempt.url, { type: "release-snapshot", index: response.index });
+    return { ...response, url: attempt.url };
   });
 }
 

@@ -102,7 +102,7 @@ export class Commands {
   /** Proves to the nodes that the session belongs to this client. */
   readonly #secret: string;
   /** The pending request to open a session, and the leader to which it was sent. */
-  #opening: { readonly leader: ConnectedLeader | null; readonly answer: Promise<void> } | null = null;
+  #opening: { readonly leader: ConnectedLeader | null; readonly response: Promise<void> } | null = null;
   #nextNumber = 1;
   #submitted = 0;
   /** The active holds of `holdUntil`. Commands whose `position` is at least `from` are not sent yet. */
@@ -189,11 +189,11 @@ export class Commands {
       ...traceparentsOf(batch),
     });
     try {
-      const answer = await attempt.ask({ type: "commands", batch: bytes, ...(isUrgent && { isUrgent }) });
-      const outcomes = decodeOutcomes(answer.outcomes);
+      const response = await attempt.ask({ type: "commands", batch: bytes, ...(isUrgent && { isUrgent }) });
+      const outcomes = decodeOutcomes(response.outcomes);
       if (outcomes.length !== batch.length) throw invalidResponse();
-      for (const { trace } of batch) if (trace !== null) trace.index = answer.index;
-      lastSeen.advanceFromLeader(answer.index, seenBefore);
+      for (const { trace } of batch) if (trace !== null) trace.index = response.index;
+      lastSeen.advanceFromLeader(response.index, seenBefore);
       // Each answer that shows progress restarts the default timeouts. In a large burst, later commands would otherwise
       // time out with `UNKNOWN_OUTCOME` while they only wait for their turn.
       if (outcomes[0]?.type !== "gap") this.#calls.postpone();
@@ -209,18 +209,18 @@ export class Commands {
     if (this.#opening?.leader !== attempt.leader) {
       // Keeps waiting for the answer even if the attempt ends. Otherwise the nodes would keep a session open that the
       // client never learned of.
-      const answer: Promise<void> = attempt
+      const response: Promise<void> = attempt
         .ask({ type: "open-session", secret: this.#secret }, { timeoutMs: attempt.options.timeoutMs })
         .then(({ session }) => {
-          if (this.#opening?.answer === answer) this.#session = session;
+          if (this.#opening?.response === response) this.#session = session;
         })
         .finally(() => {
-          if (this.#opening?.answer === answer) this.#opening = null;
+          if (this.#opening?.response === response) this.#opening = null;
         });
-      this.#opening = { leader: attempt.leader, answer };
+      this.#opening = { leader: attempt.leader, response };
     }
     try {
-      await this.#opening.answer;
+      await this.#opening.response;
       this.#queue.recall(attempt, false);
     } catch (error) {
       if (isRetryable(error) || attempt.waiting === 0) throw error;

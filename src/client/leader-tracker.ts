@@ -8,13 +8,13 @@ import { Alarm } from "../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { Closing, Routes } from "../transport/link/index.ts";
 import { type ActorContext, type ActorRef, normalUrl, type Peer } from "../transport/mailbox/index.ts";
-import { DIRECTORY_ACTOR, type DirectoryAnswer, directoryProtocol } from "../transport/protocol/directory.ts";
+import { DIRECTORY_ACTOR, type DirectoryResponse, directoryProtocol } from "../transport/protocol/directory.ts";
 import type { LeaderView } from "../transport/protocol/leader.ts";
 import {
   type Member,
   NODE_ACTOR,
-  type NodeAnswer,
   type NodeMessage,
+  type NodeResponse,
   nodeProtocol,
 } from "../transport/protocol/node.ts";
 import { timeoutError } from "./errors.ts";
@@ -37,7 +37,7 @@ import { ClientRoutes } from "./routes.ts";
 
 export type { LeaderInfo, LinkFailure };
 
-export type NodeRef = ActorRef<NodeMessage, NodeAnswer>;
+export type NodeRef = ActorRef<NodeMessage, NodeResponse>;
 
 /** A leader to which the client has a link. A new term or a new link gets a new object, so identity detects changes. */
 export interface ConnectedLeader extends LeaderInfo {
@@ -392,16 +392,16 @@ export class LeaderTracker {
     const { peer } = link;
     const { context } = this.#options;
     const directory = isDirectory ? context.ref(`${url}/${DIRECTORY_ACTOR}`, directoryProtocol) : null;
-    const receive = (answer: NodeAnswer | DirectoryAnswer): void => {
-      if (answer.type !== "leader") return;
-      if (answer.view.leader === null && url === this.#search.ownNode) this.#fetchOwnMembers(url);
-      link.reason = "reason" in answer ? answer.reason : undefined;
-      this.update(answer.view, peer);
+    const receive = (response: NodeResponse | DirectoryResponse): void => {
+      if (response.type !== "leader") return;
+      if (response.view.leader === null && url === this.#search.ownNode) this.#fetchOwnMembers(url);
+      link.reason = "reason" in response ? response.reason : undefined;
+      this.update(response.view, peer);
     };
     (directory ?? this.node(url)).ask({ type: "subscribe" }, ASK_OPTIONS).then(receive, () => {});
     directory?.ask({ type: "list" }, ASK_OPTIONS).then(
-      (answer) =>
-        answer.type === "members" && this.addMembers(answer.members.map(({ name, url }) => ({ id: name, url }))),
+      (response) =>
+        response.type === "members" && this.addMembers(response.members.map(({ name, url }) => ({ id: name, url }))),
       () => {},
     );
   }
@@ -414,7 +414,7 @@ export class LeaderTracker {
     if (this.#options.directories.length > 0 || this.#search.rounds <= 1) return;
     const asked = this.node(url).ask({ type: "members" }, ASK_OPTIONS);
     asked.then(
-      (answer) => answer.type === "members" && this.addMembers(answer.members),
+      (response) => response.type === "members" && this.addMembers(response.members),
       () => {},
     );
   }
@@ -425,7 +425,7 @@ export class LeaderTracker {
     this.#askedForMembers = leader;
     leader.node
       .ask({ type: "members" }, ASK_OPTIONS)
-      .then((answer) => answer.type === "members" && this.addMembers(answer.members))
+      .then((response) => response.type === "members" && this.addMembers(response.members))
       .catch(() => {}) // The next call that needs the members fetches them again.
       .finally(() => {
         if (this.#askedForMembers === leader) this.#askedForMembers = null;

@@ -73,12 +73,12 @@ export class Queries {
     const seenBefore = lastSeen.index;
     const minIndex = consistency === "stale" ? seenBefore : 0;
     const queries = encodeList(batch.map(({ bytes }) => bytes));
-    const answer = await attempt.ask({ type: "queries", consistency, anywhere, minIndex, queries });
-    const results = decodeList(answer.results, MAX_QUERIES);
+    const response = await attempt.ask({ type: "queries", consistency, anywhere, minIndex, queries });
+    const results = decodeList(response.results, MAX_QUERIES);
     if (results.length !== batch.length) throw invalidResponse();
     // Only a linearizable read may lower the last seen index. A lease read could be outdated if clocks drift.
-    if (consistency === "linearizable") lastSeen.advanceFromLeader(answer.index, seenBefore);
-    else lastSeen.advance(answer.index);
+    if (consistency === "linearizable") lastSeen.advanceFromLeader(response.index, seenBefore);
+    else lastSeen.advance(response.index);
     for (const [i, result] of results.entries()) batch[i]?.resolve(result);
   }
 }

@@ -14,7 +14,7 @@ import { runSoon } from "../platform/runtime/clock.ts";
 import { List, type ListNode } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { AskOptions } from "../transport/mailbox/index.ts";
-import { ANSWER_TYPES, type AnswerTo, type NodeRequest } from "../transport/protocol/node.ts";
+import { type NodeRequest, RESPONSE_TYPES, type ResponseTo } from "../transport/protocol/node.ts";
 import { type CallStart, OpenCall } from "./call.ts";
 import { describeTransfer, invalidResponse, timeoutError, toConclaveError, unknownOutcome } from "./errors.ts";
 import type { ConnectedLeader, LeaderTracker, NodeRef } from "./leader-tracker.ts";
@@ -115,10 +115,10 @@ export class Attempt {
    *
    * @param options pass options without `onOpen` to receive the answer even after the attempt has ended
    */
-  async ask<Message extends NodeRequest>(message: Message, options = this.options): Promise<AnswerTo<Message>> {
+  async ask<Message extends NodeRequest>(message: Message, options = this.options): Promise<ResponseTo<Message>> {
     try {
-      const answer = await this.#node.ask(message, options);
-      if (answer.type === ANSWER_TYPES[message.type]) return answer as AnswerTo<Message>;
+      const response = await this.#node.ask(message, options);
+      if (response.type === RESPONSE_TYPES[message.type]) return response as ResponseTo<Message>;
       throw invalidResponse();
     } catch (error) {
       // `CLOSED` can only be about the node here, because a closing client ends its attempts first.
@@ -330,7 +330,7 @@ export class RequestQueue<R extends Request> {
       if (request.split !== null) {
         maxBatchSize = Math.min(maxBatchSize, request.split.maxBatchSize);
         // After an answer was too large, sends one batch at a time, so that large answers do not fill the connection.
-        if (this.#attempts.size > 0 && hasCode(request.split.error, "ANSWER_TOO_LARGE")) break;
+        if (this.#attempts.size > 0 && hasCode(request.split.error, "RESPONSE_TOO_LARGE")) break;
       }
       const isTooLarge = batch.length > 0 && bytes + request.byteLength > MAX_CLIENT_BATCH_BYTES;
       if (batch.length >= maxBatchSize || isTooLarge || admit?.(request, batch, bytes) === false) break;
@@ -353,7 +353,7 @@ export class RequestQueue<R extends Request> {
       this.#sentBytes += request.byteLength;
     }
     this.#options.send(attempt, batch).then(
-      () => this.#handleAnswer(attempt),
+      () => this.#handleResponse(attempt),
       (error: unknown) => this.#handleError(attempt, toConclaveError(error)),
     );
   }
@@ -366,7 +366,7 @@ export class RequestQueue<R extends Request> {
     attempt.releaseLink?.();
   }
 
-  #handleAnswer(attempt: Attempt): void {
+  #handleResponse(attempt: Attempt): void {
     this.#backoff.reset();
     this.#forgetErrors();
     if (attempt.waiting === 0) return;

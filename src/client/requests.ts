@@ -5,7 +5,7 @@
 import type { ConclaveError } from "../platform/errors.ts";
 import { List } from "../platform/runtime/collections/short-lived.ts";
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { AnswerTo, NodeRequest } from "../transport/protocol/node.ts";
+import type { NodeRequest, ResponseTo } from "../transport/protocol/node.ts";
 import { type CallStart, Calls, type CallsOptions } from "./call.ts";
 import type { ConnectedLeader, LeaderTracker } from "./leader-tracker.ts";
 import {
@@ -51,7 +51,7 @@ export class Requests {
    * Otherwise `ABORTED` or `CLOSED`, and at the deadline `TIMEOUT`, `NO_LEADER` or the most recent rejection, such as
    * `BUSY`
    */
-  request<Message extends NodeRequest>(message: Message, options: RequestOptions): Promise<AnswerTo<Message>> {
+  request<Message extends NodeRequest>(message: Message, options: RequestOptions): Promise<ResponseTo<Message>> {
     return this.run(options, (attempt) => attempt.ask(message));
   }
 

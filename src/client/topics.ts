@@ -215,7 +215,7 @@ export class Topics {
       case "message":
       case "call":
       case "signal":
-      case "answer":
+      case "response":
       case "broadcast": {
         const kind = type === "signal" ? "call" : type;
         const listeners = this.#listeners.get(idOf({ kind, topic }))?.all;

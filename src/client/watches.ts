@@ -65,10 +65,10 @@ export interface WatchSource<Change> {
   readonly id: string;
   /** A query that a node answers without waiting. `newest` reads the latest revision from its answer. */
   readonly newestQuery: Uint8Array;
-  newest(answer: Uint8Array): number;
+  newest(response: Uint8Array): number;
   /** A query for the changes from a revision on, whose answer `read` decodes. */
   query(fromRevision: number, limit: number): Uint8Array;
-  read(answer: Uint8Array): WatchPage<Change>;
+  read(response: Uint8Array): WatchPage<Change>;
 }
 
 export type WatchPage<Change> = ChangesPage<WithRevision<Change>>;
@@ -240,8 +240,8 @@ export class Watches {
     const controller = new AbortController();
     const signal = linkAbort(controller, ...signals);
     const read = async (): Promise<number> => {
-      const answer = await queries.query(source.newestQuery, { signal, timeoutMs: START_TIMEOUT_MS });
-      return decodeResponse("BAD_MESSAGE", () => source.newest(answer)) + 1;
+      const response = await queries.query(source.newestQuery, { signal, timeoutMs: START_TIMEOUT_MS });
+      return decodeResponse("BAD_MESSAGE", () => source.newest(response)) + 1;
     };
     try {
       return await retryUntilAvailable(environment, read, signal);
@@ -332,7 +332,7 @@ export class Watches {
       }
     } catch (error) {
       if (hasCode(error, "ABORTED", "TIMEOUT")) leaderTracker.tell(url, { type: "end-poll", id });
-      if (!hasCode(error, "ANSWER_TOO_LARGE") || watch.maxPageSize === 1) {
+      if (!hasCode(error, "RESPONSE_TOO_LARGE") || watch.maxPageSize === 1) {
         watch.last = null;
         throw error;
       }

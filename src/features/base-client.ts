@@ -23,10 +23,10 @@ import { checkNoOptions, checkOptions, rejectInvalid } from "../platform/options
 import type { ClientEnvironment } from "../platform/runtime/environment.ts";
 import type { Backend } from "./backend.ts";
 import { type Counter, counter } from "./counter/client.ts";
-import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/answers.ts";
 import type { SpaceClientOptions } from "./key-value/client.ts";
 import { type KeyValueStore, PUT_OPTIONS, type PutOptions } from "./key-value/client.ts";
 import type { Expected, Value } from "./key-value/commands.ts";
+import type { Change, KeyValueEntry, KeyValuePage, KeyValueResults } from "./key-value/responses.ts";
 import { ONCE, RATE_LIMITS, SERVICES } from "./key-value/spaces.ts";
 import type { Transaction, TransactionOperation, TransactionResult } from "./key-value/transactions.ts";
 import type { ElectedLeader, LockBackend } from "./lock/backend.ts";
@@ -232,7 +232,7 @@ export abstract class BaseClient implements KeyValueStore {
    * else console.log("the leader is", results[0]?.value);
    * ```
    *
-   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `ANSWER_TOO_LARGE`, `NOT_A_NUMBER`, `WRONG_TYPE`
+   * @throws ConclaveError `INVALID_ARGUMENT`, `TOO_LARGE`, `RESPONSE_TOO_LARGE`, `NOT_A_NUMBER`, `WRONG_TYPE`
    */
   transaction<
     const Then extends readonly TransactionOperation[] = readonly [],

@@ -97,7 +97,7 @@ export const MAX_CLIENT_READS = 256;
  * The largest encoded result of a machine or an actor. It fits into a message of the default size. It is not a setting,
  * because all nodes must reject the same commands.
  */
-export const MAX_ANSWER_BYTES = 8_000_000;
+export const MAX_RESPONSE_BYTES = 8_000_000;
 /**
  * The maximum number of leases in a cluster; a small quota allows fewer. A client has one lease for each time to live
  * that it uses.

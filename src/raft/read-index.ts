@@ -97,7 +97,7 @@ function checkConfirmedRounds(raft: Raft, effects: Effects, leader: Leader): voi
   const { readRound } = leader;
   if (readRound === null || readRound.round > confirmed) return;
   leader.readRound = null;
-  for (const requester of readRound.requesters) answerRead(raft, effects, requester, readRound.index);
+  for (const requester of readRound.requesters) respondToRead(raft, effects, requester, readRound.index);
 }
 
 /**
@@ -115,7 +115,7 @@ function renewLease(raft: Raft, leader: Leader, confirmed: number): void {
   leader.leaseUntilMs = Math.max(leader.leaseUntilMs, sentMs + electionTimeoutMinMs * (1 - maxClockDrift));
 }
 
-function answerRead(raft: Raft, effects: Effects, requester: ReadRequester, index: LogIndex): void {
+function respondToRead(raft: Raft, effects: Effects, requester: ReadRequester, index: LogIndex): void {
   if ("ticket" in requester) {
     effects.reads.push({ ticket: requester.ticket, index });
   } else {

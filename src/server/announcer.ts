@@ -10,8 +10,8 @@ import { getConfigurationEntry } from "../raft/index.ts";
 import type { ActorRef, Peer } from "../transport/mailbox/index.ts";
 import {
   DIRECTORY_ACTOR,
-  type DirectoryAnswer,
   type DirectoryMessage,
+  type DirectoryResponse,
   directoryProtocol,
 } from "../transport/protocol/directory.ts";
 import { type LeaderView, NO_LEADER } from "../transport/protocol/leader.ts";
@@ -89,9 +89,9 @@ export class Announcer {
       this.#ref(url)
         .ask({ type: "list" }, { timeoutMs: TIMEOUT_MS })
         .then(
-          (answer) => {
-            if (answer.type !== "members") return;
-            const urls = answer.members.map((member) => member.url);
+          (response) => {
+            if (response.type !== "members") return;
+            const urls = response.members.map((member) => member.url);
             this.#knownUrls.set(url, urls);
           },
           () => {}, // The next call asks again.
@@ -163,7 +163,7 @@ export class Announcer {
       );
   }
 
-  #ref(url: string): ActorRef<DirectoryMessage, DirectoryAnswer> {
+  #ref(url: string): ActorRef<DirectoryMessage, DirectoryResponse> {
     return this.#context.actor.ref(`${url}/${DIRECTORY_ACTOR}`, directoryProtocol);
   }
 

@@ -46,14 +46,14 @@ test("a task does not run while its process can't reach the cluster, and runs la
     assert.ok(await coordinator.shouldRun("clean-up:2026-12-23T03:00:00.000Z"));
     cluster.partition(["client"], cluster.ids);
     let isReachable = false;
-    const answer = coordinator.shouldRun("clean-up:2026-12-23T04:00:00.000Z").then((mayRun) => {
+    const response = coordinator.shouldRun("clean-up:2026-12-23T04:00:00.000Z").then((mayRun) => {
       assert.ok(isReachable);
       return mayRun;
     });
     assert.is(await client.get("key").catch(() => "failed"), "failed");
     isReachable = true;
     cluster.heal();
-    assert.ok(await answer);
+    assert.ok(await response);
   }));
 
 test("with `repeat` or `noOverlap`, a run does not start while another process makes the previous one", () =>

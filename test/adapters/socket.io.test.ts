@@ -187,7 +187,7 @@ test("clients of all servers acknowledge a broadcast, also with binary data", ()
     const sockets = await Promise.all([a, b, c, c].map(({ connect }) => connect()));
     for (const [i, socket] of sockets.entries()) socket.on("number", (callback) => callback(Buffer.from([i])));
     const answers: Buffer[] = await a.io.timeout(60_000).emitWithAck("number");
-    assert.ok(answers.every((answer) => Buffer.isBuffer(answer)));
+    assert.ok(answers.every((response) => Buffer.isBuffer(response)));
     assert.equal(answers.map(([i]) => i).sort(), [0, 1, 2, 3]);
     assert.equal(await a.io.to("an empty room").timeout(60_000).emitWithAck("number"), []);
     const [remote] = await a.io.in([...b.io.sockets.sockets.keys()]).fetchSockets();
@@ -280,10 +280,10 @@ test.slow("a request does not wait for a process that is killed", () =>
     try {
       await other.text(/ready/);
       const io = new Server(createServer(), { adapter: createAdapter(await cluster.client()) });
-      const answers = io.serverSideEmitWithAck("question");
+      const responses = io.serverSideEmitWithAck("question");
       await other.text(/received/);
       await other.kill("SIGKILL");
-      assert.equal(await answers, []);
+      assert.equal(await responses, []);
       await io.close();
     } finally {
       await other.kill("SIGKILL");

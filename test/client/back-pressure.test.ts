@@ -2,12 +2,12 @@
 
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/client.ts";
-import { encodePage } from "../../src/features/key-value/answers.ts";
+import { encodePage } from "../../src/features/key-value/responses.ts";
 import { busy, retryAfterMs } from "../../src/platform/errors.ts";
 import { MAX_CLIENT_READS, MAX_CLIENT_WINDOW_BYTES } from "../../src/platform/limits.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
-import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
+import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf, turns } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type Fakes, failing, silent, times, withFakes } from "./fakes.ts";
@@ -35,7 +35,7 @@ async function errorOf(promise: Promise<unknown>): Promise<ConclaveError> {
 }
 
 /** The answer to one query: an empty page. */
-const PAGE: NodeAnswer = {
+const PAGE: NodeResponse = {
   type: "results",
   index: 0,
   results: encodeList([encodePage({ entries: [], more: false, revision: 0 })]),
@@ -63,7 +63,7 @@ test("after BUSY with `retryAfterMs`, neither old nor new commands are sent befo
 test("a command whose deadline comes before the retry ends with BUSY and the `retryAfterMs` of the node", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
-    fakes.n1.commandScript = [times(1_000, (_batch, answer) => answer.fail(busy("scripted", 4_000)))];
+    fakes.n1.commandScript = [times(1_000, (_batch, responder) => responder.fail(busy("scripted", 4_000)))];
     const rejected = errorOf(client.put("a", "1", { timeoutMs: 100 }));
     await fakes.n1.batches.first(2);
     await client.get("warm", { consistency: "stale" }); // Its answer arrives after the rejection.
@@ -74,7 +74,7 @@ test("a command whose deadline comes before the retry ends with BUSY and the `re
 
 test("a command whose session is rejected ends with BUSY and the `retryAfterMs` of the node", () =>
   withFakes(async (fakes) => {
-    fakes.n1.openScript = [times(1_000, (_question, answer) => answer.fail(busy("scripted", 4_000)))];
+    fakes.n1.openScript = [times(1_000, (_question, responder) => responder.fail(busy("scripted", 4_000)))];
     const client = await fakes.client();
     const error = await errorOf(client.put("a", "1", { timeoutMs: 300 }));
     assert.equal([error.code, retryAfterMs(error)], ["BUSY", 4_000]);
@@ -83,7 +83,7 @@ test("a command whose session is rejected ends with BUSY and the `retryAfterMs` 
 test("commands are sent to a new leader at once, although the old one has asked to wait", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
-    fakes.n1.commandScript = [times(1_000, (_batch, answer) => answer.fail(busy("scripted", 4_000)))];
+    fakes.n1.commandScript = [times(1_000, (_batch, responder) => responder.fail(busy("scripted", 4_000)))];
     const rejected = client.put("a", "1", { timeoutMs: 3_000 });
     await fakes.n1.batches.first(2);
     for (const node of [fakes.n1, fakes.n2]) node.push(fakes.n2.leading(2));
@@ -100,7 +100,7 @@ test("reads are sent again after `retryAfterMs`, or end with it at their deadlin
     await client.get("a");
     assert.ok(clock.nowMs() - startMs >= 145, `it was sent again after ${clock.nowMs() - startMs} ms`);
     assert.is(fakes.n1.reads.all.length, 2);
-    fakes.n1.readScript = [times(1_000, (_read, answer) => answer.fail(busy("scripted", 4_000)))];
+    fakes.n1.readScript = [times(1_000, (_read, responder) => responder.fail(busy("scripted", 4_000)))];
     assert.is(retryAfterMs(await errorOf(client.get("a", { timeoutMs: 100 }))), 4_000);
     assert.is(fakes.n1.reads.all.length, 3);
   }));
@@ -108,13 +108,13 @@ test("reads are sent again after `retryAfterMs`, or end with it at their deadlin
 test("a stale read is sent to the next node at once, and to all nodes again after the shortest `retryAfterMs`", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
-    fakes.n1.readScript = [times(1_000, (_read, answer) => answer.fail(busy("scripted", 4_000)))];
+    fakes.n1.readScript = [times(1_000, (_read, responder) => responder.fail(busy("scripted", 4_000)))];
     await client.get("a", STALE);
     assert.is(fakes.n2.reads.all.length, 1);
     fakes.n2.readScript = [failing(busy("scripted", 50))];
     await client.get("a", STALE);
     assert.is(fakes.n2.reads.all.length, 3);
-    fakes.n2.readScript = [times(1_000, (_read, answer) => answer.fail(busy("scripted", 3_000)))];
+    fakes.n2.readScript = [times(1_000, (_read, responder) => responder.fail(busy("scripted", 3_000)))];
     const error = await errorOf(client.get("a", { ...STALE, timeoutMs: 100 }));
     assert.is(error.code, "BUSY");
   }));
@@ -124,16 +124,18 @@ test("a client limits the bytes of its unanswered commands, and sends more after
     const client = await connectWithSession(fakes);
     const value = "x".repeat(MiB);
     const count = (3 * MAX_CLIENT_WINDOW_BYTES) / MiB;
-    const answers: (() => void)[] = [];
-    fakes.n1.commandScript = [times(1_000, (batch, answer) => void answers.push(() => fakes.n1.apply(batch, answer)))];
+    const responses: (() => void)[] = [];
+    fakes.n1.commandScript = [
+      times(1_000, (batch, responder) => void responses.push(() => fakes.n1.apply(batch, responder))),
+    ];
     const puts = Array.from({ length: count }, (_, i) => client.put(`k${i}`, value));
     const window = MAX_CLIENT_WINDOW_BYTES / MiB;
     await fakes.n1.batches.first(1 + window);
     await turns(50);
-    assert.is(answers.length, window);
+    assert.is(responses.length, window);
     for (let i = 0; i < count; i++) {
       await fakes.n1.batches.first(2 + i);
-      answers[i]?.();
+      responses[i]?.();
     }
     await Promise.all(puts);
   }));
@@ -161,7 +163,7 @@ test("reads that waited for earlier answers share one request", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
     const open: (() => void)[] = [];
-    fakes.n1.readScript = [times(MAX_CLIENT_READS, (_read, answer) => void open.push(() => answer.ok(PAGE)))];
+    fakes.n1.readScript = [times(MAX_CLIENT_READS, (_read, responder) => void open.push(() => responder.ok(PAGE)))];
     const reads: Promise<unknown>[] = [];
     for (let i = 0; i < MAX_CLIENT_READS + 1; i++) {
       reads.push(client.get("a"));
@@ -169,7 +171,7 @@ test("reads that waited for earlier answers share one request", () =>
       await null;
     }
     await fakes.n1.reads.first(MAX_CLIENT_READS);
-    for (const answer of open) answer();
+    for (const respond of open) respond();
     await Promise.all(reads);
     assert.is(fakes.n1.reads.all.length, MAX_CLIENT_READS + 1);
   }));

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import type { BackupPart } from "../../src/client/backups.ts";
-import type { Answer } from "../../src/transport/mailbox/index.ts";
-import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
+import type { Responder } from "../../src/transport/mailbox/index.ts";
+import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, scriptedError, silent, withFakes } from "./fakes.ts";
@@ -16,16 +16,16 @@ const WHOLE = [...ORIGIN, ...STATE];
 
 /** Lets a node serve a snapshot, at most `maxBytes` at a time. Returns the list to which it adds each request. */
 function serveSnapshot(node: FakeNode, source = "s", requests: string[] = [], maxBytes = 4): string[] {
-  const script = (message: NodeMessage, answer: Answer<NodeAnswer>): boolean => {
+  const script = (message: NodeMessage, responder: Responder<NodeResponse>): boolean => {
     if (message.type === "take-snapshot") {
       requests.push(`${node.id} take`);
-      answer.ok({ type: "snapshot", index: 5, total: STATE.byteLength, origin: ORIGIN });
+      responder.ok({ type: "snapshot", index: 5, total: STATE.byteLength, origin: ORIGIN });
     } else if (message.type === "read-snapshot") {
       requests.push(`${node.id} read ${message.offset}`);
       const bytes = STATE.slice(message.offset, message.offset + maxBytes);
       const end = message.offset + bytes.byteLength;
       const next = end === STATE.byteLength ? null : end;
-      answer.ok({ type: "chunks", bytes, next, total: STATE.byteLength, fileBytes: 0, source });
+      responder.ok({ type: "chunks", bytes, next, total: STATE.byteLength, fileBytes: 0, source });
     } else return false;
     return true;
   };
@@ -46,10 +46,10 @@ async function fileOf(parts: AsyncIterable<BackupPart>): Promise<number[]> {
 }
 
 const scripted =
-  (type: NodeMessage["type"], act: (answer: Answer<NodeAnswer>) => void) =>
-  (message: NodeMessage, answer: Answer<NodeAnswer>): boolean => {
+  (type: NodeMessage["type"], act: (responder: Responder<NodeResponse>) => void) =>
+  (message: NodeMessage, responder: Responder<NodeResponse>): boolean => {
     if (message.type !== type) return false;
-    act(answer);
+    act(responder);
     return true;
   };
 
@@ -83,9 +83,9 @@ test("a part that is rejected with BUSY is requested again, and no other", () =>
     const requests = serveSnapshot(n1);
     const [script] = n1.otherScript;
     let reads = 0;
-    n1.otherScript.unshift((message, answer) => {
-      if (message.type === "read-snapshot" && ++reads % 2 === 0) answer.fail(scriptedError("BUSY"));
-      else script?.(message, answer);
+    n1.otherScript.unshift((message, responder) => {
+      if (message.type === "read-snapshot" && ++reads % 2 === 0) responder.fail(scriptedError("BUSY"));
+      else script?.(message, responder);
       return true;
     });
     assert.equal(await fileOf((await client()).cluster.backup()), WHOLE);
@@ -132,7 +132,7 @@ test("busy nodes are asked again, and the backup ends with BUSY at its deadline"
     n1.otherScript.unshift(failing(scriptedError("BUSY")));
     assert.equal(await fileOf(reader.cluster.backup()), WHOLE);
     assert.is(requests.length, 4);
-    n1.otherScript = [scripted("take-snapshot", (answer) => answer.fail(scriptedError("BUSY")))];
+    n1.otherScript = [scripted("take-snapshot", (responder) => responder.fail(scriptedError("BUSY")))];
     assert.is(await codeOf(fileOf(reader.cluster.backup({ timeoutMs: 100 }))), "BUSY");
   }));
 
@@ -140,7 +140,7 @@ test("a backup ends with TIMEOUT, and not with an internal code, while its node 
   withFakes(async ({ client, n1 }) => {
     const reader = await client({ nodes: [n1.url] });
     await reader.put("a", "1");
-    n1.otherScript = [scripted("take-snapshot", (answer) => answer.fail(scriptedError("NOT_LEADER")))];
+    n1.otherScript = [scripted("take-snapshot", (responder) => responder.fail(scriptedError("NOT_LEADER")))];
     assert.is(await codeOf(fileOf(reader.cluster.backup({ node: "n1", timeoutMs: 100 }))), "TIMEOUT");
   }));
 
@@ -149,8 +149,8 @@ test("a backup ends with TIMEOUT if each new snapshot is lost before its first p
     const reader = await client({ nodes: [n1.url] });
     serveSnapshot(n1);
     const [serve] = n1.otherScript;
-    const reject = scripted("read-snapshot", (answer) => answer.fail(scriptedError("COMPACTED")));
-    n1.otherScript = [(message, answer) => reject(message, answer) || serve?.(message, answer) === true];
+    const reject = scripted("read-snapshot", (responder) => responder.fail(scriptedError("COMPACTED")));
+    n1.otherScript = [(message, responder) => reject(message, responder) || serve?.(message, responder) === true];
     assert.is(await codeOf(fileOf(reader.cluster.backup({ timeoutMs: 5_000 }))), "TIMEOUT");
   }));
 
@@ -159,9 +159,9 @@ test("a backup fails, and does not start again forever, if a part is too large f
     const reader = await client({ nodes: [n1.url] });
     const requests = serveSnapshot(n1);
     const [serve] = n1.otherScript;
-    const reject = scripted("read-snapshot", (answer) => answer.fail(scriptedError("ANSWER_TOO_LARGE")));
-    n1.otherScript = [(message, answer) => reject(message, answer) || serve?.(message, answer) === true];
-    assert.is(await codeOf(fileOf(reader.cluster.backup())), "ANSWER_TOO_LARGE");
+    const reject = scripted("read-snapshot", (responder) => responder.fail(scriptedError("RESPONSE_TOO_LARGE")));
+    n1.otherScript = [(message, responder) => reject(message, responder) || serve?.(message, responder) === true];
+    assert.is(await codeOf(fileOf(reader.cluster.backup())), "RESPONSE_TOO_LARGE");
     assert.equal(requests, ["n1 take"]);
   }));
 
@@ -193,9 +193,9 @@ test("a backup starts again if a part is empty, too long or of another snapshot"
       const requests = serveSnapshot(n1);
       const [script] = n1.otherScript;
       let reads = 0;
-      n1.otherScript.unshift((message, answer) => {
-        if (message.type === "read-snapshot" && ++reads === 2) answer.ok(wrong);
-        else script?.(message, answer);
+      n1.otherScript.unshift((message, responder) => {
+        if (message.type === "read-snapshot" && ++reads === 2) responder.ok(wrong);
+        else script?.(message, responder);
         return true;
       });
       assert.equal(await fileOf(reader.cluster.backup()), WHOLE);

@@ -1,9 +1,9 @@
 /** Requests of `client.cluster` while the leader changes. */
 
 import * as assert from "uvu/assert";
-import type { Answer } from "../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../src/transport/mailbox/index.ts";
 import { NO_LEADER } from "../../src/transport/protocol/leader.ts";
-import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
+import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { once, scriptedError, withFakes } from "./fakes.ts";
@@ -13,13 +13,13 @@ const test = virtualSuite("client: admin");
 test("a transfer succeeds although its client connects to the new leader before the old one answers", () =>
   withFakes(async ({ client, directory, n1, n2 }) => {
     const own = await client();
-    const asked = new Events<Answer<NodeAnswer>>();
-    n1.otherScript = [once((_message, answer) => asked.add(answer))];
+    const asked = new Events<Responder<NodeResponse>>();
+    n1.otherScript = [once((_message, responder) => asked.add(responder))];
     const transferred = own.cluster.transferLeadership("n2");
-    const [answer] = await asked.first(1);
+    const [responder] = await asked.first(1);
     directory.push(n2.leading(2));
     await own.put("a", "1"); // n2 has answered: the client is connected to it.
-    answer?.ok({ type: "done" });
+    responder?.ok({ type: "done" });
     await transferred;
   }));
 
@@ -45,10 +45,10 @@ test("the members are those that the leader knows, not those of a former leader 
     n1.members = [];
     n2.members = [{ id: "n2", url: n2.url, role: "voter", priority: 0, incarnation: null, promotion: null }];
     n1.membersScript = [
-      ({ ofLeader }, answer) => {
+      ({ ofLeader }, responder) => {
         if (ofLeader !== true) return false;
         directory.push(n2.leading(2));
-        answer.fail(scriptedError("NOT_LEADER"));
+        responder.fail(scriptedError("NOT_LEADER"));
         return true;
       },
     ];
@@ -59,13 +59,13 @@ test("a node still answers a request for its status after another one was found 
   withFakes(async ({ client, directory, n1, n2 }) => {
     for (const fake of [directory, n1, n2]) fake.view = NO_LEADER;
     const own = await client();
-    const asked = new Events<Answer<NodeAnswer>>();
-    n2.statusScript = [once((_message, answer) => asked.add(answer))];
+    const asked = new Events<Responder<NodeResponse>>();
+    n2.statusScript = [once((_message, responder) => asked.add(responder))];
     const status = own.cluster.status();
-    const [answer] = await asked.first(1);
+    const [responder] = await asked.first(1);
     directory.push(n1.leading(1));
     await own.put("a", "1");
-    answer?.fail(scriptedError("BUSY"));
+    responder?.fail(scriptedError("BUSY"));
     const report = (await status).find(({ id }) => id === "n2");
     assert.is(report !== undefined && "error" in report && report.error.code, "BUSY");
   }));

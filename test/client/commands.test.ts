@@ -58,8 +58,8 @@ test("a client has at most as many unanswered commands as nodes accept for one s
     const client = await connectWithSession(fakes);
     const held: (() => void)[] = [];
     fakes.n1.commandScript = [
-      (batch, answer) => {
-        held.push(() => fakes.n1.apply(batch, answer));
+      (batch, responder) => {
+        held.push(() => fakes.n1.apply(batch, responder));
         return true;
       },
     ];
@@ -82,7 +82,7 @@ test("a client has at most as many unanswered commands as nodes accept for one s
 async function failuresInBurst(fakes: Fakes, connectOptions: CallOptions, options: CallOptions): Promise<number> {
   const client = await connectWithSession(fakes, connectOptions);
   const held: (() => void)[] = [];
-  fakes.n1.commandScript = [(batch, answer) => held.push(() => fakes.n1.apply(batch, answer)) > 0];
+  fakes.n1.commandScript = [(batch, responder) => held.push(() => fakes.n1.apply(batch, responder)) > 0];
   const value = "x".repeat(400_000); // One for each message.
   const results = Promise.allSettled(Array.from({ length: 12 }, () => client.put("k", value, options)));
   for (let left = 10; left > 0; left--) await sleep(1_000).then(() => held.shift()?.());
@@ -146,14 +146,14 @@ test("commands that were rejected because of a gap are sent again, and none is a
     const random = [0.1, 0.9, 0.4, 0.7, 0.2, 0.6];
     let i = 0;
     fakes.n1.commandScript = [
-      (batch, answer) => {
+      (batch, responder) => {
         const share = random[i++ % random.length] ?? 0;
         if (i > 200) return false;
-        if (share < 0.3) answer.fail(scriptedError("BUSY"));
-        else if (share < 0.5) answer.fail(scriptedError("NOT_LEADER"));
+        if (share < 0.3) responder.fail(scriptedError("BUSY"));
+        else if (share < 0.5) responder.fail(scriptedError("NOT_LEADER"));
         else if (share < 0.65)
-          fakes.n1.apply(batch, { ok: () => answer.fail(scriptedError("UNKNOWN_OUTCOME")), fail: () => {} });
-        else fakes.n1.apply(batch, answer);
+          fakes.n1.apply(batch, { ok: () => responder.fail(scriptedError("UNKNOWN_OUTCOME")), fail: () => {} });
+        else fakes.n1.apply(batch, responder);
         return true;
       },
     ];
@@ -205,9 +205,9 @@ test("when the session expires, commands that may have been applied end with UNK
     // The answer to the first command is lost. The second is rejected, and then the session expires.
     fakes.n1.commandScript = [
       once((batch) => fakes.n1.apply(batch, null)),
-      once((_batch, answer) => {
+      once((_batch, responder) => {
         fakes.state.expire(session);
-        answer.fail(scriptedError("BUSY"));
+        responder.fail(scriptedError("BUSY"));
       }),
     ];
     const maybe = codeOf(client.increment("maybe"));
@@ -280,12 +280,12 @@ test("a leader that was replaced does not delay commands to the next one by answ
     await writer.put("a", "1");
     const asked = Promise.withResolvers<() => void>();
     const busy = scriptedError("BUSY", { retryAfterMs: 60_000 });
-    n1.commandScript = [once((_batch, answer) => asked.resolve(() => answer.fail(busy)))];
+    n1.commandScript = [once((_batch, responder) => asked.resolve(() => responder.fail(busy)))];
     const write = writer.put("a", "2");
-    const answer = await asked.promise;
+    const respond = await asked.promise;
     n2.push(n2.leading(2));
     await write;
-    answer();
+    respond();
     await writer.get("a", { consistency: "stale", node: "n1" }); // Its answer comes after the one before.
     await writer.put("a", "3");
   }));
@@ -356,7 +356,7 @@ const WITHOUT_RETRIES = {
 test("a command that was always rejected with BUSY ends with BUSY, and was not applied", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes, { environment: WITHOUT_RETRIES });
-    fakes.n1.commandScript = [times(1_000, (_batch, answer) => answer.fail(scriptedError("BUSY")))];
+    fakes.n1.commandScript = [times(1_000, (_batch, responder) => responder.fail(scriptedError("BUSY")))];
     assert.is(await codeOf(client.put("a", "1", { timeoutMs: 200 })), "BUSY");
     fakes.n1.commandScript = [];
     await client.put("b", "1");
@@ -365,7 +365,7 @@ test("a command that was always rejected with BUSY ends with BUSY, and was not a
 
 test("a command ends with BUSY if the request for a session is always rejected with it", () =>
   withFakes(async (fakes) => {
-    fakes.n1.openScript = [times(1_000, (_question, answer) => answer.fail(scriptedError("BUSY")))];
+    fakes.n1.openScript = [times(1_000, (_question, responder) => responder.fail(scriptedError("BUSY")))];
     const client = await fakes.client();
     assert.is(await codeOf(client.put("a", "1", { timeoutMs: 300 })), "BUSY");
   }));
@@ -459,7 +459,7 @@ test("keys and values may have exactly the largest size, measured in UTF-8", () 
 test("requests to a node that always rejects them are sent again with a delay", () =>
   withFakes(async (fakes) => {
     const client = await connectWithSession(fakes);
-    fakes.n1.commandScript = [times(100_000, (_batch, answer) => answer.fail(scriptedError("NOT_LEADER")))];
+    fakes.n1.commandScript = [times(100_000, (_batch, responder) => responder.fail(scriptedError("NOT_LEADER")))];
     await codeOf(client.put("a", "1", { timeoutMs: 300 }));
     assert.ok(fakes.n1.batches.all.length <= 60, `it was sent ${fakes.n1.batches.all.length} times`);
   }));
@@ -540,26 +540,26 @@ test("`await using` closes a client at the end of the block", () =>
   }));
 
 /** Invalid answers to a command. */
-const INVALID_ANSWERS: readonly (readonly [string, (fakes: Fakes) => void])[] = [
+const INVALID_RESPONSES: readonly (readonly [string, (fakes: Fakes) => void])[] = [
   [
     "malformed outcomes",
     ({ n1 }) => {
       n1.commandScript = [
-        once((_batch, answer) => answer.ok({ type: "outcomes", index: 1, outcomes: Uint8Array.of(1, 2, 3) })),
+        once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes: Uint8Array.of(1, 2, 3) })),
       ];
     },
   ],
   [
     "an answer of another type",
     ({ n1 }) => {
-      n1.commandScript = [once((_batch, answer) => answer.ok({ type: "done" }))];
+      n1.commandScript = [once((_batch, responder) => responder.ok({ type: "done" }))];
     },
   ],
   [
     "too few outcomes",
     ({ n1 }) => {
       n1.commandScript = [
-        once((_batch, answer) => answer.ok({ type: "outcomes", index: 1, outcomes: Uint8Array.of(0, 0, 0, 0) })),
+        once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes: Uint8Array.of(0, 0, 0, 0) })),
       ];
     },
   ],
@@ -567,12 +567,12 @@ const INVALID_ANSWERS: readonly (readonly [string, (fakes: Fakes) => void])[] = 
     "a malformed result",
     ({ n1 }) => {
       const outcomes = Uint8Array.of(1, 0, 0, 0, 0, 1, 0, 0, 0, 0);
-      n1.commandScript = [once((_batch, answer) => answer.ok({ type: "outcomes", index: 1, outcomes }))];
+      n1.commandScript = [once((_batch, responder) => responder.ok({ type: "outcomes", index: 1, outcomes }))];
     },
   ],
 ];
 
-for (const [what, script] of INVALID_ANSWERS) {
+for (const [what, script] of INVALID_RESPONSES) {
   test(`after ${what} a command ends with UNKNOWN_OUTCOME, and the next one works`, () =>
     withFakes(async (fakes) => {
       const client = await connectWithSession(fakes);
@@ -584,7 +584,7 @@ for (const [what, script] of INVALID_ANSWERS) {
     }));
 }
 
-for (const code of ["BAD_MESSAGE", "ANSWER_TOO_LARGE", "MACHINE_FAILED"] as const) {
+for (const code of ["BAD_MESSAGE", "RESPONSE_TOO_LARGE", "MACHINE_FAILED"] as const) {
   test(`a command that is answered with ${code} ends with UNKNOWN_OUTCOME`, () =>
     withFakes(async (fakes) => {
       const client = await connectWithSession(fakes);
@@ -626,9 +626,9 @@ test("after an invalid answer to the request for a session, the client asks agai
   withFakes(async (fakes) => {
     let asked = 0;
     fakes.n1.openScript = [
-      times(Number.POSITIVE_INFINITY, (_question, answer) => {
+      times(Number.POSITIVE_INFINITY, (_question, responder) => {
         asked++;
-        answer.ok({ type: "done" });
+        responder.ok({ type: "done" });
       }),
     ];
     const client = await fakes.client();
@@ -640,7 +640,7 @@ test.virtual.slow("150,000 commands that wait when the session expires succeed i
   withFakes(async (fakes) => {
     const count = 150_000;
     const client = await connectWithSession(fakes, { maxCalls: count, timeoutMs: 60_000 });
-    fakes.n1.commandScript = [once((_batch, answer) => answer.fail(scriptedError("SESSION_EXPIRED")))];
+    fakes.n1.commandScript = [once((_batch, responder) => responder.fail(scriptedError("SESSION_EXPIRED")))];
     const results = await Promise.all(Array.from({ length: count }, (_, i) => client.put(`k${i % 100}`, "1")));
     assert.is(results.length, count);
     assert.is(results.at(-1)?.revision, count + 1);

@@ -4,8 +4,8 @@ import * as assert from "uvu/assert";
 import { type Client, connect, type ErrorCode } from "../../src/client.ts";
 import { isErrorCode } from "../../src/platform/errors.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import type { Answer } from "../../src/transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
+import type { Responder } from "../../src/transport/mailbox/index.ts";
+import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../platform/runtime/code-of.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { choosePorts } from "../support/virtual-time.ts";
@@ -47,7 +47,7 @@ const OUTCOMES: { readonly [Code in ErrorCode]?: Outcomes } = {
   FORBIDDEN: everywhere("FORBIDDEN"),
   INVALID_ARGUMENT: everywhere("INVALID_ARGUMENT"),
   TRANSFER_FAILED: everywhere("TRANSFER_FAILED"),
-  ANSWER_TOO_LARGE: failed("ANSWER_TOO_LARGE"),
+  RESPONSE_TOO_LARGE: failed("RESPONSE_TOO_LARGE"),
   MACHINE_FAILED: failed("MACHINE_FAILED"),
   BAD_MESSAGE: failed("BAD_MESSAGE"),
   DISK_FAILED: failed("DISK_FAILED"),
@@ -78,14 +78,14 @@ async function outcomesOf(code: ErrorCode, port: number): Promise<Record<keyof O
       await newClient(),
     ];
     await withSession.put("k", "1");
-    const answerAll = (_question: unknown, answer: Answer<NodeAnswer>): boolean => {
-      answer.fail(scriptedError(code, { retryAfterMs: 100 }));
+    const respondToAll = (_question: unknown, responder: Responder<NodeResponse>): boolean => {
+      responder.fail(scriptedError(code, { retryAfterMs: 100 }));
       return true;
     };
-    node.openScript = [answerAll];
-    node.commandScript = [answerAll];
-    node.readScript = [answerAll];
-    node.otherScript = [answerAll];
+    node.openScript = [respondToAll];
+    node.commandScript = [respondToAll];
+    node.readScript = [respondToAll];
+    node.otherScript = [respondToAll];
     const options = { timeoutMs: TIMEOUT_MS };
     const [command, firstCommand, read, change] = await Promise.all(
       [

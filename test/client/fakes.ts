@@ -6,7 +6,7 @@ import { type Client, ConclaveError, type ConnectOptions, connect } from "../../
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
-import { ActorSystem, type Answer, type Peer } from "../../src/transport/mailbox/index.ts";
+import { ActorSystem, type Peer, type Responder } from "../../src/transport/mailbox/index.ts";
 import { type ClientMessage, clientProtocol } from "../../src/transport/protocol/client.ts";
 import {
   DIRECTORY_ACTOR,
@@ -27,8 +27,8 @@ import {
   MAX_QUERIES,
   type MemberView,
   NODE_ACTOR,
-  type NodeAnswer,
   type NodeMessage,
+  type NodeResponse,
   nodeProtocol,
 } from "../../src/transport/protocol/node.ts";
 import { encodeOutcomes } from "../../src/transport/protocol/outcome.ts";
@@ -36,7 +36,7 @@ import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/trans
 import { Events } from "../support/network.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
-type NodeAnswerTo = Answer<NodeAnswer>;
+type NodeResponder = Responder<NodeResponse>;
 
 /** A batch of commands as a node has received it. */
 export interface ReceivedBatch extends Omit<CommandBatch, "commands"> {
@@ -91,7 +91,7 @@ export class FakeState {
     );
   }
 
-  apply(batch: CommandBatch): NodeAnswer | ConclaveError {
+  apply(batch: CommandBatch): NodeResponse | ConclaveError {
     const applied = this.replicated.apply(++this.#index, encodeEntryData(batch));
     for (const listener of this.listeners) listener();
     if (applied?.type !== "outcomes") return scriptedError("SESSION_EXPIRED");
@@ -100,7 +100,7 @@ export class FakeState {
 }
 
 /** Handles a request in place of the fake. Returns false if the fake has to handle it. */
-type Script<Q> = (question: Q, answer: NodeAnswerTo) => boolean;
+type Script<Q> = (question: Q, responder: NodeResponder) => boolean;
 
 export class FakeNode {
   readonly id: string;
@@ -154,27 +154,27 @@ export class FakeNode {
       for (const delivery of batch) {
         if (delivery.type === "link" && !delivery.up) this.#subscribers.delete(delivery.peer);
         if (delivery.type !== "message") continue;
-        const { message, sender, answer } = delivery;
+        const { message, sender, responder } = delivery;
         if (message.type === "keep-session") this.kept.add(message.session);
         if (message.type === "end-poll") this.pollsEnded.add(message.id);
         if (message.type === "end-wait") this.waitsEnded.add(message.consumer);
         if (message.type === "release-snapshot") this.released.add(message.index);
-        if (answer === null) continue;
+        if (responder === null) continue;
         switch (message.type) {
           case "commands":
-            this.#commands(message.batch, answer);
+            this.#commands(message.batch, responder);
             break;
           case "queries":
-            this.#queries({ ...message, queries: decodeList(message.queries, MAX_QUERIES) }, answer);
+            this.#queries({ ...message, queries: decodeList(message.queries, MAX_QUERIES) }, responder);
             break;
           case "poll":
-            this.#poll({ ...message, query: decodeQuery(message.query) }, answer);
+            this.#poll({ ...message, query: decodeQuery(message.query) }, responder);
             break;
           case "open-session": {
-            if (runScripts(this.openScript, null, answer)) break;
+            if (runScripts(this.openScript, null, responder)) break;
             const session = this.#state.open(message.secret);
             this.opened.add(session);
-            answer.ok({ type: "session", session });
+            responder.ok({ type: "session", session });
             break;
           }
           case "subscribe":
@@ -182,19 +182,19 @@ export class FakeNode {
               this.#subscribers.set(sender.peer, sender.name);
               context.watch(sender.peer);
             }
-            answer.ok({ type: "leader", view: this.view });
+            responder.ok({ type: "leader", view: this.view });
             this.subscribed.add(sender.name);
             break;
           case "status":
-            if (runScripts(this.statusScript, null, answer)) break;
-            answer.ok({ type: "status", status: { ...STATUS, id } });
+            if (runScripts(this.statusScript, null, responder)) break;
+            responder.ok({ type: "status", status: { ...STATUS, id } });
             break;
           case "members":
-            if (runScripts(this.membersScript, message, answer)) break;
-            answer.ok(this.members === null ? { type: "done" } : { type: "members", members: this.members });
+            if (runScripts(this.membersScript, message, responder)) break;
+            responder.ok(this.members === null ? { type: "done" } : { type: "members", members: this.members });
             break;
           default:
-            if (!runScripts(this.otherScript, message, answer)) answer.ok({ type: "done" });
+            if (!runScripts(this.otherScript, message, responder)) responder.ok({ type: "done" });
         }
       }
     });
@@ -208,10 +208,10 @@ export class FakeNode {
   }
 
   /** Answers requests for topics: each with 1, unless the function returns false. */
-  serveTopics(answers: (request: TopicRequest) => boolean): void {
+  serveTopics(responses: (request: TopicRequest) => boolean): void {
     this.#system?.spawn(TOPICS_ACTOR, topicsProtocol, () => (batch) => {
       for (const delivery of batch) {
-        if (delivery.type === "message" && answers(delivery.message)) delivery.answer?.ok(1);
+        if (delivery.type === "message" && responses(delivery.message)) delivery.responder?.ok(1);
       }
     });
   }
@@ -225,7 +225,7 @@ export class FakeNode {
     for (const [peer, name] of this.#subscribers) peer.ref(name, clientProtocol).tell(message);
   }
 
-  #commands(bytes: Uint8Array, answer: NodeAnswerTo): void {
+  #commands(bytes: Uint8Array, responder: NodeResponder): void {
     const data = decodeEntryData(bytes);
     if (!("commands" in data)) throw new Error(`a client proposed ${data.type}`);
     const operations = data.commands.map((command) => {
@@ -234,50 +234,50 @@ export class FakeNode {
       return `${decoded.op} ${"prefix" in decoded ? decoded.prefix : decoded.key}`;
     });
     const batch = { ...data, operations };
-    if (!runScripts(this.commandScript, batch, answer)) this.apply(batch, answer);
+    if (!runScripts(this.commandScript, batch, responder)) this.apply(batch, responder);
     this.batches.add(batch);
   }
 
   /** Applies a batch, as a leader with a majority does. */
-  apply(batch: ReceivedBatch, answer: NodeAnswerTo | null): void {
+  apply(batch: ReceivedBatch, responder: NodeResponder | null): void {
     const result = this.#state.apply(batch);
-    if (result instanceof ConclaveError) answer?.fail(result);
-    else answer?.ok(result);
+    if (result instanceof ConclaveError) responder?.fail(result);
+    else responder?.ok(result);
   }
 
-  #queries(read: Read, answer: NodeAnswerTo): void {
-    if (!runScripts(this.readScript, read, answer)) this.serve(read, answer);
+  #queries(read: Read, responder: NodeResponder): void {
+    if (!runScripts(this.readScript, read, responder)) this.serve(read, responder);
     this.reads.add(read);
   }
 
-  #poll(poll: Poll, answer: NodeAnswerTo): void {
-    if (!runScripts(this.pollScript, poll, answer)) this.answerPoll(poll, answer);
+  #poll(poll: Poll, responder: NodeResponder): void {
+    if (!runScripts(this.pollScript, poll, responder)) this.respondToPoll(poll, responder);
     this.polls.add(poll);
   }
 
   /** Answers a poll as soon as the state has changes for it. */
-  answerPoll({ query }: Poll, answer: NodeAnswerTo): void {
+  respondToPoll({ query }: Poll, responder: NodeResponder): void {
     const look = (): void => {
       const result = this.#state.replicated.poll(encodeQuery(query));
       if (result === null) return;
       this.#state.listeners.delete(look);
-      answer.ok({ type: "polled", result });
+      responder.ok({ type: "polled", result });
     };
     this.#state.listeners.add(look);
     look();
   }
 
   /** Answers queries from the state. */
-  serve(read: Read, answer: NodeAnswerTo): true {
+  serve(read: Read, responder: NodeResponder): true {
     const results = read.queries.map((query) => this.#state.replicated.query(query));
-    answer.ok({ type: "results", index: this.#state.index, results: encodeList(results) });
+    responder.ok({ type: "results", index: this.#state.index, results: encodeList(results) });
     return true;
   }
 }
 
-function runScripts<Q>(scripts: Script<Q>[], question: Q, answer: NodeAnswerTo): boolean {
+function runScripts<Q>(scripts: Script<Q>[], question: Q, responder: NodeResponder): boolean {
   while (scripts.length > 0) {
-    if (scripts[0]?.(question, answer) === true) return true;
+    if (scripts[0]?.(question, responder) === true) return true;
     scripts.shift();
   }
   return false;
@@ -311,21 +311,21 @@ const STATUS = {
 } as const;
 
 /** A script for one request. */
-export function once<Q>(script: (question: Q, answer: NodeAnswerTo) => void): Script<Q> {
+export function once<Q>(script: (question: Q, responder: NodeResponder) => void): Script<Q> {
   return times(1, script);
 }
 
-export function times<Q>(count: number, script: (question: Q, answer: NodeAnswerTo) => void): Script<Q> {
+export function times<Q>(count: number, script: (question: Q, responder: NodeResponder) => void): Script<Q> {
   let left = count;
-  return (question, answer) => {
+  return (question, responder) => {
     if (left-- <= 0) return false;
-    script(question, answer);
+    script(question, responder);
     return true;
   };
 }
 
 /** Answers the next request with an error. */
-export const failing = (error: ConclaveError): Script<unknown> => once((_question, answer) => answer.fail(error));
+export const failing = (error: ConclaveError): Script<unknown> => once((_question, responder) => responder.fail(error));
 
 /** Never answers. */
 export const silent: Script<unknown> = () => true;
@@ -357,14 +357,14 @@ class FakeDirectory {
       for (const delivery of batch) {
         if (delivery.type === "link" && !delivery.up) this.#subscribers.delete(delivery.peer);
         if (delivery.type !== "message") continue;
-        const { sender, answer } = delivery;
+        const { sender, responder } = delivery;
         const message: DirectoryMessage = delivery.message;
         if (message.type === "subscribe" && sender.peer !== null) {
           this.#subscribers.set(sender.peer, sender.name);
           context.watch(sender.peer);
-          answer?.ok({ type: "leader", view: this.view });
+          responder?.ok({ type: "leader", view: this.view });
           this.subscribed.add(sender.name);
-        } else if (message.type === "list") answer?.ok({ type: "members", members: this.members });
+        } else if (message.type === "list") responder?.ok({ type: "members", members: this.members });
       }
     });
     await system.listen({ host: "127.0.0.1", port: Number(new URL(url).port) });

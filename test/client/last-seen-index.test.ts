@@ -3,9 +3,9 @@
 import * as assert from "uvu/assert";
 import { LastSeenIndex } from "../../src/client/last-seen-index.ts";
 import { ConclaveError } from "../../src/client.ts";
-import { encodePage } from "../../src/features/key-value/answers.ts";
+import { encodePage } from "../../src/features/key-value/responses.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
-import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
+import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { type FakeNode, failing, once, times, withFakes } from "./fakes.ts";
@@ -29,7 +29,7 @@ test("the last seen index decreases only if a leader proves that its log is anot
 });
 
 /** An empty page, from a node that has applied the log up to an index. */
-const page = (index: number): NodeAnswer => ({
+const page = (index: number): NodeResponse => ({
   type: "results",
   index,
   results: encodeList([encodePage({ entries: [], more: false, revision: 0 })]),
@@ -38,9 +38,9 @@ const page = (index: number): NodeAnswer => ({
 /** Lets a node answer reads as if it had applied the log up to an index. */
 const setAppliedIndex = (node: FakeNode, index: number): void => {
   node.readScript = [
-    (read, answer) => {
-      if (read.minIndex > index) answer.fail(behind(index));
-      else answer.ok(page(index));
+    (read, responder) => {
+      if (read.minIndex > index) responder.fail(behind(index));
+      else responder.ok(page(index));
       return true;
     },
   ];
@@ -105,7 +105,7 @@ test("if the only possible node is behind, a linearizable read waits until it ha
     const reader = await client();
     setAppliedIndex(n1, 9);
     await reader.get("a", { ...STALE, node: "n1" });
-    n2.readScript = [failing(behind(3)), once((_read, answer) => answer.ok(page(10)))];
+    n2.readScript = [failing(behind(3)), once((_read, responder) => responder.ok(page(10)))];
     await reader.get("a", { ...STALE, node: "n2" });
     assert.equal(readsOf(n2), [
       ["stale", 9],
@@ -120,9 +120,9 @@ test("a read from a node that stays behind ends at its deadline, without an olde
     setAppliedIndex(n1, 9);
     await reader.get("a", { ...STALE, node: "n1" });
     n2.readScript = [
-      times(10_000, (read, answer) => {
-        if (read.consistency === "stale") answer.fail(behind(3));
-        else answer.fail(new ConclaveError("NOT_LEADER", "scripted: cut off"));
+      times(10_000, (read, responder) => {
+        if (read.consistency === "stale") responder.fail(behind(3));
+        else responder.fail(new ConclaveError("NOT_LEADER", "scripted: cut off"));
       }),
     ];
     const code = await codeOf(reader.get("a", { ...STALE, node: "n2", timeoutMs: 200 }));

@@ -127,7 +127,7 @@ test("if the former leader does not know the new one, the client asks the other 
     const writer = await client({ nodes: [n1.url, n2.url] });
     await writer.put("a", "1");
     n2.view = n2.leading(2);
-    n1.commandScript = [times(100_000, (_batch, answer) => answer.fail(scriptedError("NOT_LEADER")))];
+    n1.commandScript = [times(100_000, (_batch, responder) => responder.fail(scriptedError("NOT_LEADER")))];
     await writer.put("b", "1");
     assert.is(writer.leader?.id, "n2");
   }));
@@ -505,8 +505,8 @@ test("`status` reports BAD_MESSAGE for a node with an invalid answer", () =>
   withFakes(async ({ client, n1 }) => {
     const observer = await client({ nodes: [n1.url] });
     n1.statusScript = [
-      (_question, answer) => {
-        answer.ok({ type: "done" });
+      (_question, responder) => {
+        responder.ok({ type: "done" });
         return true;
       },
     ];

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { ConclaveError } from "../../src/client.ts";
-import { encodePage } from "../../src/features/key-value/answers.ts";
 import { decodeQuery } from "../../src/features/key-value/commands.ts";
+import { encodePage } from "../../src/features/key-value/responses.ts";
 import type { Socket } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { encodeList } from "../../src/transport/protocol/entry.ts";
@@ -201,12 +201,12 @@ test("a node that was asked for the leader still answers a read after another on
     for (const fake of [directory, n1, n2]) fake.view = NO_LEADER;
     const reader = await client();
     const asked = Promise.withResolvers<() => void>();
-    n2.readScript = [once((read, answer) => asked.resolve(() => n2.serve(read, answer)))];
+    n2.readScript = [once((read, responder) => asked.resolve(() => n2.serve(read, responder)))];
     const entry = reader.get("a", { ...STALE, node: "n2" });
-    const [answer] = await Promise.all([asked.promise, n2.subscribed.first(1)]);
+    const [respond] = await Promise.all([asked.promise, n2.subscribed.first(1)]);
     directory.push(n1.leading(1));
     await reader.put("b", "1");
-    answer();
+    respond();
     await entry;
     assert.is(n2.reads.all.length, 1);
   }));
@@ -228,14 +228,17 @@ test("a stale read with `node` waits until the caller's deadline, even for a mon
     await reader.put("a", "1");
     const open: (() => void)[] = [];
     n2.readScript = [
-      times(1_000, (_read, answer) => void open.push(() => answer.ok({ type: "results", index: 0, results: PAGE }))),
+      times(
+        1_000,
+        (_read, responder) => void open.push(() => responder.ok({ type: "results", index: 0, results: PAGE })),
+      ),
     ];
     const read = reader.get("a", { ...STALE, node: "n2", timeoutMs: 30 * 24 * 3_600_000 });
     await n2.reads.first(1);
     await reader.put("b", "1"); // A few turns of the event loop.
     await new Promise<void>((resolve) => setTimeout(resolve, 50));
     assert.is(n2.reads.all.length, 1, "it was sent once");
-    for (const answer of open) answer();
+    for (const respond of open) respond();
     assert.is(await read, null);
   }));
 
@@ -309,7 +312,7 @@ test("a stale read is sent to another node if the first one has stopped", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const reader = await client();
     await reader.put("a", "1");
-    n1.readScript = [times(100_000, (_read, answer) => answer.fail(scriptedError("UNREACHABLE")))];
+    n1.readScript = [times(100_000, (_read, responder) => responder.fail(scriptedError("UNREACHABLE")))];
     assert.is((await reader.get("a", { consistency: "stale" }))?.value, "1");
     assert.equal([n1.reads.all.length, n2.reads.all.length], [1, 1]);
   }));
@@ -335,7 +338,7 @@ for (const [what, results] of [
         const reader = await client({ nodes: [n1.url] });
         await reader.put("a", "1");
         n1.readScript = [
-          times(Number.POSITIVE_INFINITY, (_read, answer) => answer.ok({ type: "results", index: 0, results })),
+          times(Number.POSITIVE_INFINITY, (_read, responder) => responder.ok({ type: "results", index: 0, results })),
         ];
         assert.is(await codeOf(reader.get("a", { ...options, timeoutMs: 1_000 })), "BAD_MESSAGE");
         n1.readScript = [];
@@ -348,7 +351,9 @@ test("a query on which the state machine fails ends with MACHINE_FAILED", () =>
   withFakes(async ({ client, n1 }) => {
     const reader = await client({ nodes: [n1.url] });
     await reader.put("a", "1");
-    n1.readScript = [times(Number.POSITIVE_INFINITY, (_read, answer) => answer.fail(scriptedError("MACHINE_FAILED")))];
+    n1.readScript = [
+      times(Number.POSITIVE_INFINITY, (_read, responder) => responder.fail(scriptedError("MACHINE_FAILED"))),
+    ];
     for (const options of [{}, STALE]) {
       assert.is(await codeOf(reader.get("a", { ...options, timeoutMs: 1_000 })), "MACHINE_FAILED");
     }
@@ -361,9 +366,9 @@ for (const consistency of ["linearizable", "stale"] as const) {
       for (const key of ["a", "b", "c"]) await reader.put(key, key);
       const isBad = (query: Uint8Array): boolean => decodeQuery(query).op === "list";
       n1.readScript = [
-        (read, answer) => {
-          if (!read.queries.some(isBad)) return n1.serve(read, answer);
-          answer.fail(scriptedError("MACHINE_FAILED"));
+        (read, responder) => {
+          if (!read.queries.some(isBad)) return n1.serve(read, responder);
+          responder.fail(scriptedError("MACHINE_FAILED"));
           return true;
         },
       ];

@@ -7,8 +7,8 @@ import { type Client, type ConnectOptions, defineActor } from "../../src/client.
 import type { SocketHandlers } from "../../src/platform/runtime/environment.ts";
 import { realEnvironment } from "../../src/platform/runtime/real-environment.ts";
 import { testCluster } from "../../src/tools/testing/index.ts";
-import type { Answer } from "../../src/transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../src/transport/protocol/node.ts";
+import type { Responder } from "../../src/transport/mailbox/index.ts";
+import type { NodeResponse } from "../../src/transport/protocol/node.ts";
 import { codeOf, Events } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -48,7 +48,7 @@ async function connectObserved({ client, directory, n2 }: Fakes, delayMs = 0) {
 test("a membership change waits until the one in progress is complete", () =>
   withFakes(async ({ client, n1 }) => {
     const admin = await client();
-    n1.otherScript = [times(3, (_message, answer) => answer.fail(scriptedError("BUSY")))];
+    n1.otherScript = [times(3, (_message, responder) => responder.fail(scriptedError("BUSY")))];
     const leaders: unknown[] = [];
     admin.on("leader", (leader) => leaders.push(leader?.id));
     await admin.cluster.change(REMOVAL);
@@ -81,8 +81,8 @@ for (const [what, call] of Object.entries(CALLS)) {
       const caller = await client();
       await caller.put("a", "1");
       const rejected = new Events<null>();
-      const reject = times(Number.POSITIVE_INFINITY, (_question: unknown, answer) => {
-        answer.fail(scriptedError("BUSY", { retryAfterMs: 1_000 }));
+      const reject = times(Number.POSITIVE_INFINITY, (_question: unknown, responder) => {
+        responder.fail(scriptedError("BUSY", { retryAfterMs: 1_000 }));
         rejected.add(null);
       });
       for (const node of [n1, n2]) {
@@ -146,14 +146,14 @@ test("reads that have ended leave their place in the window to later ones", () =
 test("a snapshot that is taken after its backup was aborted is released", () =>
   withFakes(async ({ client, n1 }) => {
     const reader = await client({ nodes: [n1.url] });
-    const asked = new Events<Answer<NodeAnswer>>();
-    n1.otherScript = [once((_message, answer) => asked.add(answer))];
+    const asked = new Events<Responder<NodeResponse>>();
+    n1.otherScript = [once((_message, responder) => asked.add(responder))];
     const controller = new AbortController();
     const code = codeOf(CALLS["a backup"]?.(reader, controller.signal) ?? Promise.resolve());
-    const [answer] = await asked.first(1);
+    const [responder] = await asked.first(1);
     controller.abort();
     assert.is(await code, "ABORTED");
-    answer?.ok({ type: "snapshot", index: 5, total: 1, origin: new Uint8Array(1) });
+    responder?.ok({ type: "snapshot", index: 5, total: 1, origin: new Uint8Array(1) });
     assert.equal(await n1.released.first(1), [5]);
   }));
 

@@ -2,8 +2,8 @@
 
 import * as assert from "uvu/assert";
 import { type Change, type Client, ConclaveError } from "../../src/client.ts";
-import { encodeChanges } from "../../src/features/key-value/answers.ts";
 import type { KeyValueQuery } from "../../src/features/key-value/commands.ts";
+import { encodeChanges } from "../../src/features/key-value/responses.ts";
 import { codeOf } from "../support/network.ts";
 import { virtualSuite } from "../support/suite.ts";
 import { sleep } from "../support/virtual-time.ts";
@@ -54,8 +54,8 @@ test("by default a watch starts with the first command that its client sends aft
     // Commands have to wait until the answer to this read says where the watch starts.
     const reading = Promise.withResolvers<void>();
     n1.readScript = [
-      once((read, answer) => {
-        void reading.promise.then(() => n1.serve(read, answer));
+      once((read, responder) => {
+        void reading.promise.then(() => n1.serve(read, responder));
       }),
     ];
     const watch = writer.watch("");
@@ -142,7 +142,7 @@ for (const code of ["BUSY", "NO_LEADER", "MACHINE_FAILED", "BAD_MESSAGE", "UNKNO
     withFakes(async ({ client, n1, n2 }) => {
       const writer = await client();
       await putAll(writer, "a");
-      n1.pollScript = [times(Number.POSITIVE_INFINITY, (_poll, answer) => answer.fail(scriptedError(code)))];
+      n1.pollScript = [times(Number.POSITIVE_INFINITY, (_poll, responder) => responder.fail(scriptedError(code)))];
       assert.equal(await take(writer.watch("", { fromRevision: 1 }), 1), ["+a=a @1"]);
       assert.is(n2.polls.all.length, 1);
     }));
@@ -168,7 +168,7 @@ test("if a node does not answer, a watch cancels its poll and continues with ano
 test("a watch retries until a node answers, and misses no change", () =>
   withFakes(async ({ client, n1, n2 }) => {
     const writer = await client();
-    const refusing = times(3, (_poll: Poll, answer) => answer.fail(scriptedError("NO_LEADER")));
+    const refusing = times(3, (_poll: Poll, responder) => responder.fail(scriptedError("NO_LEADER")));
     n1.pollScript = [refusing];
     n2.pollScript = [refusing];
     const change = take(writer.watch("", { fromRevision: 1 }), 1);
@@ -185,7 +185,7 @@ for (const [role, id, options, longMs] of [
     withFakes(async ({ client, [id]: node }) => {
       const writer = await client();
       await putAll(writer, "other");
-      node.pollScript = [times(3, (_poll, answer) => answer.ok({ type: "polled", result: null }))];
+      node.pollScript = [times(3, (_poll, responder) => responder.ok({ type: "polled", result: null }))];
       const change = take(writer.watch("a", { fromRevision: 1, ...options }), 1);
       await node.polls.first(4);
       await putAll(writer, "a");
@@ -201,7 +201,7 @@ test("a watch continues after the changes of other keys, so that no node searche
   withFakes(async ({ client, n1 }) => {
     const writer = await client();
     const page = encodeChanges({ type: "changes", changes: [], nextRevision: 1_000 });
-    n1.pollScript = [once((_poll, answer) => answer.ok({ type: "polled", result: page }))];
+    n1.pollScript = [once((_poll, responder) => responder.ok({ type: "polled", result: page }))];
     const watch = writer.watch("a", { fromRevision: 1 });
     const ended = codeOf(watch.next());
     assert.equal((await n1.polls.first(2)).map(fromOf), [1, 1_000]);
@@ -239,9 +239,9 @@ test("a watch continues from the revision of a progress message, although its op
     await putAll(writer, "b", "b", "a");
     const result = encodeChanges({ type: "compacted", firstRevision: 2 });
     n1.pollScript.push(
-      once(({ id }, answer) => {
+      once(({ id }, responder) => {
         n1.tell({ type: "progress", polls: [[id, 3]] });
-        void sleep(10).then(() => answer.ok({ type: "polled", result }));
+        void sleep(10).then(() => responder.ok({ type: "polled", result }));
       }),
     );
     assert.equal(await take(writer.watch("a", { fromRevision: 1 }), 1), ["+a=a @3"]);
@@ -315,18 +315,18 @@ test("a watch requests smaller pages if one does not fit into a message", () =>
     const writer = await client();
     await putAll(writer, "a", "b", "c", "d");
     n1.pollScript = [
-      (poll, answer) => {
-        if (poll.query.op === "changes" && poll.query.limit > 2) answer.fail(scriptedError("ANSWER_TOO_LARGE"));
-        else n1.answerPoll(poll, answer);
+      (poll, responder) => {
+        if (poll.query.op === "changes" && poll.query.limit > 2) responder.fail(scriptedError("RESPONSE_TOO_LARGE"));
+        else n1.respondToPoll(poll, responder);
         return true;
       },
     ];
     assert.is((await take(writer.watch("", { fromRevision: 1 }), 4)).length, 4);
     n1.pollScript = [
-      times(Number.POSITIVE_INFINITY, (_poll, answer) => answer.fail(scriptedError("ANSWER_TOO_LARGE"))),
+      times(Number.POSITIVE_INFINITY, (_poll, responder) => responder.fail(scriptedError("RESPONSE_TOO_LARGE"))),
     ];
     const alone = await client({ nodes: [n1.url] });
-    assert.is(await codeOf(alone.watch("", { fromRevision: 1, node: "n1" }).next()), "ANSWER_TOO_LARGE");
+    assert.is(await codeOf(alone.watch("", { fromRevision: 1, node: "n1" }).next()), "RESPONSE_TOO_LARGE");
   }));
 
 /** Ends a watch while its poll waits at the node. Returns the result of its `next`. */
@@ -398,8 +398,8 @@ test("an aborted watch does not return the other changes of its last page", () =
   }));
 
 /** Answers the next poll with these bytes. */
-const answerPollWith = (node: FakeNode, result: Uint8Array): void => {
-  node.pollScript = [once((_poll, answer) => answer.ok({ type: "polled", result }))];
+const respondToPollWith = (node: FakeNode, result: Uint8Array): void => {
+  node.pollScript = [once((_poll, responder) => responder.ok({ type: "polled", result }))];
 };
 
 const change = (revision: number): Change => ({ type: "put", key: "x", value: "", revision });
@@ -414,7 +414,7 @@ for (const [what, result] of [
     withFakes(async ({ client, n1, n2 }) => {
       const writer = await client();
       await putAll(writer, "a", "b");
-      answerPollWith(n1, result);
+      respondToPollWith(n1, result);
       assert.equal(await take(writer.watch("", { fromRevision: 2 }), 1), ["+b=b @2"]);
       assert.equal([n1.polls.all.length, n2.polls.all.length], [1, 1]);
     }));

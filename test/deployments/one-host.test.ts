@@ -150,14 +150,14 @@ const LOST = "the worker has not answered";
 
 /** @throws ConclaveError `UNKNOWN_OUTCOME` */
 async function call<T>(port: number, body: readonly unknown[]): Promise<T> {
-  const answer = await new Promise<unknown>((resolve, reject) => {
+  const response = await new Promise<unknown>((resolve, reject) => {
     // The primary never answers a connection that it has passed to a worker while that was killed.
     const options = { port, host: "127.0.0.1", method: "POST", agent: false, signal: AbortSignal.timeout(10_000) };
     request(options, (response) => resolve(json(response)))
       .on("error", reject)
       .end(JSON.stringify(body));
   }).catch(() => ({ error: LOST }));
-  const { result, error } = answer as { result: T; error?: string };
+  const { result, error } = response as { result: T; error?: string };
   if (error !== undefined) throw new ConclaveError("UNKNOWN_OUTCOME", error);
   return result;
 }
@@ -197,8 +197,8 @@ async function checkDeployment({ port, cwd, reload, scale }: Deployment): Promis
   const workers = new Map<number, boolean>();
   const findWorkers = async (count: number, without: readonly number[] = []): Promise<number[]> => {
     for (; ; await sleep(POLL_MS)) {
-      const answer = await call<[number, boolean]>(port, ["who"]).catch(() => null);
-      if (answer !== null) workers.set(...answer);
+      const response = await call<[number, boolean]>(port, ["who"]).catch(() => null);
+      if (response !== null) workers.set(...response);
       const running = [...workers.keys()].filter(isRunning);
       const holders = running.filter((pid) => workers.get(pid));
       const isNew = !running.some((pid) => without.includes(pid));

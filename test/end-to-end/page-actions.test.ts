@@ -124,10 +124,10 @@ inBrowser("an operator with the secret of a client finds, retries and removes jo
     await withPage(["ui", "--config", cluster.configFile], { CONCLAVE_SECRET: secret }, async (url) => {
       const page = await browser.newPage();
       const button = (name: string) => page.locator("#tables").getByRole("button", { name, exact: true });
-      const press = async (name: string, answer: string): Promise<void> => {
+      const press = async (name: string, response: string): Promise<void> => {
         await button(name).first().click();
         await page.getByRole("dialog").getByRole("button", { name }).click();
-        await page.getByText(answer).waitFor();
+        await page.getByText(response).waitFor();
       };
       await page.goto(`${url}#queues`);
       await page.getByRole("link", { name: "--mails/a@b" }).click();

@@ -132,13 +132,13 @@ test.slow("rate limiter: two processes share the limit of a user", () =>
       for (const server of servers) await server.text(/listening/);
       const request = async (i: number, user: string): Promise<Response> =>
         fetch(`http://127.0.0.1:${ports[i % 2]}/`, { headers: { "x-user": user } });
-      const answers: Response[] = [];
-      for (let i = 0; i < 4; i++) answers.push(await request(i, "ann"));
+      const responses: Response[] = [];
+      for (let i = 0; i < 4; i++) responses.push(await request(i, "ann"));
       assert.equal(
-        answers.map(({ status }) => status),
+        responses.map(({ status }) => status),
         [200, 200, 200, 429],
       );
-      assert.ok(Number(answers[3]?.headers.get("retry-after")) > 0);
+      assert.ok(Number(responses[3]?.headers.get("retry-after")) > 0);
       assert.is((await request(0, "bob")).status, 200);
       await Promise.all(servers.map((server) => server.kill("SIGTERM")));
       for (const server of servers) assert.is((await server.exited).code, 0, server.errors);

@@ -83,13 +83,13 @@ export class TestMachine<C extends Functions, Q extends Functions> {
   }
 
   /** The encoded answer to a query, as a client receives it. */
-  answerTo(call: MachineCall): Uint8Array {
+  respondTo(call: MachineCall): Uint8Array {
     return this.#machines.query(encodeCall(this.#definition, call));
   }
 
   /** The changes of a topic, or of all topics if it is null. */
   changes(topic: string | null = null, fromRevision = 1): unknown[] {
-    const page = decodeTypedChanges(this.answerTo({ type: "changes", topic, fromRevision, limit: 1_000_000 }));
+    const page = decodeTypedChanges(this.respondTo({ type: "changes", topic, fromRevision, limit: 1_000_000 }));
     if (page.type !== "changes") return [page.type];
     const later = page.nextRevision > fromRevision ? this.changes(topic, page.nextRevision) : [];
     return [...page.changes.map(({ bytes }) => decodeValue(bytes)), ...later];

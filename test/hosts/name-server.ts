@@ -19,9 +19,9 @@ export async function serveName(name: string, getAddresses: () => readonly strin
   const socket = createSocket("udp4", (query, sender) => {
     const end = query.indexOf(0, HEADER_BYTES) + 1;
     const addresses = labels.equals(query.subarray(HEADER_BYTES, end)) ? getAddresses() : [];
-    const answers = query.readUInt16BE(end) === TYPE_A ? addresses : [];
-    const header = [0x85, 0x80 | (addresses.length === 0 ? NO_SUCH_NAME : 0), 0, 1, 0, answers.length, 0, 0, 0, 0];
-    const records = answers.flatMap((address) => [...RECORD, ...address.split(".").map(Number)]);
+    const responses = query.readUInt16BE(end) === TYPE_A ? addresses : [];
+    const header = [0x85, 0x80 | (addresses.length === 0 ? NO_SUCH_NAME : 0), 0, 1, 0, responses.length, 0, 0, 0, 0];
+    const records = responses.flatMap((address) => [...RECORD, ...address.split(".").map(Number)]);
     const response = [...query.subarray(0, 2), ...header, ...query.subarray(HEADER_BYTES, end + 4), ...records];
     socket.send(Buffer.from(response), sender.port, sender.address, () => {});
   });

@@ -32,9 +32,9 @@ async function requestUpgrade(port: number, at: string): Promise<string> {
   const socket = connectTcp(port, "127.0.0.1");
   const key = "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
   socket.write(`GET ${at} HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${key}\r\n\r\n`);
-  let answer = "";
-  for await (const bytes of socket) answer += bytes;
-  return answer;
+  let response = "";
+  for await (const bytes of socket) response += bytes;
+  return response;
 }
 
 type Transfer = { readonly from: string; readonly to: string; readonly amount: number };

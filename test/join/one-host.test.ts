@@ -213,14 +213,14 @@ test("a process gets the secret only with a proof in the holder's own folder, ma
   const { signal } = new AbortController();
   fs.writeFileSync(path.join(folder, "proof.of-a-killed-process"), "");
   const [holder, next] = [await offerSecret(folder, secret), await offerSecret(folder, secret)];
-  const answers = [
+  const responses = [
     await requestSecret(folder, holder.offer, signal),
     await requestSecret(copy, holder.offer, signal),
     await requestSecret(folder, { ...holder.offer, url: next.offer.url }, signal),
     await requestSecret(folder, { ...holder.offer, secretHash: "of another secret" }, signal),
   ];
   await Promise.all([holder.close(), next.close()]);
-  assert.equal(answers, [secret, null, null, null]);
+  assert.equal(responses, [secret, null, null, null]);
   assert.equal(fs.readdirSync(folder), []);
 });
 

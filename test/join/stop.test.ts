@@ -22,12 +22,12 @@ function startFirst(replicas: Replicas, claim: () => Promise<boolean>) {
 }
 
 /** Replica 1 gets a signal while it waits for its claim. Resolves when its process may end. */
-function stopDuringClaim(replicas: Replicas, answer: () => Promise<boolean>): Promise<void> {
+function stopDuringClaim(replicas: Replicas, respond: () => Promise<boolean>): Promise<void> {
   return new Promise((resolve, reject) => {
     const { joined, getActions } = startFirst(replicas, async () => {
       await sleep(1);
       getActions()?.beforeEnd().then(resolve, reject);
-      return answer();
+      return respond();
     });
     joined.then(() => reject(new Error("the program has started")), reject);
   });

@@ -78,8 +78,8 @@ test("commands are applied in order, and return their results", () => {
 test("a retried command is applied once, and returns the same result again (redisraft#13)", () => {
   const fixture = new Fixture();
   const session = fixture.open();
-  const answers = fixture.send(session, 1, ["a", "b"]);
-  assert.equal(fixture.send(session, 1, ["a", "b"]), answers);
+  const responses = fixture.send(session, 1, ["a", "b"]);
+  assert.equal(fixture.send(session, 1, ["a", "b"]), responses);
   assert.equal(fixture.send(session, 2, ["b", "c"]), ["b is 2", "c is 3"]);
   assert.equal(fixture.machine.applied, ["a", "b", "c"]);
 });
@@ -262,8 +262,8 @@ test("nodes that apply the same log reach the same state and return the same res
         const machine = new KeyValueMachine();
         const failures: unknown[] = [];
         const replicated = new ReplicatedState(machine, ({ index, error }) => void failures.push([index, error]));
-        const answers = log.map((bytes, i) => replicated.apply(i + 1, bytes?.slice() ?? null));
-        return { answers, failures, sessions: [...replicated.sessions()], state: [...machine.snapshot()] };
+        const responses = log.map((bytes, i) => replicated.apply(i + 1, bytes?.slice() ?? null));
+        return { responses, failures, sessions: [...replicated.sessions()], state: [...machine.snapshot()] };
       };
       assert.equal(run(), run());
     }),
@@ -278,8 +278,8 @@ test("whichever messages a client repeats, loses and gives up, no command is app
       const session = fixture.open();
       for (const { first, count, floor } of batches) {
         const numbers = Array.from({ length: count }, (_, i) => String(first + i));
-        const answers = fixture.send(session, first, numbers, floor);
-        assert.is(answers.length, count);
+        const responses = fixture.send(session, first, numbers, floor);
+        assert.is(responses.length, count);
       }
       const applied = fixture.machine.applied.map(Number);
       assert.equal(

@@ -361,11 +361,11 @@ async function useGateway(): Promise<void> {
     await untilStatus(200);
     const page = await connectPage({ nodes: [`ws://127.0.0.1:${port}/conclave`], accessToken });
     const text = "x".repeat(100_000); // Larger than the limit of the server for one message.
-    const answer = await page
+    const response = await page
       .actor<typeof echo>("echo", "a")
       .say(text)
       .finally(() => page.close());
-    assert.ok(answer === `ann: ${text}`, "the answer has the caller and the whole text");
+    assert.ok(response === `ann: ${text}`, "the answer has the caller and the whole text");
     await node.close();
     await untilStatus(503);
   } finally {

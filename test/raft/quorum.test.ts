@@ -76,9 +76,9 @@ test("the quorum value of any configuration is the largest value that a majority
 
 test("an election is won by majorities of grants, and lost when one of them can't come together any more", () => {
   fc.assert(
-    fc.property(anyConfiguration, fc.array(fc.option(fc.boolean()), { maxLength: 7 }), (configuration, answers) => {
+    fc.property(anyConfiguration, fc.array(fc.option(fc.boolean()), { maxLength: 7 }), (configuration, responses) => {
       const votes = new Map<string, boolean>(
-        answers.flatMap((answer, i) => (answer === null ? [] : [[`s${i}`, answer] as const])),
+        responses.flatMap((response, i) => (response === null ? [] : [[`s${i}`, response] as const])),
       );
       const results = setsOf(configuration).map((ids): VoteResult => {
         const granted = ids.filter((id) => votes.get(id) === true).length;

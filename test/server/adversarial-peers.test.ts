@@ -17,7 +17,7 @@ import { logIndex, term } from "../../src/raft/index.ts";
 import { FIRST_FREE_KIND, join, LinkKind, parseFrames } from "../../src/transport/link/frame.ts";
 import { CloseCode } from "../../src/transport/link/index.ts";
 import { DIRECTORY_ACTOR, directoryProtocol } from "../../src/transport/protocol/directory.ts";
-import { NODE_ACTOR, type NodeAnswer, nodeProtocol } from "../../src/transport/protocol/node.ts";
+import { NODE_ACTOR, type NodeResponse, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { Prng } from "../simulator/engine/prng.ts";
 import { closed, connect, type End, Events, LISTEN, uncaught } from "../support/network.ts";
@@ -69,13 +69,13 @@ const listenAdversarial = (conversations: readonly Conversation[], prng: Prng): 
   network.listen({ ...LISTEN, maxMessageBytes: MAX_MESSAGE_BYTES }, (socket) => {
     const [hello = ping, accepted = ping] = prng.pick(conversations).acceptor;
     const recorded = conversations.flatMap(({ acceptor }) => acceptor.slice(2));
-    const answers = [
+    const responses = [
       [prng.chance(0.1) ? variantOf(hello, prng) : hello],
       [accepted, ...createMessages(recorded, prng)],
     ];
     socket.handle({
       onMessage: () => {
-        for (const message of answers.shift() ?? []) socket.send(message);
+        for (const message of responses.shift() ?? []) socket.send(message);
       },
       onText: () => {},
       onClose: () => {},
@@ -196,8 +196,8 @@ test("a process that only claims to be a node cannot raise the term, remove a no
         node.tell({ type: "raft", packed: vote });
         node.tell({ type: "not-a-member", index: 1_000 });
         node.tell({ type: "disk-full", isFull: true });
-        const answer = await node.ask({ type: "status" }, { timeoutMs: 5_000 });
-        assert.ok(answer.type === "status" && answer.status.term < 100);
+        const response = await node.ask({ type: "status" }, { timeoutMs: 5_000 });
+        assert.ok(response.type === "status" && response.status.term < 100);
       }
     }
     await checkServes(cluster);
@@ -210,17 +210,17 @@ test("a directory cannot take part in elections, even if it claims to be a node"
       const vote = { isPreVote: false, isTransfer: true, lastLogIndex: logIndex(1), lastLogTerm: term(1) };
       const packed = encodeMessage({ type: "request-vote", term: term(50), ...vote });
       const system = cluster.system("n2", { url: cluster.urlOf("n2") });
-      const statuses = new Events<NodeAnswer>();
+      const statuses = new Events<NodeResponse>();
       system.spawn(DIRECTORY_ACTOR, directoryProtocol, () => async ([delivery]) => {
         if (delivery?.type !== "message" || delivery.message.type !== "register") return;
         const node = delivery.sender.peer?.ref(NODE_ACTOR, nodeProtocol);
         node?.tell({ type: "raft", packed });
-        node?.ask({ type: "status" }, { timeoutMs: 5_000 }).then((answer) => statuses.add(answer));
+        node?.ask({ type: "status" }, { timeoutMs: 5_000 }).then((response) => statuses.add(response));
       });
       await system.listen({ host: "127.0.0.1", port: Number(new URL(cluster.directoryUrl).port) });
       await cluster.start("n1");
-      const answer = await statuses.when("the status");
-      assert.is(answer.type === "status" && answer.status.term, 0);
+      const response = await statuses.when("the status");
+      assert.is(response.type === "status" && response.status.term, 0);
     },
     { idle: true },
   ));

@@ -142,7 +142,7 @@ test("a connection with as many or as large reads as it may have does not block 
           ASK,
         );
       await read(flooding, 1).catch(() => {}); // It waits until the leader has committed an entry of its term.
-      for (const member of [n2, n3]) member.answersHeartbeats = false;
+      for (const member of [n2, n3]) member.respondsToHeartbeats = false;
       for (const [bytes, count] of [
         [1, 4],
         [60 * KiB, 2],
@@ -154,9 +154,9 @@ test("a connection with as many or as large reads as it may have does not block 
         assert.ok(hasCode(rejected, "BUSY") && retryAfterMs(rejected) !== null, `${name}: ${String(rejected)}`);
         const result = read(other, 1).catch((error: unknown) => error);
         await other.ask({ type: "status" }, ASK);
-        for (const member of [n2, n3]) member.answersHeartbeats = true;
+        for (const member of [n2, n3]) member.respondsToHeartbeats = true;
         for (const outcome of await Promise.all([...open, result])) assert.not(hasCode(outcome, "BUSY"));
-        for (const member of [n2, n3]) member.answersHeartbeats = false;
+        for (const member of [n2, n3]) member.respondsToHeartbeats = false;
       }
     },
     { maxLinkReads: 4, maxLinkReadBytes: 100 * KiB },
@@ -174,8 +174,8 @@ test.virtual.slow("the calls of one client succeed while another one floods the 
       let rejections = 0;
       const floodUntilOver = async (): Promise<void> => {
         while (!isOver) {
-          const answers = Array.from({ length: 500 }, (_, i) => flooding.ask(batchOf(session, 1 + i, 2 * KiB), LONG));
-          const outcomes = await Promise.allSettled(answers);
+          const responses = Array.from({ length: 500 }, (_, i) => flooding.ask(batchOf(session, 1 + i, 2 * KiB), LONG));
+          const outcomes = await Promise.allSettled(responses);
           rejections += outcomes.filter(({ status }) => status === "rejected").length;
         }
       };

@@ -455,8 +455,12 @@ test("a node whose disk fails stops, reports the error once, and acknowledges no
       const { role, leader, failure } = cluster.node("n1").status();
       assert.equal([role, leader, failure], ["stopped", null, { code: error.code, message: error.message }]);
       const node = cluster.ref(cluster.system(), "n1");
-      const answer = await node.ask({ type: "status" }, { timeoutMs: 5_000 });
-      assert.equal(answer.type === "status" && answer.status.failure, failure, "other processes receive the reason");
+      const response = await node.ask({ type: "status" }, { timeoutMs: 5_000 });
+      assert.equal(
+        response.type === "status" && response.status.failure,
+        failure,
+        "other processes receive the reason",
+      );
       const rejection = await node
         .ask({ type: "members", ofLeader: true }, { timeoutMs: 5_000 })
         .catch((reason: unknown) => reason);

@@ -64,18 +64,18 @@ const asLeader = (changes: NodeChanges, body: (nodes: Nodes) => Promise<void>): 
 const count = (member: FakeMember, type: Message["type"]): number =>
   member.received.all.filter((message) => message.type === type).length;
 
-const setAnswersHeartbeats = ({ n2, n3 }: Nodes, answers: boolean): void => {
-  for (const member of [n2, n3]) member.answersHeartbeats = answers;
+const setRespondsToHeartbeats = ({ n2, n3 }: Nodes, responses: boolean): void => {
+  for (const member of [n2, n3]) member.respondsToHeartbeats = responses;
 };
 
 /** Waits until a majority has answered a round of heartbeats. From then on, n1 receives no answers. */
 async function obtainLease(nodes: Nodes): Promise<void> {
   await nodes.node.ask(query("linearizable"), ASK);
-  setAnswersHeartbeats(nodes, false);
+  setRespondsToHeartbeats(nodes, false);
 }
 
 /** Whether n1 answers the read before later requests. */
-async function isAnswered(read: Promise<unknown>, { node }: Nodes): Promise<boolean> {
+async function hasResponse(read: Promise<unknown>, { node }: Nodes): Promise<boolean> {
   let answered = false;
   const onSettled = (): void => {
     answered = true;
@@ -89,8 +89,8 @@ async function isAnswered(read: Promise<unknown>, { node }: Nodes): Promise<bool
 /** Checks that a lease read waits for a round of heartbeats, like any linearizable read. */
 async function checkWaitsForRound(nodes: Nodes): Promise<void> {
   const read = nodes.node.ask(query("lease"), ASK);
-  assert.not(await isAnswered(read, nodes));
-  setAnswersHeartbeats(nodes, true);
+  assert.not(await hasResponse(read, nodes));
+  setRespondsToHeartbeats(nodes, true);
   assert.is((await read).type, "results");
 }
 
@@ -104,8 +104,8 @@ test("lease reads do not need a round of heartbeats, and linearizable reads do",
     for (let i = 0; i < 50; i++) assert.is((await node.ask(query("lease"), ASK)).type, "results");
     assert.ok(count(n2, "heartbeat") - before < 10, "only periodic heartbeats");
     const linearizable = node.ask(query("linearizable"), ASK);
-    assert.not(await isAnswered(linearizable, nodes));
-    setAnswersHeartbeats(nodes, true);
+    assert.not(await hasResponse(linearizable, nodes));
+    setRespondsToHeartbeats(nodes, true);
     await linearizable;
   }));
 
@@ -161,7 +161,7 @@ test("a leader answers lease reads only after an entry of its term is committed"
     const isHeartbeat = ({ type }: Message): boolean => type === "heartbeat";
     await n2.received.when("a round of heartbeats", isHeartbeat);
     const read = node.ask(query("lease"), ASK);
-    assert.not(await isAnswered(read, nodes), "a majority has answered the heartbeats, but has no entry");
+    assert.not(await hasResponse(read, nodes), "a majority has answered the heartbeats, but has no entry");
     const { term: now, lastIndex } = cluster.node("n1").status();
     n2.send({ type: "append-entries-accepted", term: term(now), matchIndex: logIndex(lastIndex) });
     assert.is((await read).type, "results");
@@ -176,10 +176,10 @@ test("a follower that loses its link to the leader rejects votes while the leade
     for (const isPreVote of [true, false]) {
       const last = { lastLogIndex: logIndex(0), lastLogTerm: term(0) };
       n3.send({ type: "request-vote", term: term(TERM + 1), isPreVote, isTransfer: false, ...last });
-      const isAnswer = (message: Message): boolean =>
+      const isResponse = (message: Message): boolean =>
         message.type === "request-vote-response" && message.isPreVote === isPreVote;
-      const answer = await n3.received.when("the answer", isAnswer);
-      assert.equal(answer, { type: "request-vote-response", term: TERM, isPreVote, rejection: "has-leader" });
+      const response = await n3.received.when("the answer", isResponse);
+      assert.equal(response, { type: "request-vote-response", term: TERM, isPreVote, rejection: "has-leader" });
     }
   }));
 
@@ -264,12 +264,12 @@ test("a follower answers a linearizable read after it has applied the index that
     const request = await n2.received.when("the request", ({ type }) => type === "read-index");
     assert.ok(request.type === "read-index");
     n2.send({ type: "read-index-response", term: TERM, id: request.id, index: logIndex(1) });
-    assert.not(await isAnswered(read, nodes));
+    assert.not(await hasResponse(read, nodes));
     const entries = [{ index: logIndex(1), term: TERM, kind: 0 as const, data: new Uint8Array(0) }];
     const before = { prevLogIndex: logIndex(0), prevLogTerm: term(0), leaderCommit: logIndex(1) };
     n2.send({ type: "append-entries", term: TERM, ...before, entries });
-    const answer = await read;
-    assert.ok(answer.type === "results" && answer.index === 1);
+    const response = await read;
+    assert.ok(response.type === "results" && response.index === 1);
   }));
 
 test("the leader also uses its lease for reads that any node may answer", () =>

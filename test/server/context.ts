@@ -25,7 +25,7 @@ import { NodeState } from "../../src/server/node-state.ts";
 import type { SnapshotStore, Wal } from "../../src/storage/index.ts";
 import { PayloadStore } from "../../src/storage/payload-store.ts";
 import type { ActorRef, Peer } from "../../src/transport/mailbox/index.ts";
-import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
+import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
 import { stubMachine } from "../support/machines.ts";
 import { ManualClock } from "../support/network.ts";
 import { helloOf } from "../support/peers.ts";
@@ -198,20 +198,20 @@ interface PeerOptions {
   readonly incarnation?: string;
   readonly process?: string;
   readonly url?: string | null;
-  readonly answer?: (message: NodeMessage) => Promise<NodeAnswer>;
+  readonly respond?: (message: NodeMessage) => Promise<NodeResponse>;
 }
 
 /** A process at the other end of a link. */
 export function createPeer(name: string, options: PeerOptions = {}): TestPeer {
   const { incarnation = name, process = name, url = urlOf(name) } = options;
-  const answer = options.answer ?? (() => Promise.reject(new Error(`${name} answers nothing`)));
+  const respond = options.respond ?? (() => Promise.reject(new Error(`${name} answers nothing`)));
   const messages: NodeMessage[] = [];
-  const ref: ActorRef<NodeMessage, NodeAnswer> = {
+  const ref: ActorRef<NodeMessage, NodeResponse> = {
     tell: (message) => {
       messages.push(message);
       return true;
     },
-    ask: (message) => answer(message),
+    ask: (message) => respond(message),
   };
   return {
     hello: helloOf(name, { process, incarnation, url }),

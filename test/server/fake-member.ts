@@ -2,7 +2,7 @@
 
 import { logIndex, type Message } from "../../src/raft/index.ts";
 import type { ActorRef, ActorSystem } from "../../src/transport/mailbox/index.ts";
-import type { NodeAnswer, NodeMessage } from "../../src/transport/protocol/node.ts";
+import type { NodeMessage, NodeResponse } from "../../src/transport/protocol/node.ts";
 import { NODE_ACTOR, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { decodeMessage, encodeMessage } from "../../src/transport/protocol/raft-codec.ts";
 import { Events } from "../support/network.ts";
@@ -13,10 +13,10 @@ export class FakeMember {
   grantsVotes = true;
   /** Whether it acknowledges entries. */
   acceptsEntries = true;
-  answersHeartbeats = true;
+  respondsToHeartbeats = true;
   readonly received = new Events<Message>();
   readonly system: ActorSystem;
-  readonly n1: ActorRef<NodeMessage, NodeAnswer>;
+  readonly n1: ActorRef<NodeMessage, NodeResponse>;
 
   constructor(cluster: InProcessCluster, id: string) {
     this.system = cluster.system(id, { url: cluster.urlOf(id), incarnation: `incarnation of ${id}` });
@@ -52,7 +52,7 @@ export class FakeMember {
         return this.acceptsEntries ? { type: "append-entries-accepted", term, matchIndex } : null;
       }
       case "heartbeat":
-        return this.answersHeartbeats ? { type: "heartbeat-response", term, round: message.round } : null;
+        return this.respondsToHeartbeats ? { type: "heartbeat-response", term, round: message.round } : null;
       default:
         return null;
     }

@@ -102,7 +102,7 @@ export class Hosts {
   async page(host: string, path: string): Promise<string> {
     const page = await this.#pages
       .get(host)
-      ?.[path]?.answer({ host, body: "", query: new URLSearchParams(), origin: null });
+      ?.[path]?.respond({ host, body: "", query: new URLSearchParams(), origin: null });
     return String(page?.body).trim();
   }
 

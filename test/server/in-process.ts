@@ -16,7 +16,7 @@ import { type RunningDirectory, startDirectory } from "../../src/server/director
 import type { Member, Timing } from "../../src/server/index.ts";
 import { type RunningNode, startNode } from "../../src/server/index.ts";
 import { type ActorEvent, type ActorRef, ActorSystem } from "../../src/transport/mailbox/index.ts";
-import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/transport/protocol/node.ts";
+import { NODE_ACTOR, type NodeMessage, type NodeResponse, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { Events, eventually } from "../support/network.ts";
 import { skipStalls } from "../support/steady-clock.ts";
 import { choosePorts, virtualHost } from "../support/virtual-time.ts";
@@ -178,7 +178,7 @@ export class InProcessCluster {
   }
 
   /** The address of a node, for requests from another actor system. */
-  ref(system: ActorSystem, id: string): ActorRef<NodeMessage, NodeAnswer> {
+  ref(system: ActorSystem, id: string): ActorRef<NodeMessage, NodeResponse> {
     return system.ref(`${this.urlOf(id)}/${NODE_ACTOR}`, nodeProtocol);
   }
 

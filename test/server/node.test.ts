@@ -81,7 +81,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
 
 function heartbeat(peer: Peer, inTerm: number): NodeDelivery {
   const packed = encodeMessage({ type: "heartbeat", term: term(inTerm), round: 1, commitIndex: logIndex(0) });
-  return { type: "message", message: { type: "raft", packed }, sender: { name: "node", peer }, answer: null };
+  return { type: "message", message: { type: "raft", packed }, sender: { name: "node", peer }, responder: null };
 }
 
 const test = suite("node: actor");

@@ -176,14 +176,14 @@ test("the number of reads that wait for a majority is limited, and stale reads d
       const read = () =>
         node.ask({ type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0, queries }, ASK);
       await read();
-      for (const member of [n2, n3]) member.answersHeartbeats = false;
+      for (const member of [n2, n3]) member.respondsToHeartbeats = false;
       const open = [read(), read()];
       assert.is(await codeOf(read()), "BUSY");
       assert.is(
         (await node.ask({ type: "queries", consistency: "stale", anywhere: true, minIndex: 0, queries }, ASK)).type,
         "results",
       );
-      for (const member of [n2, n3]) member.answersHeartbeats = true;
+      for (const member of [n2, n3]) member.respondsToHeartbeats = true;
       await Promise.allSettled(open);
     },
     { maxReads: 4 },
@@ -192,7 +192,7 @@ test("the number of reads that wait for a majority is limited, and stale reads d
 test("a leader that cannot reach a majority answers no linearizable read", () =>
   withLeader(async ({ cluster, n2, n3, node }) => {
     for (const member of [n2, n3])
-      Object.assign(member, { answersHeartbeats: false, acceptsEntries: false, grantsVotes: false });
+      Object.assign(member, { respondsToHeartbeats: false, acceptsEntries: false, grantsVotes: false });
     const read = node.ask(
       { type: "queries", consistency: "linearizable", anywhere: false, minIndex: 0, queries: encodeList([]) },
       ASK,

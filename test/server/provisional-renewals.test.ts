@@ -27,7 +27,7 @@ test("renewals count as lost unless the log has the entry at their position", ()
 test("an announcement succeeds only if a quorum has stored the position", async () => {
   for (const isStored of [true, false]) {
     const context = createContext();
-    context.peers.add(createPeer("n2", isStored ? { answer: async () => ({ type: "done" }) } : {}));
+    context.peers.add(createPeer("n2", isStored ? { respond: async () => ({ type: "done" }) } : {}));
     context.peers.update();
     assert.is(await new ProvisionalRenewals(context).announce(), isStored);
   }

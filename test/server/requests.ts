@@ -12,9 +12,9 @@ export const put = (key: string, value: string | Uint8Array): Uint8Array => enco
 
 /** Returns the number of the new session. */
 export async function openSession(node: NodeRef): Promise<number> {
-  const answer = await node.ask({ type: "open-session", secret: "" }, ASK);
-  if (answer.type !== "session") throw new Error(`the answer is ${answer.type}`);
-  return answer.session;
+  const response = await node.ask({ type: "open-session", secret: "" }, ASK);
+  if (response.type !== "session") throw new Error(`the answer is ${response.type}`);
+  return response.session;
 }
 
 interface CommandNumbers {
@@ -31,9 +31,9 @@ export async function sendCommands(
   { first = 1, floor = 1 }: CommandNumbers = {},
 ): Promise<Outcome[]> {
   const batch = encodeEntryData({ type: "commands", session, floor, first, commands });
-  const answer = await node.ask({ type: "commands", batch }, ASK);
-  if (answer.type !== "outcomes") throw new Error(`the answer is ${answer.type}`);
-  return decodeOutcomes(answer.outcomes);
+  const response = await node.ask({ type: "commands", batch }, ASK);
+  if (response.type !== "outcomes") throw new Error(`the answer is ${response.type}`);
+  return decodeOutcomes(response.outcomes);
 }
 
 export const typesOf = (outcomes: readonly Outcome[]): string[] => outcomes.map(({ type }) => type);

@@ -20,7 +20,7 @@ const STALL_MS = 2_000;
 /** Starts n1 in this process, and its leader in another one, which sends messages of `bytes` bytes. */
 const withRemoteLeader = (
   bytes: number,
-  body: (cluster: InProcessCluster, answers: Events<string>) => Promise<void>,
+  body: (cluster: InProcessCluster, lines: Events<string>) => Promise<void>,
 ): Promise<void> =>
   withNodes(
     3,
@@ -32,13 +32,13 @@ const withRemoteLeader = (
         stdio: ["pipe", "pipe", "inherit"],
       });
       try {
-        const answers = new Events<string>();
-        createInterface({ input: child.stdout }).on("line", (line) => answers.add(line));
+        const lines = new Events<string>();
+        createInterface({ input: child.stdout }).on("line", (line) => lines.add(line));
         // A node that follows a leader before it is admitted would never start an election.
         await cluster.eventsOf("n1").when("the admission", ({ type }) => type === "admitted");
         child.stdin.write("lead\n");
         await cluster.eventsOf("n1").when("the leader", (event) => event.type === "following" && event.leader === "n2");
-        await body(cluster, answers);
+        await body(cluster, lines);
       } finally {
         child.kill("SIGKILL");
       }
@@ -54,12 +54,12 @@ for (const [what, bytes] of [
 ] as const) {
   const add = bytes === 0 ? test : test.slow;
   add(`${what} that have arrived during a stall are read before an election starts`, () =>
-    withRemoteLeader(bytes, async (cluster, answers) => {
+    withRemoteLeader(bytes, async (cluster, lines) => {
       const { all } = cluster.eventsOf("n1");
       for (let round = 1; round <= 3; round++) {
-        const [before, answered] = [all.length, answers.all.length];
+        const [before, answered] = [all.length, lines.all.length];
         block(STALL_MS);
-        const responses = answers.first(answered + 3); // The leader has received responses again.
+        const responses = lines.first(answered + 3); // The leader has received responses again.
         // A later election is correct: on a busy host, the process of the leader may stall as well.
         await Promise.race([responses, sleep(TIMING.electionTimeoutMinMs - 100)]);
         const elections = all

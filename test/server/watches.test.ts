@@ -136,8 +136,8 @@ test("a poll waits for a change, and is answered without one when its time is ov
       const query = encodeQuery({ op: "changes", prefix: "", fromRevision, limit: 1 });
       return node.ask({ type: "poll", id, waitMs, query }, ASK);
     };
-    const hasResult = async (answer: ReturnType<typeof ask>): Promise<boolean | string> => {
-      const got = await answer;
+    const hasResult = async (response: ReturnType<typeof ask>): Promise<boolean | string> => {
+      const got = await response;
       return got.type === "polled" ? got.result !== null : got.type;
     };
     assert.is(await hasResult(ask(1, 60_000, 1)), true);
@@ -167,9 +167,9 @@ test("polls that are cancelled or have lost their connection no longer count tow
 
       const other = cluster.ref(cluster.system(), "n1");
       const again = () => other.ask({ type: "poll", id: 1, waitMs: 0, query }, ASK).catch((error: unknown) => error);
-      let answer = await again();
-      while (hasCode(answer, "BUSY")) answer = await again(); // The node may not have noticed the lost link yet.
-      assert.equal(answer, { type: "polled", result: null });
+      let response = await again();
+      while (hasCode(response, "BUSY")) response = await again(); // The node may not have noticed the lost link yet.
+      assert.equal(response, { type: "polled", result: null });
     },
     { limits: { maxWatches: 4 } }, // One connection may use half of them.
   ));

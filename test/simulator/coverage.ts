@@ -8,7 +8,7 @@ export const NO_COVERAGE = {
   /** Calls of virtual actors that clients have made. */
   actorCalls: 0,
   /** Calls of virtual actors that have ended with the result or the rejection of their method. */
-  actorAnswers: 0,
+  actorResponses: 0,
   /** Times that a slot, which is a group of virtual actors, moved to another process. */
   actorMoves: 0,
   jobsAdded: 0,

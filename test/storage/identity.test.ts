@@ -157,13 +157,13 @@ test("of two incarnations that register at the same time, only the first is acce
   const disk = new MemoryDisk([FOLDER]);
   const identity = await open(disk);
   await openLog(disk);
-  const answers = await Promise.all([
+  const responses = await Promise.all([
     identity.registerMember("node-2", "two"),
     identity.registerMember("node-2", "rival"),
     identity.registerMember("node-3", "three"),
     identity.registerMember("node-2", "two"),
   ]);
-  assert.equal(answers, [true, false, true, true]);
+  assert.equal(responses, [true, false, true, true]);
   const after = await open(disk.crash());
   assert.ok(await after.registerMember("node-2", "two"));
   assert.ok(await after.registerMember("node-3", "three"));

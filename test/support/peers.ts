@@ -172,7 +172,7 @@ export async function shakeHands(peer: End, hello: Hello): Promise<Hello> {
   await peer.events.until("the other hello", () => received(LinkKind.hello) !== undefined);
   peer.socket.send(frame(LinkKind.proof));
   await peer.events.until("the acceptance", () => received(LinkKind.accepted) !== undefined);
-  const answer = decodeHello(received(LinkKind.hello)?.body ?? new Uint8Array(0));
-  if (answer === null) throw new Error("the answer is not a valid hello");
-  return answer;
+  const response = decodeHello(received(LinkKind.hello)?.body ?? new Uint8Array(0));
+  if (response === null) throw new Error("the answer is not a valid hello");
+  return response;
 }

@@ -27,7 +27,7 @@ import { SECURITY_DEFAULTS, type Security } from "../../src/platform/security/se
 import { DEFAULT_LINK_LIMITS, type Hello, Link } from "../../src/transport/link/index.ts";
 import { type ActorRef, ActorSystem, type SystemOptions } from "../../src/transport/mailbox/index.ts";
 import { writeEnvelope } from "../../src/transport/mailbox/protocol.ts";
-import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../src/transport/protocol/node.ts";
+import { NODE_ACTOR, type NodeMessage, type NodeResponse, nodeProtocol } from "../../src/transport/protocol/node.ts";
 import { joinWithMachines, type WithMachines } from "./machines.ts";
 import { codeOf, eventually } from "./network.ts";
 import { connectTo } from "./pages.ts";
@@ -58,7 +58,7 @@ export interface SecureCluster {
   /** Opens a link to a node, over which the test can send any bytes. */
   open(secret: string, id: string, hello?: Partial<Hello>): Promise<OpenedLink>;
   /** Returns a reference through which such an actor system sends messages to a node. */
-  ref(system: ActorSystem, id: string): ActorRef<NodeMessage, NodeAnswer>;
+  ref(system: ActorSystem, id: string): ActorRef<NodeMessage, NodeResponse>;
 }
 
 export interface OpenedLink {

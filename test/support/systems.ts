@@ -24,7 +24,7 @@ import { choosePorts } from "./virtual-time.ts";
 export const ASK = { timeoutMs: 30_000 } as const;
 
 /** The kinds of the frames that actor systems send. */
-export const Kind = { tell: 16, ask: 17, answer: 18, error: 19 } as const;
+export const Kind = { tell: 16, ask: 17, response: 18, error: 19 } as const;
 
 export function encode<T>(codec: Codec<T>, value: T): Uint8Array {
   const writer = new ByteWriter();
@@ -44,7 +44,7 @@ export type Question = v.InferOutput<typeof questionSchema>;
 export const protocol: Protocol<Question, number | string> = {
   message: packed(questionSchema),
   rightOf: () => "write",
-  answer: packed(v.custom<number | string>((value) => ["number", "string"].includes(typeof value), "an answer")),
+  response: packed(v.custom<number | string>((value) => ["number", "string"].includes(typeof value), "an answer")),
 };
 
 export const echo = (value: number): Question => ({ do: "echo", value });
@@ -93,14 +93,14 @@ function handle(
     received.add(delivery);
     return undefined;
   }
-  const { message, sender, answer } = delivery;
+  const { message, sender, responder } = delivery;
   received.add({ type: "message", value: message.value, from: sender.name, peer: sender.peer });
   switch (message.do) {
     case "echo":
-      answer?.ok(message.value);
+      responder?.ok(message.value);
       return undefined;
     case "fail":
-      answer?.fail(new ConclaveError("NOT_LEADER", "n2 leads", { details: { leader: "n2" } }));
+      responder?.fail(new ConclaveError("NOT_LEADER", "n2 leads", { details: { leader: "n2" } }));
       return undefined;
     case "throw":
       throw new Error("it broke");
@@ -109,9 +109,9 @@ function handle(
     case "keep":
       return undefined;
     case "wait":
-      return gate.then(() => answer?.ok(message.value));
+      return gate.then(() => responder?.ok(message.value));
     case "large":
-      answer?.ok("x".repeat(message.value));
+      responder?.ok("x".repeat(message.value));
       return undefined;
   }
 }

@@ -152,7 +152,7 @@ function withPages(memory: Network): Pick<Network, "listen"> & { fetch(url: stri
       const { host, port, pathname, searchParams: query } = new URL(url);
       const page = pages.get(Number(port))?.[pathname];
       if (page === undefined) throw new TypeError(`No listener serves ${url} in virtual time.`);
-      const { body, status = 200, headers = {} } = await page.answer({ query, host, origin: null, body: "" });
+      const { body, status = 200, headers = {} } = await page.respond({ query, host, origin: null, body: "" });
       return new Response(typeof body === "string" ? body : new Uint8Array(body), { status, headers });
     },
   };

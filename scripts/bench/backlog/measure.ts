@@ -1,7 +1,7 @@
 /** Fills a queue, kills its servers, restarts them, and runs the jobs. */
 
 import { onProgress } from "../comparison.ts";
-import { wrongAnswer } from "../failure.ts";
+import { wrongResult } from "../failure.ts";
 import { rounded } from "../samples.ts";
 import { dataOf, isIntact } from "./data.ts";
 import type { BacklogRow, Memory } from "./results.ts";
@@ -34,8 +34,8 @@ export function drain(client: Pick<QueueClient, "work">, { jobs, bytes }: Backlo
   let left = jobs;
   return new Promise((resolve, reject) =>
     client.work((data) => {
-      if (!isIntact(data, bytes)) return reject(wrongAnswer(`Job ${data?.number} has wrong data.`));
-      if (runs[data.number] !== 0) return reject(wrongAnswer(`Job ${data.number} has run twice.`));
+      if (!isIntact(data, bytes)) return reject(wrongResult(`Job ${data?.number} has wrong data.`));
+      if (runs[data.number] !== 0) return reject(wrongResult(`Job ${data.number} has run twice.`));
       runs[data.number] = 1;
       if (--left === 0) resolve();
     }),
@@ -72,7 +72,7 @@ export async function measureBacklog(system: QueueSystem, size: BacklogSize): Pr
     for (const server of servers) await server.start();
     client = await system.connect();
     const waiting = await client.countWaiting();
-    if (waiting !== size.jobs) throw wrongAnswer(`${name} has ${waiting} of ${size.jobs} jobs after its restart.`);
+    if (waiting !== size.jobs) throw wrongResult(`${name} has ${waiting} of ${size.jobs} jobs after its restart.`);
   });
   const drainSeconds = await secondsOf("running the jobs", () => drain(client, size));
   clearInterval(sampling);

@@ -3,7 +3,7 @@
 import { FlowProducer, Queue, Worker } from "bullmq";
 import type { PreparedWork, Work } from "../compare/works.ts";
 import { ONE_PROGRAM, PendingJobs } from "../comparison.ts";
-import { wrongAnswer } from "../failure.ts";
+import { wrongResult } from "../failure.ts";
 import type { BullSystem } from "./systems.ts";
 
 const QUEUE = "jobs";
@@ -56,7 +56,7 @@ class Program {
     const counted = await this.queue.getJobCountByTypes("waiting", "active", "delayed", "waiting-children");
     if (this.#runs === runs && counted === left) return;
     const { name } = this.#system;
-    throw wrongAnswer(`${name} has run ${this.#runs} jobs instead of ${runs}, and has ${counted} instead of ${left}.`);
+    throw wrongResult(`${name} has run ${this.#runs} jobs instead of ${runs}, and has ${counted} instead of ${left}.`);
   }
 
   /** Checks that `runs` jobs have run and none is left, and closes the queue and the worker. */

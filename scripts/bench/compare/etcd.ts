@@ -26,7 +26,7 @@ export async function startEtcd(): Promise<Store & LockService> {
 /** The numbers of the fields of answers in etcd's rpc.proto and kv.proto. */
 const [HEADER, ENTRY, SUCCEEDED, REVISION, VALUE] = [1, 2, 2, 3, 5];
 
-const revisionOf = (answer: Buffer): number => fieldOf(fieldOf(answer, HEADER) as Buffer, REVISION) as number;
+const revisionOf = (response: Buffer): number => fieldOf(fieldOf(response, HEADER) as Buffer, REVISION) as number;
 
 function storeClientOf(session: ClientHttp2Session): StoreClient {
   return {
@@ -59,9 +59,9 @@ async function lockClientOf(session: ClientHttp2Session): Promise<Pick<SystemCli
       const isFree = encode(EQUAL, CREATE_REVISION, name, null, 0);
       const put = encode(null, encode(name, null, lease));
       const acquire = () => call(session, "KV/Txn", encode(isFree, put));
-      let answer = await acquire();
-      while (fieldOf(answer, SUCCEEDED) !== 1) answer = await sleep(RETRY_MS).then(acquire);
-      await work({ signal: NEVER_ABORTED, fencingToken: revisionOf(answer) });
+      let response = await acquire();
+      while (fieldOf(response, SUCCEEDED) !== 1) response = await sleep(RETRY_MS).then(acquire);
+      await work({ signal: NEVER_ABORTED, fencingToken: revisionOf(response) });
       await call(session, "KV/DeleteRange", encode(name));
     },
     async close() {

@@ -1,7 +1,7 @@
 /** The calls that `npm run bench:compare` makes, and the checks of their results. They are the same for all systems. */
 
 import { type Call, type Contender, type Load, ONE_PROGRAM, PendingJobs } from "../comparison.ts";
-import { wrongAnswer } from "../failure.ts";
+import { wrongResult } from "../failure.ts";
 import { sleep } from "../leader-changes.ts";
 import { keyOf, Ledger, type StoredValue } from "../ledger.ts";
 import { runCallers } from "../load/callers.ts";
@@ -115,13 +115,13 @@ export const LOCKS: Work<LockService> = {
         client.withLock(`lock-${caller}`, async ({ fencingToken: token }) => {
           if (token === null) return;
           const last = tokens.get(caller) ?? -1;
-          if (token <= last) throw wrongAnswer(`${system.name} has granted the fencing token ${token} after ${last}.`);
+          if (token <= last) throw wrongResult(`${system.name} has granted the fencing token ${token} after ${last}.`);
           tokens.set(caller, token);
         }),
       async finish() {
         let holders = 0;
         const hold = async (): Promise<void> => {
-          if (++holders > 1) throw wrongAnswer(`${system.name} has granted a lock twice.`);
+          if (++holders > 1) throw wrongResult(`${system.name} has granted a lock twice.`);
           await sleep(HOLD_MS);
           holders--;
         };
@@ -145,7 +145,7 @@ export const JOBS: Work<LocksAndJobs> = {
       async finish() {
         const left = await client.countJobs();
         if (runs !== pending.added || left > 0) {
-          throw wrongAnswer(`${system.name} has run ${runs} of ${pending.added} jobs, and ${left} have not ended.`);
+          throw wrongResult(`${system.name} has run ${runs} of ${pending.added} jobs, and ${left} have not ended.`);
         }
         await client.close();
       },

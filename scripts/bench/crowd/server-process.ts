@@ -61,14 +61,14 @@ async function startSocketIo(): Promise<Rooms> {
     next(token === sign(token.split(".")[0] ?? "") ? undefined : new Error("wrong token"));
   });
   io.on("connection", (socket) => {
-    socket.on("hello", (answer) => answer("hello"));
-    socket.on("enter", (room, answer) => {
+    socket.on("hello", (response) => response("hello"));
+    socket.on("enter", (room, response) => {
       void socket.join(room);
-      answer();
+      response();
     });
-    socket.on("say", (room, text, answer) => {
+    socket.on("say", (room, text, response) => {
       io.to(room).emit("said", text);
-      answer();
+      response();
     });
   });
   return { node, createToken: sign };

@@ -3,7 +3,7 @@
 import { type Job, join, type Queue } from "../../../src/index.ts";
 import { dataOf, isIntact } from "../backlog/data.ts";
 import { onProgress } from "../comparison.ts";
-import { wrongAnswer } from "../failure.ts";
+import { wrongResult } from "../failure.ts";
 import { rounded } from "../samples.ts";
 import { nextFolder } from "../systems.ts";
 import type { LongRun } from "./results.ts";
@@ -34,8 +34,8 @@ async function measureRun(queue: Queue<null>, steps: number): Promise<LongRun> {
   await queue.send(id, "wake up", true);
   const intact = await queue.result(id);
   const wakeUpMs = performance.now() - sentMs;
-  if (intact !== steps) throw wrongAnswer(`The replay has returned ${intact} of ${steps} results.`);
-  if (startsMs.length !== steps + 1) throw wrongAnswer("A stored step has run again.");
+  if (intact !== steps) throw wrongResult(`The replay has returned ${intact} of ${steps} results.`);
+  if (startsMs.length !== steps + 1) throw wrongResult("A stored step has run again.");
   const hundredFrom = (first: number): number => rounded(Number(startsMs[first + 100]) - Number(startsMs[first]));
   return {
     steps,

@@ -6,7 +6,7 @@ import { type Client, connect } from "../../../src/index.ts";
 import { memoryOf, peakMemoryOf } from "../backlog/usage.ts";
 import { type Processes, startProcesses } from "../compare/conclave.ts";
 import { onProgress, TIMEOUT_MS } from "../comparison.ts";
-import { failed, wrongAnswer } from "../failure.ts";
+import { failed, wrongResult } from "../failure.ts";
 import { sleep } from "../leader-changes.ts";
 import { rounded } from "../samples.ts";
 import { nextFolder } from "../systems.ts";
@@ -55,9 +55,9 @@ export async function measureSleepers({ runs, quota, seconds }: SleepersOptions)
     onProgress(`measuring: ${phase}`);
     const pid = Number(app.pids[0]);
     const { delayed } = await client.queue(QUEUE).getJobCounts();
-    if (delayed !== expected) throw wrongAnswer(`${delayed} of ${expected} runs sleep.`);
+    if (delayed !== expected) throw wrongResult(`${delayed} of ${expected} runs sleep.`);
     const [status] = await client.cluster.status();
-    if (status === undefined || "error" in status) throw wrongAnswer("The node has not reported its status.");
+    if (status === undefined || "error" in status) throw wrongResult("The node has not reported its status.");
     await sleep(1_000 * seconds); // A snapshot and the garbage collector can still be busy with the earlier work.
     const before = await usageOf(pid);
     await sleep(1_000 * seconds);

@@ -7,7 +7,7 @@ import { type Client, connect, join } from "../../../src/index.ts";
 import { fail } from "../../../src/tools/cli/processes/command.ts";
 import { startNodes, startProcesses } from "../compare/conclave.ts";
 import type { Contender } from "../comparison.ts";
-import { wrongAnswer } from "../failure.ts";
+import { wrongResult } from "../failure.ts";
 import { loadPackage } from "../packages.ts";
 import { nextFolder } from "../systems.ts";
 
@@ -34,7 +34,7 @@ const contenderOf = (name: string, run: () => Promise<unknown>): Contender => ({
   operationsPerCall: STEPS,
   async call() {
     const total = await run();
-    if (total !== STEPS) throw wrongAnswer(`${name} has counted ${total} of ${STEPS} steps.`);
+    if (total !== STEPS) throw wrongResult(`${name} has counted ${total} of ${STEPS} steps.`);
   },
 });
 

@@ -5,7 +5,7 @@ import { connect } from "../../../src/index.ts";
 import { startNodes, startProcesses } from "../compare/conclave.ts";
 import type { Servers } from "../compare/works.ts";
 import { type Contender, grouped, measureSpeed, ONE_PROGRAM, onProgress } from "../comparison.ts";
-import { wrongAnswer } from "../failure.ts";
+import { wrongResult } from "../failure.ts";
 import type { Comparison, Moves } from "../ratios.ts";
 import { nextFolder, withSystems } from "../systems.ts";
 import { type Bank, bankActor, callBankMachine, INITIAL_BALANCE } from "./banks.ts";
@@ -52,7 +52,7 @@ async function openAccounts({ name, pids, accounts, bank }: BankSystem): Promise
 
 async function checkTotal({ name, accounts, bank }: BankSystem): Promise<void> {
   const [total, expected] = [await bank.total(), accounts * INITIAL_BALANCE];
-  if (total !== expected) throw wrongAnswer(`${name}: the sum of all balances is ${total}, and should be ${expected}.`);
+  if (total !== expected) throw wrongResult(`${name}: the sum of all balances is ${total}, and should be ${expected}.`);
 }
 
 /** The actor has a process of its own. In the nodes' processes, its speed would depend on which of them leads. */

@@ -6,7 +6,7 @@
  * call has another token, or does not come, the jobs go back to their places, and only time is lost.
  */
 
-import type { AnsweredJob } from "../../features/queue/machine/take.ts";
+import type { JobInResponse } from "../../features/queue/machine/take.ts";
 import type { OfConsumer } from "../../features/queue/records.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import type { QueueLink } from "./connection.ts";
@@ -17,7 +17,7 @@ const NUMBERED_TOKEN = /^(.*:)(\d{1,15})$/s;
 
 export interface ReceivedJob {
   readonly consumer: OfConsumer;
-  readonly job: AnsweredJob;
+  readonly job: JobInResponse;
 }
 
 export class JobsAhead {

@@ -180,9 +180,9 @@ export class Backend extends Schedulers implements IQueueBackend {
     const known = this.#held.get(id);
     const held = known?.label === label ? known : await this.#findHeld(id, label);
     if (held !== undefined) held.isEnding = true;
-    let isAnswerLost = false;
+    let isResponseLost = false;
     const noteLoss = (error: unknown): never => {
-      isAnswerLost ||= mayHaveEffect(error);
+      isResponseLost ||= mayHaveEffect(error);
       throw error;
     };
     const isDone = held !== undefined && (await this.link.insist((machine) => send(machine, held).catch(noteLoss)));
@@ -193,7 +193,7 @@ export class Backend extends Schedulers implements IQueueBackend {
       throw bullError("pendingChildren", id, operation);
     if (this.#held.get(id)?.attempt.token === held?.attempt.token) this.#held.delete(id);
     // The cluster refuses a repetition. Unless the job has stalled, the command without an answer has ended the attempt.
-    if (isDone || (isAnswerLost && (record === null || record.stalls === held?.stalls))) return;
+    if (isDone || (isResponseLost && (record === null || record.stalls === held?.stalls))) return;
     const lock = record?.taken !== undefined ? "otherLock" : label === ANY_TOKEN ? "otherState" : "noLock";
     throw bullError(record === null ? "noJob" : lock, id, operation);
   }
@@ -364,10 +364,10 @@ export class Backend extends Schedulers implements IQueueBackend {
     const child = options.child && { queue: toQueueName(options.child.queue), id: options.child.id };
     let isWaiting = false;
     await this.#end(id, token ?? ANY_TOKEN, operation, async (machine, { attempt }) => {
-      const answer = await machine.waitForChildren({ ...attempt, child });
-      if (answer === "aborted") throw bullError("failedChildren", id, operation);
-      isWaiting = answer !== "no-children";
-      return answer === "waiting" || answer === "no-children";
+      const response = await machine.waitForChildren({ ...attempt, child });
+      if (response === "aborted") throw bullError("failedChildren", id, operation);
+      isWaiting = response !== "no-children";
+      return response === "waiting" || response === "no-children";
     });
     return isWaiting;
   }

@@ -7,7 +7,7 @@ import type { JobJson, RateLimiterOptions } from "bullmq";
 import { finishOperation } from "../../features/queue/caller/operations.ts";
 import { MAX_TAKE_COUNT } from "../../features/queue/machine/arguments.ts";
 import type { JobRecordView } from "../../features/queue/machine/bullmq/inspect.ts";
-import type { TakeAnswer } from "../../features/queue/machine/take.ts";
+import type { TakeResponse } from "../../features/queue/machine/take.ts";
 import {
   COUNTED_BY_CONSUMER,
   type JobRateLimit,
@@ -230,7 +230,7 @@ export class Fetcher implements Supply {
   }
 
   /** Takes a job for each label, as far as there are jobs. Waits while the cluster is unavailable. */
-  async #take(consumer: TakeRequests, labels: readonly string[], signal: AbortSignal): Promise<TakeAnswer> {
+  async #take(consumer: TakeRequests, labels: readonly string[], signal: AbortSignal): Promise<TakeResponse> {
     const { lockDuration, limiter, name } = this.#options;
     const terms = {
       labels,
@@ -241,14 +241,14 @@ export class Fetcher implements Supply {
       throttle: limiter ? toRateLimit(limiter) : null,
     };
     try {
-      const answer = await this.#link.insist(
+      const response = await this.#link.insist(
         () => consumer.ask(labels.length, { ...terms, at: programTimeMs() }),
         signal,
       );
-      const outcomes = answer.jobs.some(needsConfirmation) ? await consumer.confirm(answer) : [];
-      if (outcomes.every((outcome) => outcome === "extended")) return answer;
+      const outcomes = response.jobs.some(needsConfirmation) ? await consumer.confirm(response) : [];
+      if (outcomes.every((outcome) => outcome === "extended")) return response;
       await consumer.returnUnanswered();
-      return { ...answer, jobs: [] };
+      return { ...response, jobs: [] };
     } catch (error) {
       void consumer.returnUnanswered();
       throw error;

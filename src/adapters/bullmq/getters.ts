@@ -198,9 +198,9 @@ export abstract class Getters extends BackendConnection {
     for (let index = first, count = isJobId(id) ? first + 1 : 0; index < count; ) {
       const read = () => this.link.read((machine) => machine.children({ ...request, first: index }));
       // A running job waits while the node can't read a result, because an error would cost it an attempt.
-      const answer = await (this.isWorker ? this.link.insist(read) : read());
-      count = answer?.count ?? 0;
-      for (const child of answer?.page ?? []) {
+      const response = await (this.isWorker ? this.link.insist(read) : read());
+      count = response?.count ?? 0;
+      for (const child of response?.page ?? []) {
         if (kind === null || isOfKind(child, kind)) {
           if (children.length >= limit) return { children, next: index };
           children.push(child);
@@ -232,8 +232,8 @@ export abstract class Getters extends BackendConnection {
 
   async getDependencyCounts(id: string, kinds: string[]): Promise<number[]> {
     const request = { queue: this.queue, id, first: 0, limit: 0, withResults: false };
-    const answer = isJobId(id) ? await this.link.read((machine) => machine.children(request)) : null;
-    const counts = Object.entries(answer?.counts ?? {}) as [keyof typeof CHILD_KINDS, number][];
+    const response = isJobId(id) ? await this.link.read((machine) => machine.children(request)) : null;
+    const counts = Object.entries(response?.counts ?? {}) as [keyof typeof CHILD_KINDS, number][];
     return kinds.map((kind) => counts.reduce((sum, [own, count]) => sum + (CHILD_KINDS[own] === kind ? count : 0), 0));
   }
 

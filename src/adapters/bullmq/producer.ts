@@ -154,8 +154,8 @@ export abstract class Producer extends Getters {
 
   /** Sends a command for one job. If it answers false or null, throws the error that the job's state explains. */
   async #edit<T>(id: string, operation: string, command: (machine: Machine) => Promise<T>, state?: string) {
-    const answer = isJobId(id) && (await this.link.send(command));
-    if (answer) return answer;
+    const response = isJobId(id) && (await this.link.send(command));
+    if (response) return response;
     const exists = state !== undefined && (await this.findJob(id)) !== null;
     throw bullError(exists ? "otherState" : "noJob", id, operation, state);
   }
@@ -248,10 +248,10 @@ export abstract class Producer extends Getters {
       queue: link?.queue ?? toQueueName(`${key.prefix}:${key.queueName}`),
       id: link?.id ?? (key.id || "?"),
     };
-    const answer = await this.link.send((machine) => machine.detach({ queue: this.queue, id, parent }));
-    if (answer === "no-job") throw bullError("noJob", id, operation);
-    if (answer === "no-parent") throw bullError("noParent", `${parentKey}`, operation);
-    return answer === "detached";
+    const response = await this.link.send((machine) => machine.detach({ queue: this.queue, id, parent }));
+    if (response === "no-job") throw bullError("noJob", id, operation);
+    if (response === "no-parent") throw bullError("noParent", `${parentKey}`, operation);
+    return response === "detached";
   }
 
   async removeDeduplicationKey(given: GivenId, job?: string): Promise<number> {
@@ -312,12 +312,12 @@ export abstract class Producer extends Getters {
 
   async obliterate({ force }: { force: boolean }): Promise<number> {
     await this.link.whenEnded(["schedules"]);
-    const answer = await this.link.sendOneInTurn((machine) =>
+    const response = await this.link.sendOneInTurn((machine) =>
       machine.obliterate({ queue: this.queue, force: Boolean(force) }),
     );
-    if (answer === "not-paused") throw new Error("Cannot obliterate non-paused queue");
-    if (answer === "has-active") throw new Error("Cannot obliterate queue with active jobs");
-    return Number(answer === "more");
+    if (response === "not-paused") throw new Error("Cannot obliterate non-paused queue");
+    if (response === "has-active") throw new Error("Cannot obliterate queue with active jobs");
+    return Number(response === "more");
   }
 
   async setQueueMeta(values: Record<string, string | number>): Promise<number> {

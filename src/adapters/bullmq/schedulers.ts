@@ -77,9 +77,9 @@ export abstract class Schedulers extends Producer {
           previous,
           template: JSON.stringify(template),
         };
-        const answer = await machine.addSchedulerJob(request);
-        if (answer === "added") return [request.job.id, Math.max(0, timeMs - nowMs)];
-        if (answer === "changed") continue;
+        const response = await machine.addSchedulerJob(request);
+        if (response === "added") return [request.job.id, Math.max(0, timeMs - nowMs)];
+        if (response === "changed") continue;
         if (++skipped > (every ? MAX_SKIPPED_TIMES : 1)) {
           throw bullError(every ? "slotsTaken" : "idTaken", id, "addJobScheduler");
         }

@@ -4,7 +4,7 @@ import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
 import { unsupportedVersion } from "../../platform/runtime/process/package-versions.ts";
 import type { RestoredSession } from "./history.ts";
 import type { Request, Room, Session, Target } from "./messages.ts";
-import type { AnswerHandlers, Replies, ServerGroup } from "./server-group.ts";
+import type { Replies, ResponseHandlers, ServerGroup } from "./server-group.ts";
 
 type OnCount = (clients: number) => void;
 type OnAck = (value: unknown) => void;
@@ -108,10 +108,10 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     }
 
     override broadcastWithAck(packet: Packet, target: Target, onCount: OnCount, onAck: OnAck): void {
-      const onAnswer = ([clients = 0]: readonly unknown[]): void => onCount(clients as number);
+      const onResponse = ([clients = 0]: readonly unknown[]): void => onCount(clients as number);
       const request = { type: "broadcast-with-ack", target: encodeTarget(target), data: packet.data } as const;
       // Ignores the timeout, because Socket.IO has the same time limit, and reports missing answers itself.
-      this.#ask(request, { timeoutMs: target.flags?.timeout, onAnswer, onAck }).catch(() => {});
+      this.#ask(request, { timeoutMs: target.flags?.timeout, onResponse, onAck }).catch(() => {});
       super.broadcastWithAck(packet, target, onCount, onAck);
     }
 
@@ -132,8 +132,11 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
 
     override async fetchSockets(target: Target): Promise<SocketDetails[]> {
       const sockets = await super.fetchSockets(target);
-      const onAnswer = (values: readonly unknown[]): void => void sockets.push(...(values as SocketDetails[]));
-      await this.#ask({ type: "fetch", target: encodeTarget(target) }, { timeoutMs: target.flags?.timeout, onAnswer });
+      const onResponse = (values: readonly unknown[]): void => void sockets.push(...(values as SocketDetails[]));
+      await this.#ask(
+        { type: "fetch", target: encodeTarget(target) },
+        { timeoutMs: target.flags?.timeout, onResponse },
+      );
       return sockets;
     }
 
@@ -145,14 +148,14 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     async serverSideEmit(args: unknown[]): Promise<void> {
       const callback = args.at(-1);
       if (typeof callback !== "function") return this.#send({ type: "emit", args });
-      const answers: unknown[] = [];
-      const onAnswer = (values: readonly unknown[]): void => void answers.push(...values);
+      const responses: unknown[] = [];
+      const onResponse = (values: readonly unknown[]): void => void responses.push(...values);
       const request = { type: "emit-with-ack", args: args.slice(0, -1) } as const;
-      const error = await this.#ask(request, { onAnswer }).then(
+      const error = await this.#ask(request, { onResponse }).then(
         () => null,
         (reason: unknown) => reason,
       );
-      callback(error, answers);
+      callback(error, responses);
     }
 
     /** Called if the server has the option `connectionStateRecovery`, and so is `restoreSession`. */
@@ -168,13 +171,13 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
       this.#group.send(this.nsp.name, request);
     }
 
-    #ask(request: Request, handlers: AnswerHandlers): Promise<void> {
+    #ask(request: Request, handlers: ResponseHandlers): Promise<void> {
       return this.#group.ask(this.nsp.name, request, bindCallbacks(handlers));
     }
 
-    #handle(request: Request, { answer, ack }: Replies): void {
+    #handle(request: Request, { respond, ack }: Replies): void {
       if (request.type === "emit" || request.type === "emit-with-ack") {
-        const callback = request.type === "emit" ? [] : [(value: unknown) => answer([value])];
+        const callback = request.type === "emit" ? [] : [(value: unknown) => respond([value])];
         this.nsp._onServerSideEmit([...request.args, ...callback]);
         return;
       }
@@ -185,7 +188,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
           super.broadcast({ type: EVENT, data: request.data }, target);
           break;
         case "broadcast-with-ack":
-          super.broadcastWithAck({ type: EVENT, data: request.data }, target, (count) => answer([count]), ack);
+          super.broadcastWithAck({ type: EVENT, data: request.data }, target, (count) => respond([count]), ack);
           break;
         case "join":
           super.addSockets(target, request.rooms);
@@ -197,7 +200,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
           super.disconnectSockets(target, request.close);
           break;
         case "fetch":
-          void super.fetchSockets(target).then((sockets) => answer(sockets.map(describeSocket)));
+          void super.fetchSockets(target).then((sockets) => respond(sockets.map(describeSocket)));
       }
     }
   };

@@ -48,13 +48,13 @@ export interface SessionChange {
 }
 
 /** Sent to the server whose request has the same id. */
-type Answer =
+type Reply =
   /** The answer of a server, or a part of it. */
-  | { readonly type: "answer"; readonly values: readonly unknown[]; readonly isLast: boolean }
+  | { readonly type: "response"; readonly values: readonly unknown[]; readonly isLast: boolean }
   /** The answer of a client to a broadcast. */
   | { readonly type: "ack"; readonly value?: unknown };
 
-export type Message = (Request | SessionChange | Answer) & {
+export type Message = (Request | SessionChange | Reply) & {
   readonly namespace: string;
   readonly id: string;
 };
@@ -111,7 +111,7 @@ const MESSAGE = v.variant("type", [
   messageOf(["disconnect", "fetch"], { target: TARGET }),
   messageOf(["emit", "emit-with-ack"], { args: EVENT }),
   messageOf(["session"], { pid: v.string(), session: v.optional(SESSION) }),
-  messageOf(["answer"], { values: LIST }),
+  messageOf(["response"], { values: LIST }),
   messageOf(["ack"], {}),
 ]);
 

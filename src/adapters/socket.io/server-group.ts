@@ -27,18 +27,18 @@ interface Envelope {
 
 /** Sends the answers to one request. */
 export interface Replies {
-  answer(values: readonly unknown[]): void;
+  respond(values: readonly unknown[]): void;
   ack(value: unknown): void;
 }
 
-export interface AnswerHandlers {
+export interface ResponseHandlers {
   /** Called with the answer of each server, or with parts of it. A server that has failed answers with nothing. */
-  onAnswer(values: readonly unknown[]): void;
+  onResponse(values: readonly unknown[]): void;
   onAck?(value: unknown): void;
   readonly timeoutMs?: number | undefined;
 }
 
-interface PendingRequest extends AnswerHandlers {
+interface PendingRequest extends ResponseHandlers {
   /** The other servers that were in the group when the request was sent. */
   readonly asked: Set<string>;
   /** The servers that have not answered yet. */
@@ -141,7 +141,7 @@ export class ServerGroup {
    *
    * @throws Error if some have not answered in time
    */
-  ask(namespace: string, request: Request, handlers: AnswerHandlers): Promise<void> {
+  ask(namespace: string, request: Request, handlers: ResponseHandlers): Promise<void> {
     if (isLocal(request)) return Promise.resolve();
     const id = standardRandom.id();
     const content = encode({ ...request, namespace, id });
@@ -161,7 +161,7 @@ export class ServerGroup {
         if (!this.#pending.has(id)) return;
         for (const other of this.#others) for (const servers of [asked, missing]) servers.add(other);
         if (asked.size > 0) this.#publish(this.#topic, content);
-        this.#endAnswer(this.#id, id);
+        this.#endResponse(this.#id, id);
       }, reject);
     });
   }
@@ -195,7 +195,7 @@ export class ServerGroup {
       value: this.#id,
       onChange: ({ type, value: id }) => {
         if (type !== "left" || typeof id !== "string") return;
-        for (const request of this.#pending.keys()) this.#onAnswer(id, request, [], true);
+        for (const request of this.#pending.keys()) this.#onResponse(id, request, [], true);
       },
     });
   }
@@ -218,8 +218,8 @@ export class ServerGroup {
         if (message.session === undefined) this.#history?.removeSession(message.pid);
         else this.#history?.addSession(message.session);
         break;
-      case "answer":
-        this.#onAnswer(from, id, message.values, message.isLast);
+      case "response":
+        this.#onResponse(from, id, message.values, message.isLast);
         break;
       case "ack":
         if (this.#pending.get(id)?.asked.has(from)) this.#pending.get(id)?.onAck?.(message.value);
@@ -227,35 +227,35 @@ export class ServerGroup {
       default: {
         const handle = this.#handlers.get(namespace);
         const topic = `${this.#topic}#${from}`;
-        const answer = (values: readonly unknown[]): void => void this.#answer(topic, message, values);
+        const respond = (values: readonly unknown[]): void => void this.#respond(topic, message, values);
         const ack = (value: unknown): void => this.#publish(topic, encode({ type: "ack", value, namespace, id }));
-        if (handle !== undefined) handle(message, { answer, ack });
-        else if (id !== "") answer([]);
+        if (handle !== undefined) handle(message, { respond, ack });
+        else if (id !== "") respond([]);
       }
     }
   }
 
   /** Sends an answer, in several parts if it is too large for one message. */
-  async #answer(topic: string, request: Message, values: readonly unknown[], isLast = true): Promise<void> {
+  async #respond(topic: string, request: Message, values: readonly unknown[], isLast = true): Promise<void> {
     const { namespace, id } = request;
     try {
-      await this.#send(topic, encode({ type: "answer", values, isLast, namespace, id }));
+      await this.#send(topic, encode({ type: "response", values, isLast, namespace, id }));
     } catch (error) {
       if (!hasCode(error, "TOO_LARGE") || values.length < 2) return this.#warn(error);
       const half = values.length >> 1;
-      await this.#answer(topic, request, values.slice(0, half), false);
-      await this.#answer(topic, request, values.slice(half), isLast);
+      await this.#respond(topic, request, values.slice(0, half), false);
+      await this.#respond(topic, request, values.slice(half), isLast);
     }
   }
 
-  #onAnswer(from: string, id: string, values: readonly unknown[], isLast: boolean): void {
+  #onResponse(from: string, id: string, values: readonly unknown[], isLast: boolean): void {
     const request = this.#pending.get(id);
     if (request === undefined || !request.missing.has(from)) return;
-    request.onAnswer(values);
-    if (isLast) this.#endAnswer(from, id);
+    request.onResponse(values);
+    if (isLast) this.#endResponse(from, id);
   }
 
-  #endAnswer(from: string, id: string): void {
+  #endResponse(from: string, id: string): void {
     const request = this.#pending.get(id);
     request?.missing.delete(from);
     // A request with `onAck` stays open until its timeout, because clients might still acknowledge.

@@ -5,9 +5,9 @@
  * their owners put again.
  */
 
-import type { KeyValueEntry } from "../../features/key-value/answers.ts";
 import type { KeyValueStore } from "../../features/key-value/client.ts";
 import { areEqual } from "../../features/key-value/plan.ts";
+import type { KeyValueEntry } from "../../features/key-value/responses.ts";
 import { type EntryPage, FIRST_PAGE_LIMIT, nextPageLimit, readPages } from "../../features/shared/watch-state.ts";
 import { ConclaveError, hasCode, messageOf } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";

@@ -6,7 +6,7 @@
 
 import type { BaseClient } from "../../features/base-client.ts";
 import { Client } from "../../features/client.ts";
-import type { KeyValueEntry } from "../../features/key-value/answers.ts";
+import type { KeyValueEntry } from "../../features/key-value/responses.ts";
 import { CACHES, ONCE, RATE_LIMITS } from "../../features/key-value/spaces.ts";
 import { limitOfKey } from "../../features/rate-limit/client.ts";
 import type { RateLimitRequest } from "../../features/rate-limit/machine.ts";

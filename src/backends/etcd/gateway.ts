@@ -36,7 +36,7 @@ export interface GatewayCallOptions extends UrgentCallOptions {
 interface AttemptOptions {
   /** Includes the time until there is a free connection. */
   readonly timeoutMs: number;
-  readonly answerTimeoutMs: number;
+  readonly responseTimeoutMs: number;
   readonly isUrgent: boolean;
   readonly signal: AbortSignal | undefined;
 }
@@ -144,8 +144,8 @@ export class Gateway {
         const isLast = attemptMs > ATTEMPT_TIMEOUT_MS && !isRepeatable && leftMs < MIN_ATTEMPT_MS;
         if (leftMs <= 0 || isLast) throw lateError(timeoutMs, last);
         try {
-          const answerTimeoutMs = isRepeatable ? attemptMs : timeoutMs;
-          return await this.#attempt<Response>(path, body, { timeoutMs: leftMs, answerTimeoutMs, isUrgent, signal });
+          const responseTimeoutMs = isRepeatable ? attemptMs : timeoutMs;
+          return await this.#attempt<Response>(path, body, { timeoutMs: leftMs, responseTimeoutMs, isUrgent, signal });
         } catch (error) {
           if (!(error instanceof AttemptFailure)) throw error;
           // An attempt that has timed out has no message, so the message of the previous failure is kept.
@@ -176,7 +176,7 @@ export class Gateway {
       if (this.#closing.signal.aborted) throw closedError();
       signal.throwIfAborted();
       const token = await this.#getToken(controller.signal);
-      const options = { signal: controller.signal, isStream: true, answerTimeoutMs: CHECK_TIMEOUT_MS };
+      const options = { signal: controller.signal, isStream: true, responseTimeoutMs: CHECK_TIMEOUT_MS };
       const response = await this.#post(path, JSON.stringify(request), token, options);
       let rest = "";
       const decoder = new TextDecoder();
@@ -228,7 +228,7 @@ export class Gateway {
   async #attempt<Response>(
     path: string,
     body: string,
-    { timeoutMs, answerTimeoutMs, isUrgent, signal }: AttemptOptions,
+    { timeoutMs, responseTimeoutMs, isUrgent, signal }: AttemptOptions,
   ): Promise<Response> {
     const controller = new AbortController();
     const abort = (): void => controller.abort();
@@ -238,7 +238,7 @@ export class Gateway {
     );
     const member = this.#current;
     try {
-      const options = { signal: controller.signal, isStream: false, isUrgent, answerTimeoutMs };
+      const options = { signal: controller.signal, isStream: false, isUrgent, responseTimeoutMs };
       const token = path === "auth/authenticate" ? null : await this.#getToken(controller.signal);
       const response = await this.#post(path, body, token, options);
       const decoder = new TextDecoder();
@@ -323,7 +323,7 @@ export class Gateway {
   /** Decodes the response to a request with this token. @throws AttemptFailure, ConclaveError if it is an error */
   #read<Message>(text: string, token: string | null): Message {
     if (/^CommonName/.test(text)) throw new ConclaveError("FORBIDDEN", CERTIFICATE_WITH_NAME);
-    const message = parseAnswer<Message>(text);
+    const message = parseResponse<Message>(text);
     if (message.result !== undefined) {
       // In a stream, etcd reports an outdated token as a result with a `cancel_reason`, and not as an error.
       const { cancel_reason: reason = "" } = message.result as { readonly cancel_reason?: string };
@@ -363,7 +363,7 @@ export class Gateway {
   }
 }
 
-interface Answer<Message> {
+interface Reply<Message> {
   /** A message of a stream. */
   readonly result?: Message;
   /** Every other response has a header, or the token of a user. */
@@ -375,7 +375,7 @@ interface Answer<Message> {
 }
 
 /** @throws AttemptFailure */
-function parseAnswer<Message>(text: string): Answer<Message> {
+function parseResponse<Message>(text: string): Reply<Message> {
   try {
     return JSON.parse(text) ?? {};
   } catch {

@@ -11,13 +11,6 @@ import type {
   ReadOptions,
   WatchOptions,
 } from "../../client/options.ts";
-import type {
-  Change,
-  KeyValueEntry,
-  KeyValuePage,
-  KeyValueResults,
-  TransactionOutcome,
-} from "../../features/key-value/answers.ts";
 import { Checks, expiryOf } from "../../features/key-value/checks.ts";
 import type { KeyValueStore, PutOptions } from "../../features/key-value/client.ts";
 import {
@@ -36,6 +29,13 @@ import {
   Work,
   type Write,
 } from "../../features/key-value/plan.ts";
+import type {
+  Change,
+  KeyValueEntry,
+  KeyValuePage,
+  KeyValueResults,
+  TransactionOutcome,
+} from "../../features/key-value/responses.ts";
 import {
   leaseOf,
   type Transaction,
@@ -56,7 +56,7 @@ import {
   type Record,
   Records,
   revisionOf,
-  type TransactionAnswer,
+  type TransactionResponse,
   type WithHeader,
 } from "./records.ts";
 
@@ -281,11 +281,11 @@ export class EtcdKeyValue implements KeyValueStore {
     writes: readonly TimedWrite[],
     { lease, ttlMs: _, ...options }: PutOptions,
     reads: readonly object[] = [],
-  ): Promise<TransactionAnswer> {
+  ): Promise<TransactionResponse> {
     const { gateway, leases, space } = this.#options;
     const rest = this.#startDeadline(options);
     const failure = reads.map((request) => ({ request_range: request }));
-    const send = async (owner: string): Promise<TransactionAnswer> => {
+    const send = async (owner: string): Promise<TransactionResponse> => {
       const expiries = new ExpiryLeases(gateway, owner, space?.leases);
       const success: object[] = [];
       for (const write of writes) {
@@ -294,10 +294,10 @@ export class EtcdKeyValue implements KeyValueStore {
         else success.push({ request_put: { ...target, ...(await expiries.encode(write.value, write, rest())) } });
       }
       const transaction = { compare, success, failure };
-      const answer = await expiries.use(this.#records.transact(transaction, await this.#prepareWrite(rest())));
-      if (!answer.succeeded) expiries.revoke();
-      this.#seen(answer.revision);
-      return answer;
+      const response = await expiries.use(this.#records.transact(transaction, await this.#prepareWrite(rest())));
+      if (!response.succeeded) expiries.revoke();
+      this.#seen(response.revision);
+      return response;
     };
     return lease === undefined ? send("") : leases.handleOf(lease).use(send);
   }

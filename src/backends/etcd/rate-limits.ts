@@ -83,7 +83,7 @@ export class RateLimitUpdates {
     while (calls.size > 0) {
       const first = new Set(calls);
       try {
-        for (const [call, answer] of await this.#apply(key, calls, first)) call.resolve(answer);
+        for (const [call, response] of await this.#apply(key, calls, first)) call.resolve(response);
       } catch (error) {
         const isNotDone = outcomeOf(error) === "not-done";
         for (const call of calls) {

@@ -49,12 +49,12 @@ interface RangeResponse extends WithHeader {
   readonly more?: boolean;
 }
 
-interface TransactionResponse extends WithHeader {
+interface RawTransactionResponse extends WithHeader {
   readonly succeeded?: boolean;
   readonly responses?: readonly { readonly response_range?: RangeResponse }[];
 }
 
-export interface TransactionAnswer {
+export interface TransactionResponse {
   readonly succeeded: boolean;
   /** The records of all its reads. */
   readonly entries: readonly Record[];
@@ -166,13 +166,13 @@ export class Records {
   }
 
   /** Reads several keys or ranges at the same revision. */
-  readTogether(requests: readonly object[], options: CallOptions): Promise<TransactionAnswer> {
+  readTogether(requests: readonly object[], options: CallOptions): Promise<TransactionResponse> {
     const success = requests.map((request) => ({ request_range: request }));
     return this.transact({ success }, { ...options, isRepeatable: true });
   }
 
-  async transact(transaction: object, options: GatewayCallOptions): Promise<TransactionAnswer> {
-    const response = await this.#gateway.call<TransactionResponse>("kv/txn", transaction, options);
+  async transact(transaction: object, options: GatewayCallOptions): Promise<TransactionResponse> {
+    const response = await this.#gateway.call<RawTransactionResponse>("kv/txn", transaction, options);
     const { responses = [], succeeded = false } = response;
     const found = responses.flatMap(({ response_range }) => response_range?.kvs ?? []);
     return { entries: found.map((raw) => this.#decode(raw)), succeeded, revision: revisionOf(response) };

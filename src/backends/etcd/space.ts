@@ -1,9 +1,9 @@
 /** The key space of a feature on etcd. Its keys expire at their exact time, see `expiry.ts`. */
 
 import type { CallOptions } from "../../client/options.ts";
-import type { KeyValueResults } from "../../features/key-value/answers.ts";
 import type { KeySpace, PutOptions } from "../../features/key-value/client.ts";
 import type { Expected, Value } from "../../features/key-value/commands.ts";
+import type { KeyValueResults } from "../../features/key-value/responses.ts";
 import { EtcdKeyValue, type EtcdKeyValueOptions } from "./key-value.ts";
 import { RateLimitUpdates } from "./rate-limits.ts";
 

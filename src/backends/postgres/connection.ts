@@ -136,9 +136,9 @@ export class Connection {
     try {
       const isNew = this.#client === null;
       const client = this.#client ?? this.#createClient();
-      const wait = <Result>(answer: Promise<Result>, bytes = 0): Promise<Result> => {
+      const wait = <Result>(response: Promise<Result>, bytes = 0): Promise<Result> => {
         const timer = this.#giveUpIfSilent(client, this.#timeoutMs + this.graceMs + bytes / MIN_BYTES_PER_MS);
-        return Promise.race([answer, givenUp]).finally(timer.cancel);
+        return Promise.race([response, givenUp]).finally(timer.cancel);
       };
       if (isNew) await wait(client.connect());
       user = client.user;

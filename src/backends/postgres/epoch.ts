@@ -184,8 +184,8 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     }
   }
 
-  async #orLose<T>(answer: Promise<T | null>): Promise<T> {
-    return (await answer.catch(() => null)) ?? Promise.reject(this.#loseToOther());
+  async #orLose<T>(response: Promise<T | null>): Promise<T> {
+    return (await response.catch(() => null)) ?? Promise.reject(this.#loseToOther());
   }
 
   #loseToOther(): ConclaveError {

@@ -11,7 +11,7 @@ import { Rejection } from "../../machine/typed/definition.ts";
 import { describeInvalidValue } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted, decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/errors.ts";
-import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
+import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
@@ -137,7 +137,7 @@ export const attemptOf = ({ conversation, number, attempt, sinceMs, timer, root 
   ...(root !== undefined && { root }),
 });
 
-export type ActorAnswer =
+export type ActorResponse =
   /** `result` is encoded. If `isSaved`, the cluster remembers it, so that a repeated call gets it again. */
   | { readonly type: "done"; readonly result: Uint8Array; readonly isSaved: boolean; readonly isStream?: boolean }
   /** The method threw an error, or the call is invalid. It has changed nothing. */
@@ -154,7 +154,7 @@ export type ActorAnswer =
    */
   | { readonly type: "interleaves" };
 
-export const MOVED: ActorAnswer = { type: "moved" };
+export const MOVED: ActorResponse = { type: "moved" };
 
 export interface FailedCall {
   /** Whether the error is a `Rejection`. Otherwise it is a `ConclaveError`. */
@@ -173,7 +173,7 @@ export class InvalidCall extends ConclaveError {}
  * Returns the answer for an error. An error that is neither a `Rejection` nor a `ConclaveError` becomes `ACTOR_FAILED`,
  * and this process warns of it.
  */
-export function failed(error: unknown, where = ""): ActorAnswer {
+export function failed(error: unknown, where = ""): ActorResponse {
   const message = messageOf(error);
   const isRejection = error instanceof Rejection;
   const hasOwnCode = isRejection || error instanceof ConclaveError;
@@ -196,7 +196,7 @@ export const isCrashError = (error: unknown): boolean =>
   [error, (error as Error | null)?.cause].some((one) => hasCode(one, "UNKNOWN_OUTCOME") && "crashes" in one.details);
 
 /** Returns the error for the caller. */
-export function errorOfAnswer({ isRejection, code, message, details }: FailedCall): Error {
+export function errorOfResponse({ isRejection, code, message, details }: FailedCall): Error {
   if (isRejection) return new Rejection(code, details, message);
   return new ConclaveError(isErrorCode(code) ? code : "ACTOR_FAILED", message, { details: { ...(details as object) } });
 }
@@ -207,7 +207,7 @@ export function errorOfAnswer({ isRejection, code, message, details }: FailedCal
  */
 function plainOrNull(value: unknown, where: string): unknown {
   try {
-    return (decodeValue(encodeValue([[[value]]], { maxBytes: MAX_ANSWER_BYTES })) as [[[unknown]]])[0][0][0];
+    return (decodeValue(encodeValue([[[value]]], { maxBytes: MAX_RESPONSE_BYTES })) as [[[unknown]]])[0][0][0];
   } catch (error) {
     const text = `${where} has thrown an error whose details can't be sent, so the caller gets null in their place.`;
     warn(`actor-details ${where.split("/", 1)[0]}`, text, describeInvalidValue("details", error));
@@ -215,17 +215,17 @@ function plainOrNull(value: unknown, where: string): unknown {
   }
 }
 
-export interface AnswerMessage {
+export interface ResponseMessage {
   readonly call: string;
   readonly attempt: number;
-  readonly answer: ActorAnswer;
+  readonly response: ActorResponse;
 }
 
 /**
  * Tells an executor that the caller still waits for an attempt. If the executor does not have that attempt, it responds
  * with `MOVED`. That response follows a response that is still on its way, so it matters only after a loss.
  */
-export type KeepAlive = Omit<AnswerMessage, "answer">;
+export type KeepAlive = Omit<ResponseMessage, "response">;
 
 /** Reads `Forwarded.body`. Returns null if it does not match the schema. */
 export function readBody<T>(schema: v.GenericSchema<unknown, T>, body: Uint8Array): T | null {
@@ -259,7 +259,7 @@ export const sortByWork = (all: readonly AwakeActorStatus[]): AwakeActorStatus[]
   [...all].sort((a, b) => b.waiting - a.waiting || urgencyOf(b) - urgencyOf(a) || b.calls - a.calls);
 
 /** The answer of an executor to the request `ask-executor`, which `client.actors.status` sends. */
-export interface StatusAnswer {
+export interface StatusResponse {
   readonly executor: string;
   readonly awake: number;
   readonly busiest: readonly AwakeActorStatus[];
@@ -274,10 +274,10 @@ export const MAX_KEEP_ALIVE_MS = 5 * KEEP_ALIVE_MS;
 /** An executor broadcasts this value after a broadcast might have been lost, so that subscribers get `onGap`. */
 export const GAP = null;
 
-/** The maximum length of `StatusAnswer.busiest`. */
+/** The maximum length of `StatusResponse.busiest`. */
 export const MAX_BUSIEST = 100;
 
-export const ANSWER = v.variant("type", [
+export const RESPONSE = v.variant("type", [
   v.object({ type: v.literal("done"), result: BYTES, isSaved: v.boolean() }),
   v.object({ type: v.literal("interleaves") }),
   v.object({ type: v.literal("moved"), isLost: v.optional(v.boolean()) }),
@@ -294,10 +294,10 @@ export const ANSWER = v.variant("type", [
 ]);
 
 /** Executors are other processes, so their answers are checked like all input. */
-const answerSchema = v.object({
+const responseSchema = v.object({
   call: v.string(),
   attempt: COUNT,
-  answer: ANSWER,
+  response: RESPONSE,
 });
 
 const text = v.nullable(v.string());
@@ -311,5 +311,5 @@ const statusSchema = v.object({
 const positionedSchema = v.strictTuple([COUNT, COUNT, BYTES]);
 
 export const isPositioned = (message: unknown): message is Positioned => v.is(positionedSchema, message);
-export const isAnswerMessage = (message: unknown): message is AnswerMessage => v.is(answerSchema, message);
-export const isStatusAnswer = (message: unknown): message is StatusAnswer => v.is(statusSchema, message);
+export const isResponseMessage = (message: unknown): message is ResponseMessage => v.is(responseSchema, message);
+export const isStatusResponse = (message: unknown): message is StatusResponse => v.is(statusSchema, message);

@@ -9,9 +9,9 @@
 import * as v from "valibot";
 import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT, text } from "../shared/arguments.ts";
-import { type ActorAnswer, ANSWER, readBody } from "./messages.ts";
+import { type ActorResponse, RESPONSE, readBody } from "./messages.ts";
 
-export const STREAM: ActorAnswer = { type: "done", result: new Uint8Array(), isSaved: false, isStream: true };
+export const STREAM: ActorResponse = { type: "done", result: new Uint8Array(), isSaved: false, isStream: true };
 
 /** The window: a method pauses while this many of its items, or bytes, are not yet consumed by the caller. */
 export const WINDOW_ITEMS = 256;
@@ -40,7 +40,7 @@ export interface StreamItems {
   /** The encoded items. */
   readonly items: readonly Uint8Array[];
   /** The outcome of the method, after the final item; `MOVED` if the stream is lost. */
-  readonly end: ActorAnswer | null;
+  readonly end: ActorResponse | null;
 }
 
 const requestSchema = v.object({
@@ -57,7 +57,7 @@ const itemsSchema = v.object({
   round: COUNT,
   start: COUNT,
   items: v.array(BYTES),
-  end: v.nullable(ANSWER),
+  end: v.nullable(RESPONSE),
 });
 
 /** Returns null if the body is not a valid request. */

@@ -8,13 +8,13 @@ import { type AnyMachine, defineMachine } from "../../machine/typed/definition.t
 import { Tables, type TablesLoader } from "../../machine/typed/tables.ts";
 import { asPlainBytes, ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
-import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
+import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import { CUSTOM_MACHINE } from "../../transport/protocol/machine-calls.ts";
 import { invalid } from "../shared/checks.ts";
 import type { StateMachine } from "./state-machine.ts";
 
 /** Leaves room for the status and the length that precede a result. */
-const MAX_RESULT_BYTES = MAX_ANSWER_BYTES - 64;
+const MAX_RESULT_BYTES = MAX_RESPONSE_BYTES - 64;
 
 /** A state without tables. Its snapshot is that of the `StateMachine`, and it does not count towards the quota. */
 class CustomState extends Tables {

@@ -16,6 +16,15 @@ import { decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, isErrorCode } from "../../platform/errors.ts";
 import type { OptionTypes } from "../../platform/options.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import { Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
+import {
+  type Expected,
+  encodeCommand,
+  encodeQuery,
+  type KeyValueCommand,
+  MAX_DELETED_KEYS,
+  type Value,
+} from "./commands.ts";
 import {
   type Change,
   decodeChanges,
@@ -28,16 +37,7 @@ import {
   type KeyValuePage,
   type KeyValueResults,
   type Rejected,
-} from "./answers.ts";
-import { Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
-import {
-  type Expected,
-  encodeCommand,
-  encodeQuery,
-  type KeyValueCommand,
-  MAX_DELETED_KEYS,
-  type Value,
-} from "./commands.ts";
+} from "./responses.ts";
 import {
   leaseOf,
   type Transaction,
@@ -97,8 +97,8 @@ export class KeyValueClient implements KeySpace {
 
   async get(key: string, options: ReadOptions = {}): Promise<KeyValueEntry | null> {
     this.#checks.key(key);
-    const answer = await this.#client.query(encodeQuery({ op: "get", key }, this.#space), options);
-    return readPage(answer).entries[0] ?? null;
+    const response = await this.#client.query(encodeQuery({ op: "get", key }, this.#space), options);
+    return readPage(response).entries[0] ?? null;
   }
 
   async list(prefix: string, options: ListOptions = {}): Promise<KeyValuePage> {
@@ -113,7 +113,7 @@ export class KeyValueClient implements KeySpace {
       // Uses `get` only for the store's revision in its answer. The key is the prefix, because the client's secret
       // might allow no other key.
       newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),
-      newest: (answer) => decodePage(answer).revision,
+      newest: (response) => decodePage(response).revision,
       query: (from, limit) => encodeQuery({ op: "changes", prefix, fromRevision: from, limit }, this.#space),
       read: decodeChanges,
     };
@@ -152,7 +152,7 @@ export class KeyValueClient implements KeySpace {
     const command = toTransactionCommand(transaction, this.#checks);
     const bytes = encodeCommand(command, this.#space);
     this.#checks.transaction(bytes);
-    const decode = decoder((answer) => decodeTransactionOutcome(command, answer));
+    const decode = decoder((response) => decodeTransactionOutcome(command, response));
     const outcome = await this.#client.submit(bytes, decode, { ...options, lease: leaseOf(transaction) });
     // The cast is safe, because the decoder has read one result of the right type for each operation.
     return outcome as TransactionResult<Then, Else>;
@@ -170,7 +170,7 @@ export class KeyValueClient implements KeySpace {
     return decodeValue(await this.#client.submit(command, decoder(decodeUpdateResult), options));
   }
 
-  #submit<T>(command: KeyValueCommand, decode: (answer: Uint8Array) => T, options: PutOptions): Promise<T> {
+  #submit<T>(command: KeyValueCommand, decode: (response: Uint8Array) => T, options: PutOptions): Promise<T> {
     let bytes: Uint8Array;
     try {
       this.#checks.command(command);
@@ -183,19 +183,19 @@ export class KeyValueClient implements KeySpace {
   }
 }
 
-const readPage = (answer: Uint8Array): KeyValuePage => decodeResponse("BAD_MESSAGE", () => decodePage(answer));
+const readPage = (response: Uint8Array): KeyValuePage => decodeResponse("BAD_MESSAGE", () => decodePage(response));
 
 /** Returns a function that decodes the answer to a command, and throws a ConclaveError if it is a rejection. */
 const decoder =
-  <Result extends object>(decode: (answer: Uint8Array) => Result | Rejected<string>) =>
-  (answer: Uint8Array): Result => {
-    const result = decodeResponse("UNKNOWN_OUTCOME", () => decode(answer));
+  <Result extends object>(decode: (response: Uint8Array) => Result | Rejected<string>) =>
+  (response: Uint8Array): Result => {
+    const result = decodeResponse("UNKNOWN_OUTCOME", () => decode(response));
     if (!("code" in result)) return result;
     throw new ConclaveError(isErrorCode(result.code) ? result.code : "MACHINE_FAILED", result.message);
   };
 
 const resultDecoder = <Op extends KeyValueOp>(op: Op) =>
-  decoder<KeyValueResults[Op]>((answer) => decodeResult(op, answer));
+  decoder<KeyValueResults[Op]>((response) => decodeResult(op, response));
 
 /** Shared by all calls, so that calls need no closures of their own. */
 const DECODERS = {

@@ -1,4 +1,4 @@
-/** The commands and queries of the key-value machine, and their encoding. `answers.ts` has their results. */
+/** The commands and queries of the key-value machine, and their encoding. `responses.ts` has their results. */
 
 import { asNodeBuffer, ByteReader, ByteWriter, isNodeBuffer, textBytes } from "../../platform/codec/bytes.ts";
 import { readTarget, type Target, writeTarget } from "../../transport/protocol/target.ts";

@@ -15,18 +15,6 @@ import type { Metric } from "../../platform/codec/prometheus.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
 import type { Limits } from "../../platform/limits.ts";
-import {
-  type Change,
-  encodeChanges,
-  encodePage,
-  encodeRejected,
-  encodeResult,
-  encodeTransactionOutcome,
-  encodeUpdateResult,
-  type KeyValueEntry,
-  type KeyValuePage,
-  type KeyValueResults,
-} from "./answers.ts";
 import { checkSizes } from "./checks.ts";
 import {
   type Command,
@@ -54,6 +42,18 @@ import {
   Work,
   type Write,
 } from "./plan.ts";
+import {
+  type Change,
+  encodeChanges,
+  encodePage,
+  encodeRejected,
+  encodeResult,
+  encodeTransactionOutcome,
+  encodeUpdateResult,
+  type KeyValueEntry,
+  type KeyValuePage,
+  type KeyValueResults,
+} from "./responses.ts";
 import { copyValue, emptyState, type KeyValueState, newFeed, StateReader, writeSnapshot } from "./state.ts";
 import type { Group, Replacement, SpaceKind } from "./usage.ts";
 

@@ -5,7 +5,6 @@
 
 import { isTwoByteText } from "../../machine/size.ts";
 import { asNodeBuffer, isNodeBuffer } from "../../platform/codec/bytes.ts";
-import type { KeyValueEntry, OperationOutcome, Rejected, TransactionOutcome } from "./answers.ts";
 import {
   type Condition,
   type Expiry,
@@ -15,6 +14,7 @@ import {
   type Value,
   valueBytes,
 } from "./commands.ts";
+import type { KeyValueEntry, OperationOutcome, Rejected, TransactionOutcome } from "./responses.ts";
 
 /** A key as the store keeps it. */
 export interface StoredEntry {
@@ -135,7 +135,7 @@ export class TransactionPlan {
     const entry = this.#entry(key);
     if (entry === null) return null;
     this.#readBytes += valueBytes(key) + entryValueBytes(entry);
-    if (this.#readBytes > this.#maxBytes) return tooLarge("ANSWER_TOO_LARGE", "read", this.#maxBytes);
+    if (this.#readBytes > this.#maxBytes) return tooLarge("RESPONSE_TOO_LARGE", "read", this.#maxBytes);
     return toEntry(entry, this.#context.nowMs);
   }
 
@@ -195,7 +195,7 @@ function isInRelation(relation: Condition["relation"], difference: number): bool
   }
 }
 
-const tooLarge = (code: "TOO_LARGE" | "ANSWER_TOO_LARGE", verb: "read" | "write", maxBytes: number): Rejected => ({
+const tooLarge = (code: "TOO_LARGE" | "RESPONSE_TOO_LARGE", verb: "read" | "write", maxBytes: number): Rejected => ({
   code,
   message: `The transaction would ${verb} more than ${maxBytes} bytes. Split it into smaller transactions.`,
 });

@@ -4,9 +4,9 @@ import { ChangeFeed, type FeedBounds } from "../../machine/change-feed.ts";
 import { HISTORY_PIECE, packPieces } from "../../machine/pieces.ts";
 import { ByteReader, ByteWriter, copyOfBytes } from "../../platform/codec/bytes.ts";
 import { emptyTree, type Tree } from "../../platform/runtime/collections/tree.ts";
-import { type Change, readChange, writeChange } from "./answers.ts";
 import { readValue, Tag, type Value, writeValue } from "./commands.ts";
 import type { StoredEntry } from "./plan.ts";
+import { type Change, readChange, writeChange } from "./responses.ts";
 import { type SpaceKind, SpaceUsage } from "./usage.ts";
 
 export interface KeyValueState {

@@ -3,7 +3,6 @@
 import type { Lease } from "../../client/options.ts";
 import { invalidArgument } from "../../platform/errors.ts";
 import { nearestName } from "../../platform/options.ts";
-import type { KeyValueEntry, KeyValueResults } from "./answers.ts";
 import { type Checks, type ExpiryOptions, expiryOf } from "./checks.ts";
 import {
   type Condition,
@@ -12,6 +11,7 @@ import {
   type TransactionCommand,
   type Value,
 } from "./commands.ts";
+import type { KeyValueEntry, KeyValueResults } from "./responses.ts";
 
 /** Compares the key's value or revision with other values, such as `{ lessThan: 5 }`. All given relations must hold. */
 interface Relations<T> {

@@ -149,9 +149,9 @@ export class WorkQueue<T> implements Queue<T> {
       value,
       messageId: messageId === undefined ? undefined : toId(messageId),
     };
-    const answer = await this.#inOrder(options, () => this.#machine.send(request, options));
-    if (answer === "not-found") throw notFound(id);
-    if (answer !== "finished") return answer === "sent";
+    const response = await this.#inOrder(options, () => this.#machine.send(request, options));
+    if (response === "not-found") throw notFound(id);
+    if (response !== "finished") return response === "sent";
     throw new ConclaveError(
       "JOB_FINISHED",
       `Job "${id}" has finished, so it can't receive the message "${name}". \`getJob\` says how it has ended.`,
@@ -261,9 +261,9 @@ export class WorkQueue<T> implements Queue<T> {
     const job = { queue: this.name, id: toId(id) };
     return this.#operate(job, options, async () => {
       for (;;) {
-        const answer = await this.#machine.cancel(job, options);
-        if (answer.schedule === undefined) return answer;
-        await this.#machine.continueSchedule(await toContinuation(this.name, answer.schedule), options);
+        const response = await this.#machine.cancel(job, options);
+        if (response.schedule === undefined) return response;
+        await this.#machine.continueSchedule(await toContinuation(this.name, response.schedule), options);
       }
     });
   }

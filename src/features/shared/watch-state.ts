@@ -5,9 +5,9 @@ import type { ReadOptions } from "../../client/options.ts";
 import { hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
-import type { Change as KeyChange, KeyValueEntry } from "../key-value/answers.ts";
 import type { KeyValueStore } from "../key-value/client.ts";
 import { MAX_LIST_LIMIT } from "../key-value/commands.ts";
+import type { Change as KeyChange, KeyValueEntry } from "../key-value/responses.ts";
 
 /** Some entries, in the order of their keys. */
 export interface EntryPage<Entry> {

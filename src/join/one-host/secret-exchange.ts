@@ -61,10 +61,10 @@ export async function offerSecret(
   const limits = { maxMessageBytes: MAX_BYTES, maxHandshakeBytes: MAX_BYTES, maxConnections: 1 };
   const { port, close } = await network.listen({ host: HOST, port: 0, allowedOrigins: [], ...limits }, (socket) => {
     const end = (): void => socket.terminate();
-    const answer = (): void => socket.send(new TextEncoder().encode(secret));
+    const respond = (): void => socket.send(new TextEncoder().encode(secret));
     const timer = clock.setTimer(TIMEOUT_MS, end);
     socket.handle({
-      onMessage: (nonce) => void fsp.stat(proofFileOf(folder, salt, nonce)).then(answer, end),
+      onMessage: (nonce) => void fsp.stat(proofFileOf(folder, salt, nonce)).then(respond, end),
       onText: end,
       onClose: () => timer.cancel(),
     });
@@ -80,8 +80,8 @@ export async function requestSecret(folder: string, offer: SecretOffer, signal: 
   const file = proofFileOf(folder, offer.salt, nonce);
   await fsp.writeFile(file, "");
   try {
-    const answer = signal.aborted ? "" : await ask(offer.url, nonce, signal);
-    return isOffered(answer, offer) ? answer : null;
+    const response = signal.aborted ? "" : await ask(offer.url, nonce, signal);
+    return isOffered(response, offer) ? response : null;
   } finally {
     await remove(file);
   }
@@ -92,15 +92,15 @@ function ask(url: string, nonce: Uint8Array, signal: AbortSignal): Promise<strin
   const { network, clock } = realEnvironment;
   const options = { maxMessageBytes: MAX_BYTES };
   return new Promise((resolve) => {
-    const end = (answer = ""): void => {
-      resolve(answer);
+    const end = (response = ""): void => {
+      resolve(response);
       timer.cancel();
       removeListener();
       socket.terminate();
     };
     const socket = network.connect(url, options, {
       onOpen: () => socket.send(nonce),
-      onMessage: (answer) => end(new TextDecoder().decode(answer)),
+      onMessage: (response) => end(new TextDecoder().decode(response)),
       onText: () => end(),
       onClose: () => end(),
     });

@@ -32,9 +32,9 @@ export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
    * status. An ignored result causes no unhandled rejection.
    */
   const askProgram: typeof bridge.ask = (name, ...args) => {
-    const answer = Promise.resolve().then(() => bridge.ask(name, ...args));
-    answer.catch(() => {});
-    return answer;
+    const response = Promise.resolve().then(() => bridge.ask(name, ...args));
+    response.catch(() => {});
+    return response;
   };
 
   function shareStatus(): void {

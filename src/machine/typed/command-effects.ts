@@ -5,7 +5,7 @@
 
 import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../platform/codec/payload.ts";
 import { decodeValue, encodeValue, TooManyBytes } from "../../platform/codec/value-codec.ts";
-import { MAX_ANSWER_BYTES } from "../../platform/limits.ts";
+import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";
@@ -51,7 +51,7 @@ export class CommandEffects implements CommandContext {
   #room: Room | undefined;
   readonly #hasLease: boolean;
   /** The bytes that are left for changes, timers and attachments. */
-  #bytesLeft = MAX_ANSWER_BYTES;
+  #bytesLeft = MAX_RESPONSE_BYTES;
 
   constructor({ definition, tables, serial, changes }: TypedMachineState, context: ApplyContext) {
     this.#tables = tables;
@@ -165,7 +165,7 @@ export class CommandEffects implements CommandContext {
     } catch (error) {
       if (!(error instanceof TooManyBytes)) throw error;
       // The stack of a new error shows the command, instead of the recursion of the encoder.
-      throw new RangeError(`the changes and timers of the command exceed ${MAX_ANSWER_BYTES} bytes`);
+      throw new RangeError(`the changes and timers of the command exceed ${MAX_RESPONSE_BYTES} bytes`);
     }
   }
 }

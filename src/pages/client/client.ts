@@ -7,7 +7,7 @@ import type { CallOptions, ListOptions } from "../../client/options.ts";
 import type { Subscription } from "../../client/topics.ts";
 import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
-import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/answers.ts";
+import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/responses.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";

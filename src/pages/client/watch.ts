@@ -3,7 +3,7 @@
  * changes that its program has missed. So a page never reads the history of the store.
  */
 
-import type { Change, KeyValueEntry } from "../../features/key-value/answers.ts";
+import type { Change, KeyValueEntry } from "../../features/key-value/responses.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { Items } from "./items.ts";

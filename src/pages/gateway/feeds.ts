@@ -7,7 +7,7 @@
  */
 
 import type { GatewayContext } from "../../features/client.ts";
-import type { Change } from "../../features/key-value/answers.ts";
+import type { Change } from "../../features/key-value/responses.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { retryUntilAvailable } from "../../platform/retry.ts";

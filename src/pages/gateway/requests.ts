@@ -1,7 +1,7 @@
 /** Carries out the requests of a page with the client of this process. The page's token has allowed each of them. */
 
 import { ATTEMPTS_PER_REPETITION, type ForwardedCall } from "../../features/actors/caller/user-call.ts";
-import type { ActorAnswer } from "../../features/actors/messages.ts";
+import type { ActorResponse } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
 import { MAX_LIST_LIMIT } from "../../features/key-value/commands.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
@@ -296,10 +296,11 @@ export class PageCall implements OpenRequest {
         },
         onItem: (value) => page.send({ type: "item", id, value }),
         onEnd: (error) => this.#finish(error === null ? "result" : "failed", error && encodeFailure(error, true)),
-        onAnswer: (answer: ActorAnswer | Error) => {
-          if (answer instanceof Error) this.#finish("failed", encodeFailure(answer, hasCode(answer, ...CALL_CODES)));
-          else if (answer.type === "done") this.#finish("result", answer.result);
-          else if (answer.type === "failed") this.#finish("failed", encodeValue(answer.error));
+        onResponse: (response: ActorResponse | Error) => {
+          if (response instanceof Error)
+            this.#finish("failed", encodeFailure(response, hasCode(response, ...CALL_CODES)));
+          else if (response.type === "done") this.#finish("result", response.result);
+          else if (response.type === "failed") this.#finish("failed", encodeValue(response.error));
         },
       },
     );

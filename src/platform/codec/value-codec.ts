@@ -259,23 +259,23 @@ export const MAX_HOLE_BYTES = 16;
 
 /** Returns an encoded answer with a value in each of its holes. */
 export function fillHoles(
-  answer: Uint8Array,
+  response: Uint8Array,
   holes: readonly Hole[],
   contentOf: (payload: PayloadHandle) => Uint8Array | MissingPayload,
 ): Uint8Array {
-  const bytes = holes.reduce((sum, { payload }) => sum + payload.byteLength + MAX_HOLE_BYTES, answer.byteLength);
+  const bytes = holes.reduce((sum, { payload }) => sum + payload.byteLength + MAX_HOLE_BYTES, response.byteLength);
   const writer = new ByteWriter(bytes);
   let start = 0;
   for (const { payload, bytesAfter } of holes) {
-    const end = answer.byteLength - bytesAfter;
+    const end = response.byteLength - bytesAfter;
     const content = contentOf(payload);
     writeValue(
-      writer.raw(answer.subarray(start, end - 1)),
+      writer.raw(response.subarray(start, end - 1)),
       content instanceof Uint8Array ? asPlainBytes(content) : content,
     );
     start = end;
   }
-  return writer.raw(answer.subarray(start)).finish();
+  return writer.raw(response.subarray(start)).finish();
 }
 
 function writePlainObject(writer: ByteWriter, object: PlainObject, here: ValuePosition, options: WriteOptions): void {

@@ -170,7 +170,7 @@ export interface Page {
    */
   readonly allowsAnyHost?: boolean;
   /** Returns the content of the page. If it throws, the response has the status 500. */
-  readonly answer: (request: PageRequest) => PageContent | Promise<PageContent>;
+  readonly respond: (request: PageRequest) => PageContent | Promise<PageContent>;
 }
 
 export interface PageRequest {

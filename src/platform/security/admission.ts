@@ -84,9 +84,9 @@ const NOTHING = new Uint8Array(0);
  * peer relies on the restrictions of that secret.
  */
 const orAnyone = (verifier: Verifier | undefined): Verifier => ({
-  answer: (offer, exchange) => verifier?.answer(offer, exchange) ?? NOTHING,
-  identify: async (proof, answer, exchange) =>
-    proof.byteLength === 0 ? UNRESTRICTED : requireVerifier(verifier).identify(proof, answer, exchange),
+  respond: (offer, exchange) => verifier?.respond(offer, exchange) ?? NOTHING,
+  identify: async (proof, response, exchange) =>
+    proof.byteLength === 0 ? UNRESTRICTED : requireVerifier(verifier).identify(proof, response, exchange),
   identifyBearer: (secret) => (secret === null ? UNRESTRICTED : requireVerifier(verifier).identifyBearer(secret)),
 });
 

@@ -25,15 +25,15 @@ export interface Authenticator {
   /** Returns the authentication data for the dialer's hello message. */
   offer(): Uint8Array;
   /** Checks the acceptor's answer, and proves which secret this process has. */
-  prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array>;
+  prove(response: Uint8Array, exchange: Exchange): Promise<Uint8Array>;
 }
 
 /** The acceptor's side. `identify` throws a ConclaveError, such as `WRONG_SECRET`, if the dialer is not accepted. */
 export interface Verifier {
   /** Returns the answer to the dialer's offer, for the acceptor's hello. */
-  answer(offer: Uint8Array, exchange: Exchange): Uint8Array;
+  respond(offer: Uint8Array, exchange: Exchange): Uint8Array;
   /** Checks the dialer's proof. */
-  identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity>;
+  identify(proof: Uint8Array, response: Uint8Array, exchange: Exchange): Promise<Identity>;
   /** Checks a derived secret that an HTTP request contains as it is; null if the request has none. */
   identifyBearer(secret: string | null): Identity;
 }

@@ -34,7 +34,7 @@ const offerSchema = v.object({
   /** The ids of the cluster secrets that the dialer accepts. */
   secrets: v.array(v.string()),
 });
-const answerSchema = v.object({ statement: v.string(), signature: v.string() });
+const responseSchema = v.object({ statement: v.string(), signature: v.string() });
 const statementSchema = v.object({
   /** The cluster secret with which the acceptor signs; null if the two sides have none in common. */
   secret: v.nullable(v.string()),
@@ -56,7 +56,7 @@ export class SecretAuthenticator implements Authenticator, Verifier {
     return encode({ nonce: createNonce(), secrets: secrets.map(({ authority }) => authority.id) });
   }
 
-  answer(offer: Uint8Array, exchange: Exchange): Uint8Array {
+  respond(offer: Uint8Array, exchange: Exchange): Uint8Array {
     const { secrets } = this.#options;
     const offered = decode(offerSchema, offer)?.secrets ?? [];
     const authority = secrets.map((secret) => secret.authority).find(({ id }) => offered.includes(id));
@@ -69,8 +69,8 @@ export class SecretAuthenticator implements Authenticator, Verifier {
     return encode({ statement, signature: signature.toString("base64url") });
   }
 
-  async prove(answer: Uint8Array, exchange: Exchange): Promise<Uint8Array> {
-    const signed = decode(answerSchema, answer);
+  async prove(response: Uint8Array, exchange: Exchange): Promise<Uint8Array> {
+    const signed = decode(responseSchema, response);
     if (signed === null) {
       if (this.#options.allowsNoSecret) return new Uint8Array(0);
       throw new ConclaveError("WRONG_SECRET", "it has no secret. Start it with the secret of the cluster");
@@ -88,16 +88,16 @@ export class SecretAuthenticator implements Authenticator, Verifier {
     if (certificate !== null && certificate !== exchange.certificate) {
       throw new ConclaveError("WRONG_SECRET", "another program decrypts the connection on the way to the node");
     }
-    return encode({ grants: secret.grants, mac: macOf(secret.bytes, exchange, answer).toString("base64url") });
+    return encode({ grants: secret.grants, mac: macOf(secret.bytes, exchange, response).toString("base64url") });
   }
 
-  async identify(proof: Uint8Array, answer: Uint8Array, exchange: Exchange): Promise<Identity> {
+  async identify(proof: Uint8Array, response: Uint8Array, exchange: Exchange): Promise<Identity> {
     if (proof.byteLength === 0) throw secretRequired();
     const proven = decode(proofSchema, proof);
     if (proven === null) throw new ConclaveError("WRONG_SECRET", "the proof of the secret is not valid");
     const { grants, mac } = proven;
     const isProven = this.#options.secrets.some(({ bytes, parent }) =>
-      isSame(mac, macOf(grants.length === 0 ? bytes : deriveBytes(parent, grants), exchange, answer)),
+      isSame(mac, macOf(grants.length === 0 ? bytes : deriveBytes(parent, grants), exchange, response)),
     );
     if (!isProven) throw new ConclaveError("WRONG_SECRET", "the secret belongs to another cluster");
     return this.#accept(grants);
@@ -147,9 +147,9 @@ function digestOf(purpose: string, { dialerHello, acceptorHello }: Exchange, las
   return hash.digest();
 }
 
-const macOf = (bytes: Uint8Array, exchange: Exchange, answer: Uint8Array): Buffer =>
+const macOf = (bytes: Uint8Array, exchange: Exchange, response: Uint8Array): Buffer =>
   createHmac("sha256", bytes)
-    .update(digestOf("dialer", exchange, answer))
+    .update(digestOf("dialer", exchange, response))
     .digest();
 
 function isSame(text: string, expected: Uint8Array): boolean {

@@ -46,7 +46,7 @@ export const TOKEN_LIMITS = {
   /** Replaces `methodBytes` for a method that streams. Includes the items that its caller has not read. */
   streamBytes: { subject: 16 * MiB, all: 192 * MiB },
   /** The answers that such a process keeps, because their callers have not acknowledged them. */
-  unsavedAnswers: { subject: 4_096, all: 65_536 },
+  unsavedResponses: { subject: 4_096, all: 65_536 },
   /** The different actors that are called in one minute. */
   actors: { subject: 8_000, all: 64_000 },
   /** The results that are saved in one minute. The cluster keeps them for up to four minutes. */

@@ -15,9 +15,9 @@ import {
 import { isSuccessor } from "../../transport/protocol/cluster-id.ts";
 import {
   DIRECTORY_RIGHTS,
-  type DirectoryAnswer,
   type DirectoryEntry,
   type DirectoryMessage,
+  type DirectoryResponse,
 } from "../../transport/protocol/directory.ts";
 import { type LeaderView, NO_LEADER } from "../../transport/protocol/leader.ts";
 import { Subscribers } from "../../transport/protocol/subscribers.ts";
@@ -32,7 +32,7 @@ export type DirectoryEvent =
 /** A message of the directory to itself: continue to push a leader change to the remaining subscribers. */
 export type DirectoryInput = "continue";
 
-type DirectoryDelivery = Delivery<DirectoryMessage, DirectoryAnswer, DirectoryInput>;
+type DirectoryDelivery = Delivery<DirectoryMessage, DirectoryResponse, DirectoryInput>;
 
 export interface DirectoryParts {
   /**
@@ -52,7 +52,7 @@ const NAMES_RETRY_MS = 1_000;
 export function directoryActor(
   context: ActorContext<DirectoryInput>,
   { ownerOf, onEvent }: DirectoryParts,
-): Behaviour<DirectoryMessage, DirectoryAnswer, DirectoryInput> {
+): Behaviour<DirectoryMessage, DirectoryResponse, DirectoryInput> {
   const entries = new Map<string, DirectoryEntry & { readonly owner: Peer | null }>();
   /** The URLs of the members in the newest configuration that a node has reported, with its log index. */
   let nodes: { readonly index: number; readonly urls: ReadonlyMap<string, string> } | null = null;
@@ -169,7 +169,7 @@ export function directoryActor(
     if (entries.delete(name)) onEvent({ type: "member-unregistered", name });
   };
 
-  const answerTo = (message: DirectoryMessage, peer: Peer | null, sender: string): DirectoryAnswer => {
+  const respondTo = (message: DirectoryMessage, peer: Peer | null, sender: string): DirectoryResponse => {
     if (DIRECTORY_RIGHTS[message.type] === "node") checkCluster(peer);
     switch (message.type) {
       case "register":
@@ -209,13 +209,13 @@ export function directoryActor(
   const handle = (delivery: DirectoryDelivery): void => {
     if (delivery.type === "link" && !delivery.up) linkLost(delivery.peer);
     if (delivery.type !== "message") return;
-    const { message, sender, answer } = delivery;
+    const { message, sender, responder } = delivery;
     try {
-      const reply = answerTo(message, sender.peer, sender.name);
-      answer?.ok(reply);
+      const reply = respondTo(message, sender.peer, sender.name);
+      responder?.ok(reply);
     } catch (error) {
       // Does not throw, because that would fail the messages of other peers in the same batch.
-      answer?.fail(error instanceof ConclaveError ? error : new ConclaveError("ACTOR_FAILED", messageOf(error)));
+      responder?.fail(error instanceof ConclaveError ? error : new ConclaveError("ACTOR_FAILED", messageOf(error)));
     }
   };
 

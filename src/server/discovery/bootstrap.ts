@@ -12,7 +12,7 @@ import { SingleRequests } from "../membership/single-requests.ts";
 import { describeFailures, describeReplicaAt, findNewest, isVacant, resolveAll } from "./search.ts";
 
 /** The longest wait for the replica's answer. The replica first searches for other replicas. */
-const MAX_ANSWER_MS = 20_000;
+const MAX_RESPONSE_MS = 20_000;
 /** The longest wait until the replica leads. It may have to restore a large backup. */
 const MAX_START_MS = 300_000;
 /**
@@ -52,7 +52,7 @@ export async function startClusterOfReplicas(options: StartClusterOptions): Prom
       throw new ConclaveError("UNREACHABLE", `No replica answers. ${tried}. Start the replicas first.`);
     }
     if (address === undefined || replica == null) throw unknownReplica(id, replicas);
-    await requests.ask(address, { type: "start-cluster", isForced: forceNewCluster !== undefined }, MAX_ANSWER_MS);
+    await requests.ask(address, { type: "start-cluster", isForced: forceNewCluster !== undefined }, MAX_RESPONSE_MS);
     const startMs = clock.nowMs();
     for (let seenMs = startMs; clock.nowMs() < Math.min(startMs + MAX_START_MS, seenMs + MAX_SILENT_MS); ) {
       await sleep(clock, POLL_MS);

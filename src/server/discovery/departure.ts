@@ -47,18 +47,18 @@ export async function leaveCluster(context: NodeContext, discovery: Discovery, a
     // A replica with an empty log asks too, because the leader may still have its request to join.
     const asked = addresses.askLeader({ type: "leave", term: raft.term }, { timeoutMs, signal });
     if (asked === null && getConfiguration(raft).members.length === 0) return;
-    const isAnswered = await asked?.answer.then(
+    const hasResponse = await asked?.response.then(
       () => true,
       () => false,
     );
-    if (isAnswered && asked?.url !== context.url) return state.stepMember("removed");
+    if (hasResponse && asked?.url !== context.url) return state.stepMember("removed");
     // This replica has answered itself, so it is the only voter left. It waits if a new replica is about to join,
     // because the new replica would be the only one to keep the data.
-    if (isAnswered && !(await discovery.findsNewReplica())) {
+    if (hasResponse && !(await discovery.findsNewReplica())) {
       if (keepsVote(context)) break;
       return;
     }
-    await sleep(clock, isAnswered ? raft.config.heartbeatMs : RETRY_MS, signal);
+    await sleep(clock, hasResponse ? raft.config.heartbeatMs : RETRY_MS, signal);
   }
   if (!signal.aborted && isVoter(getConfiguration(raft), id)) onEvent({ type: "vote-kept" });
 }

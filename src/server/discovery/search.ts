@@ -93,8 +93,8 @@ export async function describeReplicaAt(
   member: string | null = null,
 ): Promise<Finding> {
   try {
-    const answer = await requests.ask(address, { type: "describe", member });
-    if (answer.type === "description") return { address, replica: answer };
+    const response = await requests.ask(address, { type: "describe", member });
+    if (response.type === "description") return { address, replica: response };
     return { address, replica: null, failure: "it is not a replica" };
   } catch (error) {
     return { address, replica: null, failure: messageOf(error).replace(/^No link to \S+ /, "") };

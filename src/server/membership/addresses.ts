@@ -86,18 +86,18 @@ export class Addresses {
   askLeader(
     message: NodeMessage,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-  ): { readonly url: string; readonly answer: Promise<unknown> } | null {
+  ): { readonly url: string; readonly response: Promise<unknown> } | null {
     const url = this.#redirect ?? getLeaderView(this.#context).leader?.url ?? this.#nextCandidate();
     this.#redirect = null;
     if (url === undefined) return null;
     const asked = this.#context.actor.ref(`${url}/${NODE_ACTOR}`, nodeProtocol).ask(message, options);
-    const answer = asked.catch((error: unknown) => {
+    const response = asked.catch((error: unknown) => {
       const leader = hasCode(error, "NOT_LEADER") ? leaderUrlIn(error.details["view"]) : null;
       // Ignores a redirect to this node itself: the other node might not know yet that this node has stepped down.
       if (leader !== this.#context.url) this.#redirect = leader;
       throw error;
     });
-    return { url, answer };
+    return { url, response };
   }
 
   #nextCandidate(): string | undefined {

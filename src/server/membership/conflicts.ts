@@ -124,8 +124,8 @@ export class Conflicts {
     );
     if (twin === undefined || twin.hello.url === url) return null;
     const asked = twin.ref(NODE_ACTOR, nodeProtocol).ask({ type: "status" }, { timeoutMs: TWIN_TIMEOUT_MS });
-    const answer = await asked.catch(() => null);
-    return answer?.type === "status" && answer.status.role !== "stopped" ? twin : null;
+    const response = await asked.catch(() => null);
+    return response?.type === "status" && response.status.role !== "stopped" ? twin : null;
   }
 
   /**

@@ -51,10 +51,10 @@ export class Joiner {
       if (this.#context.discovery === null) this.#pause();
       return;
     }
-    const { url, answer } = asked;
+    const { url, response } = asked;
     this.#isBusy = true;
     this.#report({ type: "joining", through: url });
-    answer
+    response
       .catch((error: unknown) => {
         if (this.#context.state.isStopped || hasCode(error, "NOT_LEADER")) return;
         if (hasCode(error, "DATA_TOO_NEW")) this.#context.fail(error);

@@ -18,8 +18,8 @@ import {
   type ProposalRejection,
 } from "../../raft/index.ts";
 import { REJOIN_ADVICE } from "../../storage/index.ts";
-import { type Answer, normalUrl, type Peer } from "../../transport/mailbox/index.ts";
-import type { MembershipChange, NodeAnswer, NodeMessage } from "../../transport/protocol/node.ts";
+import { normalUrl, type Peer, type Responder } from "../../transport/mailbox/index.ts";
+import type { MembershipChange, NodeMessage, NodeResponse } from "../../transport/protocol/node.ts";
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
 
@@ -34,7 +34,7 @@ const RETRY_MS = 100;
 interface AppendedChange {
   readonly index: number;
   readonly term: number;
-  readonly answer: Answer<NodeAnswer> | null;
+  readonly responder: Responder<NodeResponse> | null;
 }
 
 export type JoinRequest = Omit<Extract<NodeMessage, { type: "join" }>, "type">;
@@ -43,7 +43,7 @@ export class MembershipChanges {
   readonly #context: NodeContext;
   readonly #admission: Admission;
   /** The changes that the Raft core has not accepted or rejected yet, by their ticket. */
-  readonly #submitted = new Map<number, Answer<NodeAnswer> | null>();
+  readonly #submitted = new Map<number, Responder<NodeResponse> | null>();
   #appended: AppendedChange[] = [];
   #lastTicket = 0;
 
@@ -58,7 +58,7 @@ export class MembershipChanges {
    * @throws ConclaveError `NOT_LEADER`, `FORBIDDEN`, `NAME_TAKEN`, `BUSY`, `DISK_FULL`; `DATA_TOO_NEW` if the node has
    * an older release, which can't read the log
    */
-  join(request: JoinRequest, peer: Peer, answer: Answer<NodeAnswer>): void {
+  join(request: JoinRequest, peer: Peer, responder: Responder<NodeResponse>): void {
     const { id, url, incarnation, wasMember, isInOwnLog } = request;
     const { raft, replicated, identity } = this.#context;
     this.#admission.checkLeadership();
@@ -66,19 +66,19 @@ export class MembershipChanges {
     const member = findMember(getConfiguration(raft), id);
     if (member === undefined) {
       if (wasMember) throw new ConclaveError("FORBIDDEN", `${id} was removed from the cluster.`);
-      this.#change([{ type: "add", id, url, incarnation, votes: true, priority: 0 }], answer);
+      this.#change([{ type: "add", id, url, incarnation, votes: true, priority: 0 }], responder);
       return;
     }
     const known = member.incarnation ?? identity.incarnationOf(id);
     if (known !== null && known !== incarnation) this.#checkReplaceable(member, isInOwnLog);
-    if (member.incarnation === incarnation && normalUrl(member.url) === normalUrl(url)) answer.ok({ type: "done" });
-    else this.#change([{ type: "update-instance", id, url, incarnation }], answer);
+    if (member.incarnation === incarnation && normalUrl(member.url) === normalUrl(url)) responder.ok({ type: "done" });
+    else this.#change([{ type: "update-instance", id, url, incarnation }], responder);
   }
 
   /** @throws ConclaveError `NOT_LEADER`, `BUSY`, `DISK_FULL` */
-  change(changes: readonly MembershipChange[], answer: Answer<NodeAnswer>): void {
+  change(changes: readonly MembershipChange[], responder: Responder<NodeResponse>): void {
     this.#admission.checkLeadership();
-    this.#change(changes.map(toConfigurationChange), answer);
+    this.#change(changes.map(toConfigurationChange), responder);
   }
 
   /**
@@ -106,11 +106,11 @@ export class MembershipChanges {
 
   handleOutcomes(outcomes: readonly ChangeOutcome[]): void {
     for (const outcome of outcomes) {
-      const answer = this.#submitted.get(outcome.ticket) ?? null;
+      const responder = this.#submitted.get(outcome.ticket) ?? null;
       this.#submitted.delete(outcome.ticket);
-      if ("rejection" in outcome) answer?.fail(this.#toError(outcome.rejection));
-      else if (outcome.index === null) answer?.ok({ type: "done" });
-      else this.#appended.push({ index: outcome.index, term: outcome.term, answer });
+      if ("rejection" in outcome) responder?.fail(this.#toError(outcome.rejection));
+      else if (outcome.index === null) responder?.ok({ type: "done" });
+      else this.#appended.push({ index: outcome.index, term: outcome.term, responder });
     }
     this.settle();
   }
@@ -124,11 +124,11 @@ export class MembershipChanges {
     const appended = this.#appended;
     this.#appended = [];
     for (const change of appended) {
-      const { index, term, answer } = change;
+      const { index, term, responder } = change;
       // Checks for success before the role, because a leader that removes itself no longer leads at that point.
-      if (isComplete && index <= commitIndex && log.termAt(logIndex(index)) === term) answer?.ok({ type: "done" });
+      if (isComplete && index <= commitIndex && log.termAt(logIndex(index)) === term) responder?.ok({ type: "done" });
       else if (role.name === "leader") this.#appended.push(change);
-      else answer?.fail(outcomeUnknown());
+      else responder?.fail(outcomeUnknown());
     }
   }
 
@@ -145,21 +145,21 @@ export class MembershipChanges {
     if (incarnation === null) throw busy(`The first incarnation of ${id} is not in the log yet.`, RETRY_MS);
   }
 
-  #change(changes: readonly ConfigurationChange[], answer: Answer<NodeAnswer>): void {
+  #change(changes: readonly ConfigurationChange[], responder: Responder<NodeResponse>): void {
     this.#admission.checkDisks();
     if (this.#submitted.size + this.#appended.length >= MAX_REQUESTS) {
       throw busy("Too many membership changes are waiting. Try again later.", RETRY_MS);
     }
-    this.submit(changes, answer);
+    this.submit(changes, responder);
   }
 
   /**
    * Passes a change to the Raft core, without the checks for requests.
    * @param answer null if the node makes the change by itself, and no client waits
    */
-  submit(changes: readonly ConfigurationChange[], answer: Answer<NodeAnswer> | null = null): void {
+  submit(changes: readonly ConfigurationChange[], responder: Responder<NodeResponse> | null = null): void {
     const ticket = ++this.#lastTicket;
-    this.#submitted.set(ticket, answer);
+    this.#submitted.set(ticket, responder);
     this.#context.submit({ type: "change", ticket, changes });
   }
 

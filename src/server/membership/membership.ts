@@ -315,7 +315,7 @@ export class Membership {
    * Answers a node that has no leader, and asks whether it is still a member. Sends `not-a-member` if that is certain,
    * and otherwise nothing.
    */
-  answerMembership(peer: Peer): void {
+  respondWithMembership(peer: Peer): void {
     const { raft, peers } = this.#context;
     const { index, configuration } = getConfigurationEntry(raft);
     const isCertain = getLeader(raft) !== null && index <= raft.commitIndex && !isJoint(configuration);

@@ -5,7 +5,7 @@
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { ActorSystem, type SystemOptions } from "../../transport/mailbox/index.ts";
-import { NODE_ACTOR, type NodeAnswer, type NodeMessage, nodeProtocol } from "../../transport/protocol/node.ts";
+import { NODE_ACTOR, type NodeMessage, type NodeResponse, nodeProtocol } from "../../transport/protocol/node.ts";
 
 const TIMEOUT_MS = 5_000;
 const MAX_SENDS = 64;
@@ -22,7 +22,7 @@ export class SingleRequests {
   }
 
   /** @throws ConclaveError `UNREACHABLE`, `TIMEOUT`, `CLOSED`, or the error of the node */
-  async ask(url: string, message: NodeMessage, timeoutMs = TIMEOUT_MS): Promise<NodeAnswer> {
+  async ask(url: string, message: NodeMessage, timeoutMs = TIMEOUT_MS): Promise<NodeResponse> {
     if (this.#isClosed) throw new ConclaveError("CLOSED", "The node was closed.");
     const system = new ActorSystem(this.#options);
     this.#systems.add(system);

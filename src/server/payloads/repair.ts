@@ -10,7 +10,7 @@ import { isContentOf } from "../../platform/codec/payload-checksum.ts";
 import { busy } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { getConfiguration } from "../../raft/index.ts";
-import { MAX_PAYLOAD_IDS, type NodeAnswer } from "../../transport/protocol/node.ts";
+import { MAX_PAYLOAD_IDS, type NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import { inSlices } from "../snapshots/slices.ts";
 
@@ -22,7 +22,7 @@ const MAX_PAUSE_MS = 15_000;
 const MIN_TIMEOUT_MS = 5_000;
 const STATE_BYTES_PER_MS = 10_000;
 
-type Copies = Extract<NodeAnswer, { type: "payloads" }>;
+type Copies = Extract<NodeResponse, { type: "payloads" }>;
 /** The answers of the members about a damaged payload. */
 interface Refusals {
   /** The members that have had no copy in any round. */
@@ -74,7 +74,7 @@ export class PayloadRepair {
     this.#isSearching = true;
     try {
       const snapshot = replicated.snapshot();
-      const answer = {
+      const response = {
         type: "payloads",
         copies: [] as [number, Uint8Array][],
         unreadable: [] as number[],
@@ -86,14 +86,14 @@ export class PayloadRepair {
         if (piece instanceof Uint8Array) continue;
         for (const payload of piece.filter(({ id }) => wanted.has(id))) {
           bytes += payload.byteLength;
-          if (answer.copies.length > 0 && bytes > limits.maxMessageBytes / 2) return { ...answer, hasMore: true };
+          if (response.copies.length > 0 && bytes > limits.maxMessageBytes / 2) return { ...response, hasMore: true };
           const [content] = await store.payloads.read([payload]);
-          if (content === "unreadable") answer.unreadable.push(payload.id);
-          else if (content && wanted.delete(payload.id)) answer.copies.push([payload.id, content]);
+          if (content === "unreadable") response.unreadable.push(payload.id);
+          else if (content && wanted.delete(payload.id)) response.copies.push([payload.id, content]);
         }
         if (wanted.size === 0) break;
       }
-      return { ...answer, hasMore: false };
+      return { ...response, hasMore: false };
     } finally {
       this.#isSearching = false;
     }
@@ -137,13 +137,13 @@ export class PayloadRepair {
   async #ask(from: string, payloads: readonly PayloadHandle[]): Promise<PayloadHandle[]> {
     const { peers, raft, replicated, store, onEvent, requestAdvance } = this.#context;
     const request = { type: "read-payloads", ids: payloads.map(({ id }) => id), index: raft.snapshot.index } as const;
-    const answer = await peers.ask(
+    const response = await peers.ask(
       from,
       request,
       MIN_TIMEOUT_MS + Math.ceil(replicated.stateBytes / STATE_BYTES_PER_MS),
     );
-    if (answer.type !== "payloads") return [];
-    const copies = new Map(answer.copies);
+    if (response.type !== "payloads") return [];
+    const copies = new Map(response.copies);
     const left = payloads.filter((payload) => {
       const content = copies.get(payload.id);
       if (content === undefined || !isContentOf(payload, content)) return true;
@@ -155,14 +155,14 @@ export class PayloadRepair {
       onEvent({ type: "payloads-repaired", from, count });
       requestAdvance(); // Writes them with the next snapshot.
     }
-    if (answer.hasMore) return count > 0 ? left : [];
-    const unreadable = new Set(answer.unreadable);
+    if (response.hasMore) return count > 0 ? left : [];
+    const unreadable = new Set(response.unreadable);
     for (const payload of left) {
       if (unreadable.has(payload.id) || !store.payloads.damaged.has(payload)) continue;
       const refusals = this.#refusals.get(payload) ?? { asked: new Set(), certain: new Set() };
       this.#refusals.set(payload, refusals);
       refusals.asked.add(from);
-      if (!answer.isBehind) refusals.certain.add(from);
+      if (!response.isBehind) refusals.certain.add(from);
     }
     return [];
   }

@@ -6,9 +6,9 @@
 
 import type { ConclaveError } from "../../platform/errors.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
-import type { Answer } from "../../transport/mailbox/index.ts";
+import type { Responder } from "../../transport/mailbox/index.ts";
 import { type CommandBatch, encodeBatch, withPrincipal } from "../../transport/protocol/entry.ts";
-import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
 import type { Origin } from "./backlog.ts";
@@ -31,11 +31,11 @@ export class Batches {
   }
 
   /** @param bytes the encoded batch, which `Admission` has checked. @throws ConclaveError `BUSY` */
-  propose(batch: CommandBatch, bytes: Uint8Array, answer: Answer<NodeAnswer>, link: Origin): void {
+  propose(batch: CommandBatch, bytes: Uint8Array, responder: Responder<NodeResponse>, link: Origin): void {
     const prepare = this.#context.shared?.prepare(batch.commands);
     const earlier = this.#delayed.get(link);
     if (prepare === undefined && earlier === undefined && !this.#admission.mustDelay(link)) {
-      this.#proposals.propose(withPrincipal(bytes, link?.identity), answer, link);
+      this.#proposals.propose(withPrincipal(bytes, link?.identity), responder, link);
       return;
     }
     const { delayedCommands } = this.#admission;
@@ -48,9 +48,9 @@ export class Batches {
         while (this.#admission.mustDelay(link)) await sleep(this.#context.clock, DELAY_MS);
         this.#admission.checkCommand(link);
         const encoded = commands === batch.commands ? bytes : encodeBatch({ ...batch, commands });
-        this.#proposals.propose(withPrincipal(encoded, link?.identity), answer, link);
+        this.#proposals.propose(withPrincipal(encoded, link?.identity), responder, link);
       })
-      .catch((error: ConclaveError) => answer.fail(error))
+      .catch((error: ConclaveError) => responder.fail(error))
       .finally(() => {
         delayedCommands.complete(item);
         if (this.#delayed.get(link) === done) this.#delayed.delete(link);

@@ -7,8 +7,8 @@
 
 import { ConclaveError } from "../../platform/errors.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
-import type { Answer } from "../../transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { Responder } from "../../transport/mailbox/index.ts";
+import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { StallDetector } from "../monitoring/stall-detector.ts";
 import type { Admission } from "./admission.ts";
@@ -28,7 +28,7 @@ const HURRIED_WAIT_MS = 2;
 
 interface Renewal {
   readonly id: string;
-  readonly answer: Answer<NodeAnswer>;
+  readonly responder: Responder<NodeResponse>;
   readonly item: BacklogItem;
 }
 
@@ -73,10 +73,10 @@ export class Renewals {
   }
 
   /** Queues a renewal. `answer` fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
-  add(id: string, link: Origin, answer: Answer<NodeAnswer>): void {
+  add(id: string, link: Origin, responder: Responder<NodeResponse>): void {
     const { clock, replicated } = this.#context;
     this.#admission.checkRenewal(link);
-    this.#waiting.push({ id, answer, item: this.#admission.renewals.add(link, id.length) });
+    this.#waiting.push({ id, responder, item: this.#admission.renewals.add(link, id.length) });
     // An unknown lease is renewed through the log too, because a new leader might not have applied its creation yet.
     const ttlMs = replicated.leases.ttlMsOf(id) ?? 0;
     const maxWaitMs = this.#stalls.lagMs > MAX_WAIT_MS ? HURRIED_WAIT_MS : MAX_WAIT_MS;
@@ -100,28 +100,28 @@ export class Renewals {
     this.#waiting = [];
     this.#alarm.cancel();
     const beforeMs = Math.floor(clock.nowMs());
-    const answerEarly = (): void => {
+    const respondEarly = (): void => {
       if (!this.#pending.delete(entry)) return;
-      for (const { id, answer } of renewals) {
+      for (const { id, responder } of renewals) {
         if (afterMs > this.#aliveUntilMs(id)) continue;
         this.#renewedMs.set(id, beforeMs);
-        answer.ok({ type: "done" });
+        responder.ok({ type: "done" });
       }
     };
-    const entry = { proposedMs: beforeMs, confirm: answerEarly };
+    const entry = { proposedMs: beforeMs, confirm: respondEarly };
     this.#pending.add(entry);
-    // Also answers the renewals that `answerEarly` has answered. That is harmless: only the first answer has an effect.
-    const answerRest = (error: ConclaveError | null): void => {
+    // Also answers the renewals that `respondEarly` has answered. That is harmless: only the first answer has an effect.
+    const respondToRest = (error: ConclaveError | null): void => {
       this.#pending.delete(entry);
-      for (const { id, answer, item } of renewals) {
+      for (const { id, responder, item } of renewals) {
         this.#admission.renewals.complete(item);
         if (this.#renewedMs.get(id) === beforeMs) this.#renewedMs.delete(id);
-        if (error === null && replicated.leases.ttlMsOf(id) !== null) answer.ok({ type: "done" });
-        else answer.fail(error ?? new ConclaveError("LOST", "The lease has ended."));
+        if (error === null && replicated.leases.ttlMsOf(id) !== null) responder.ok({ type: "done" });
+        else responder.fail(error ?? new ConclaveError("LOST", "The lease has ended."));
       }
     };
     const data = { type: "renew-leases", ids: renewals.map(({ id }) => id) } as const;
-    this.#proposals.propose(data, { ok: () => answerRest(null), fail: answerRest }, null, answerEarly);
+    this.#proposals.propose(data, { ok: () => respondToRest(null), fail: respondToRest }, null, respondEarly);
     // The time in the entry is between `beforeMs` and `afterMs`.
     const afterMs = clock.nowMs();
     this.#proposedMs = afterMs;

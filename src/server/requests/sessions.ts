@@ -9,8 +9,8 @@
 import { maxSessionsOf } from "../../machine/index.ts";
 import { busy, type ConclaveError } from "../../platform/errors.ts";
 import { UNRESTRICTED } from "../../platform/security/rights.ts";
-import type { Answer, Peer } from "../../transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { Peer, Responder } from "../../transport/mailbox/index.ts";
+import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
 import type { Proposals } from "./proposals.ts";
@@ -26,7 +26,7 @@ export class Sessions {
   readonly #admission: Pick<Admission, "checkCommand">;
   readonly #proposals: Pick<Proposals, "propose">;
   /** Clients whose session is proposed and not applied yet. */
-  readonly #opening = new Set<Answer<NodeAnswer>>();
+  readonly #opening = new Set<Responder<NodeResponse>>();
   /** The sessions that each connection uses, and the connection that uses each session. */
   readonly #held = new Map<Peer, Set<number>>();
   readonly #heldBy = new Map<number, Peer>();
@@ -42,7 +42,7 @@ export class Sessions {
   }
 
   /** @throws ConclaveError as `Admission.checkCommand`; `BUSY` if too many sessions are open */
-  open(peer: Peer | null, secret: string, answer: Answer<NodeAnswer>): void {
+  open(peer: Peer | null, secret: string, responder: Responder<NodeResponse>): void {
     const { replicated, limits, actor } = this.#context;
     this.#admission.checkCommand(peer);
     const maxSessions = Math.min(limits.maxSessions, maxSessionsOf(replicated.quotaBytes));
@@ -54,14 +54,14 @@ export class Sessions {
       throw busy("Too many sessions of this connection are open.", RETRY_MS);
     }
     if (peer !== null) actor.watch(peer);
-    const opening: Answer<NodeAnswer> = {
+    const opening: Responder<NodeResponse> = {
       ok: (opened) => {
         if (!this.#opening.delete(opening)) return;
         if (peer !== null && opened.type === "session") add(this.#opened, peer, opened.session);
-        answer.ok(opened);
+        responder.ok(opened);
       },
       fail: (error) => {
-        if (this.#opening.delete(opening)) answer.fail(error);
+        if (this.#opening.delete(opening)) responder.fail(error);
       },
     };
     this.#opening.add(opening);
@@ -77,7 +77,7 @@ export class Sessions {
    * has sent no command in it.
    */
   rejectOpening(error: ConclaveError): void {
-    for (const answer of [...this.#opening]) answer.fail(error);
+    for (const responder of [...this.#opening]) responder.fail(error);
   }
 
   /** Notes that a connection uses this session. The session does not expire while the connection is open. */

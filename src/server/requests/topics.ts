@@ -18,13 +18,12 @@ import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
 import {
   type ActorContext,
-  type Answer,
   type Behaviour,
   encodeTell,
   type Peer,
+  type Responder,
 } from "../../transport/mailbox/index.ts";
 import {
-  ANSWERS,
   type Forwarded,
   isSending,
   MAX_MEMBER_BYTES,
@@ -32,6 +31,7 @@ import {
   MAX_SIGNAL_BYTES,
   type MessageKind,
   NO_VALUE,
+  RESPONSES,
   REVOCATIONS,
   subscriberProtocol,
   TOPICS_ACTOR,
@@ -67,7 +67,7 @@ const MAX_LINKS_PER_TURN = 200;
  */
 const BUFFER_SHARE = 1 / 8;
 const BUFFER_CHECK_MS = 50;
-const WITHOUT_ANSWER: readonly TopicRequest["type"][] = ["unsubscribe", "unwatch-members", "leave"];
+const WITHOUT_RESPONSE: readonly TopicRequest["type"][] = ["unsubscribe", "unwatch-members", "leave"];
 
 /** A client with subscriptions or presence members. */
 interface Subscriber {
@@ -201,23 +201,23 @@ export class Topics {
       }
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
       // Ignores most requests whose sender expects no answer, because only the answer can slow a sender down.
-      if (delivery.answer === null && !WITHOUT_ANSWER.includes(delivery.message.type)) continue;
+      if (delivery.responder === null && !WITHOUT_RESPONSE.includes(delivery.message.type)) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
       const { clock, replicated } = this.#options;
       if (delivery.sender.peer.identity.secretIds.some((id) => replicated.revocations.has(id, clock.timeMs())))
         continue;
-      yield* this.#handle(delivery.message, delivery.sender.peer, delivery.answer);
+      yield* this.#handle(delivery.message, delivery.sender.peer, delivery.responder);
     }
   }
 
-  *#handle(request: TopicRequest, peer: Peer, answer: Answer<number> | null): Work {
+  *#handle(request: TopicRequest, peer: Peer, responder: Responder<number> | null): Work {
     try {
       if (this.#term === null) throw new ConclaveError("NOT_LEADER", "Only the leader has subscriptions.");
       const count = yield* this.#carryOut(request, peer);
-      answer?.ok(count);
+      responder?.ok(count);
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
-      answer?.fail(error);
+      responder?.fail(error);
     }
   }
 
@@ -243,9 +243,9 @@ export class Topics {
         return yield* this.#forward(type, id, name, value, peer);
       case "ask-executor":
         return yield* this.#forward("call", id, null, NO_VALUE, peer);
-      case "answer": {
+      case "response": {
         const caller = this.#byAddress.get(name);
-        return Number(caller !== undefined && this.#send(caller, encode("answer", ANSWERS, "", value)));
+        return Number(caller !== undefined && this.#send(caller, encode("response", RESPONSES, "", value)));
       }
       case "subscribe":
         return this.#subscribe("message", name, peer);
@@ -253,7 +253,7 @@ export class Topics {
         return this.#subscribe("call", name, peer);
       case "subscribe-broadcasts":
         return this.#subscribe("broadcast", name, peer);
-      case "subscribe-answers":
+      case "subscribe-responses":
         this.#subscriberOf(peer);
         return this.#subscribers.size;
       case "unsubscribe":

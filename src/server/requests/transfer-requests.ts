@@ -2,8 +2,8 @@
 
 import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { findMember, getConfiguration, type RaftEvent, type TransferFailure } from "../../raft/index.ts";
-import type { Answer } from "../../transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { Responder } from "../../transport/mailbox/index.ts";
+import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
 
@@ -13,7 +13,7 @@ const RETRY_MS = 100;
 export class TransferRequests {
   readonly #context: NodeContext;
   readonly #admission: Admission;
-  readonly #waiting: Answer<NodeAnswer>[] = [];
+  readonly #waiting: Responder<NodeResponse>[] = [];
 
   constructor(context: NodeContext, admission: Admission) {
     this.#context = context;
@@ -24,11 +24,11 @@ export class TransferRequests {
    * @param to null for the node that has the most complete log
    * @throws ConclaveError `NOT_LEADER`, `INVALID_ARGUMENT`, `BUSY`
    */
-  add(to: string | null, answer: Answer<NodeAnswer>): void {
+  add(to: string | null, responder: Responder<NodeResponse>): void {
     const { raft, submit } = this.#context;
     this.#admission.checkLeadership();
     if (to === raft.config.id) {
-      answer.ok({ type: "done" });
+      responder.ok({ type: "done" });
       return;
     }
     const target = to === null ? null : findMember(getConfiguration(raft), to);
@@ -37,19 +37,20 @@ export class TransferRequests {
       throw invalidArgument(`${to} is a learner and cannot lead. Promote it first.`);
     }
     if (this.#waiting.length >= MAX_REQUESTS) throw busy("Leadership is being transferred.", RETRY_MS);
-    this.#waiting.push(answer);
+    this.#waiting.push(responder);
     submit({ type: "transfer", to });
   }
 
   handleEvent(event: RaftEvent): void {
     if (event.type !== "leadership-transfer-failed" || this.#context.raft.role.name !== "leader") return;
-    for (const answer of this.#waiting.splice(0)) answer.fail(errorOf(event.reason, event.to ?? "The other node"));
+    for (const responder of this.#waiting.splice(0))
+      responder.fail(errorOf(event.reason, event.to ?? "The other node"));
   }
 
   /** Answers the waiting requests once this node no longer leads. Called at every maintenance. */
   settle(): void {
     if (this.#context.raft.role.name === "leader") return;
-    for (const answer of this.#waiting.splice(0)) answer.ok({ type: "done" });
+    for (const responder of this.#waiting.splice(0)) responder.ok({ type: "done" });
   }
 }
 

@@ -13,8 +13,8 @@
 import type { IdleWorkers } from "../../machine/index.ts";
 import type { ConclaveError } from "../../platform/errors.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
-import type { Answer, Peer } from "../../transport/mailbox/index.ts";
-import type { NodeAnswer, WaitRequest } from "../../transport/protocol/node.ts";
+import type { Peer, Responder } from "../../transport/mailbox/index.ts";
+import type { NodeResponse, WaitRequest } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
 import type { BacklogItem } from "./backlog.ts";
@@ -23,14 +23,14 @@ import type { BacklogItem } from "./backlog.ts";
  * The time in which a notified worker should ask for its jobs, before other workers are notified. A late request is
  * still served, so a timeout that is too short only causes unneeded requests.
  */
-export const MAX_ANSWER_MS = 200;
+export const MAX_RESPONSE_MS = 200;
 /**
  * The number of workers that are notified in place of a late worker. With two, the number doubles in each round, so n
  * frozen clients delay a job by only log n timeouts.
  */
 const REPLACEMENTS = 2;
 /** The answer that lets a worker take as many jobs as it wants. */
-const TAKE_ANY: NodeAnswer = { type: "notified", share: null };
+const TAKE_ANY: NodeResponse = { type: "notified", share: null };
 
 /** The connection of a client, or null for the node itself. */
 type Client = Peer | null;
@@ -38,7 +38,7 @@ type Client = Peer | null;
 interface Wait extends Omit<WaitRequest, "queue"> {
   readonly queue: Queue;
   readonly client: Client;
-  readonly answer: Answer<NodeAnswer>;
+  readonly responder: Responder<NodeResponse>;
   readonly item: BacklogItem;
 }
 
@@ -82,7 +82,7 @@ export class Waits implements IdleWorkers {
   }
 
   /** @throws ConclaveError `NOT_LEADER`, `BUSY` */
-  add({ queue: name, consumer, count }: WaitRequest, client: Client, answer: Answer<NodeAnswer>): void {
+  add({ queue: name, consumer, count }: WaitRequest, client: Client, responder: Responder<NodeResponse>): void {
     const { polls } = this.#admission;
     this.#admission.checkLeadership();
     this.#admission.checkRead();
@@ -92,7 +92,7 @@ export class Waits implements IdleWorkers {
     } catch (error) {
       // A worker that has no room to wait tries again after a pause, and has to get its jobs that way.
       if (available === 0) throw error;
-      answer.ok(TAKE_ANY);
+      responder.ok(TAKE_ANY);
       return;
     }
     // A client that has reconnected repeats its wait. The two requests can arrive in any order, so both need an answer.
@@ -105,7 +105,7 @@ export class Waits implements IdleWorkers {
       consumer,
       count,
       client,
-      answer,
+      responder,
       item: polls.add(client, name.length + consumer.length),
     };
     this.#queues.set(name, queue);
@@ -187,7 +187,7 @@ export class Waits implements IdleWorkers {
     const available = this.#context.replicated.countJobs(queue.name);
     if (available === 0) return;
     const waits = takeTurns(queue, Math.max(available - queue.expectedJobs, queue.replacements));
-    const deadlineMs = this.#context.clock.nowMs() + MAX_ANSWER_MS;
+    const deadlineMs = this.#context.clock.nowMs() + MAX_RESPONSE_MS;
     // Begins with the workers that want the fewest jobs, so that the other workers share the rest.
     for (const [i, wait] of waits.sort((a, b) => a.count - b.count).entries()) {
       const share = Math.max(1, Math.ceil((available - queue.expectedJobs) / (waits.length - i)));
@@ -195,12 +195,12 @@ export class Waits implements IdleWorkers {
       queue.expectedJobs += jobs;
       this.#notified.set(wait, { jobs, deadlineMs });
       this.#alarm.setFor(deadlineMs);
-      wait.answer.ok(waits.length === 1 ? TAKE_ANY : { type: "notified", share });
+      wait.responder.ok(waits.length === 1 ? TAKE_ANY : { type: "notified", share });
     }
   }
 
   /** Forgets a wait and its notification. Returns its `answer`, or null if it was answered already. */
-  #remove(wait: Wait): Answer<NodeAnswer> | null {
+  #remove(wait: Wait): Responder<NodeResponse> | null {
     const { queue } = wait;
     this.#admission.polls.complete(wait.item);
     this.#byConsumer.delete(wait.consumer);
@@ -208,7 +208,7 @@ export class Waits implements IdleWorkers {
     deleteFrom(queue.waiting, wait);
     queue.expectedJobs -= this.#notified.get(wait)?.jobs ?? 0;
     this.#due.add(queue);
-    return this.#notified.delete(wait) ? null : wait.answer;
+    return this.#notified.delete(wait) ? null : wait.responder;
   }
 }
 

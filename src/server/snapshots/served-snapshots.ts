@@ -8,8 +8,8 @@ import {
   type SnapshotStore,
   totalBytesOf,
 } from "../../storage/index.ts";
-import type { Answer, Peer } from "../../transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../transport/protocol/node.ts";
+import type { Peer, Responder } from "../../transport/mailbox/index.ts";
+import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 
 /** The maximum number of snapshots that are kept for clients at a time. */
@@ -71,7 +71,7 @@ export class ServedSnapshots {
   }
 
   /** Answers with a snapshot of this moment or later, and keeps it for the process. */
-  begin(peer: Peer | null, answer: Answer<NodeAnswer>): void {
+  begin(peer: Peer | null, responder: Responder<NodeResponse>): void {
     const process = processOf(peer);
     // Drops the requests of this client whose connection was lost, because the client now starts again.
     for (const backup of this.#backups) {
@@ -79,7 +79,7 @@ export class ServedSnapshots {
     }
     this.removeExpired();
     if (this.#backups.size >= MAX_BACKUPS) {
-      answer.fail(busy(`${MAX_BACKUPS} backups are in progress, which is the maximum.`, RETRY_MS));
+      responder.fail(busy(`${MAX_BACKUPS} backups are in progress, which is the maximum.`, RETRY_MS));
       return;
     }
     const backup: ServedSnapshot = {
@@ -92,15 +92,15 @@ export class ServedSnapshots {
     };
     this.#backups.add(backup);
     if (peer !== null) this.#context.actor.watch(peer);
-    this.#open(backup).then(answer.ok, (error: unknown) => {
+    this.#open(backup).then(responder.ok, (error: unknown) => {
       this.#backups.delete(backup);
       // A snapshot that has turned out to be damaged is being replaced, so the next attempt can succeed.
-      if (hasCode(error, "COMPACTED")) answer.fail(busy(error.message, 0));
-      else answer.fail(error instanceof ConclaveError ? error : new ConclaveError("DISK_FAILED", messageOf(error)));
+      if (hasCode(error, "COMPACTED")) responder.fail(busy(error.message, 0));
+      else responder.fail(error instanceof ConclaveError ? error : new ConclaveError("DISK_FAILED", messageOf(error)));
     });
   }
 
-  async #open(backup: ServedSnapshot): Promise<NodeAnswer> {
+  async #open(backup: ServedSnapshot): Promise<NodeResponse> {
     const { store, replicated, cluster, identity, clock } = this.#context;
     const { latest } = store;
     const isCurrent = latest !== null && latest.index >= replicated.appliedIndex && !store.payloads.needsRewrite;
@@ -112,7 +112,7 @@ export class ServedSnapshots {
   }
 
   /** Answers with the next part of a backup. @throws ConclaveError `COMPACTED`, `BUSY` */
-  read(index: number, offset: number, peer: Peer | null, answer: Answer<NodeAnswer>): void {
+  read(index: number, offset: number, peer: Peer | null, responder: Responder<NodeResponse>): void {
     const backup = this.#find(index, peer);
     if (backup?.reader == null) {
       throw new ConclaveError("COMPACTED", `The snapshot at index ${index} is not kept any more. Start a new backup.`);
@@ -123,13 +123,13 @@ export class ServedSnapshots {
     if (peer !== null && backup.peer !== peer) this.#context.actor.watch(peer);
     backup.peer = peer;
     this.#readPart(backup.reader, offset)
-      .then(answer.ok, answer.fail)
+      .then(responder.ok, responder.fail)
       .finally(() => {
         backup.isReading = false;
       });
   }
 
-  async #readPart(reader: Reader, offset: number): Promise<NodeAnswer> {
+  async #readPart(reader: Reader, offset: number): Promise<NodeResponse> {
     const bytes = await reader.read(offset, this.#snapshots.maxPartBytes);
     const { info } = reader;
     const [total, end] = [totalBytesOf(info), offset + bytes.byteLength];

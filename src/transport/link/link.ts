@@ -115,7 +115,7 @@ export class Link {
   #agreement: Agreement | null = null;
   #exchange: Exchange = { dialerHello: NOTHING, acceptorHello: NOTHING, certificate: null };
   /** The authentication data in the acceptor's hello. */
-  #answer: Uint8Array = NOTHING;
+  #response: Uint8Array = NOTHING;
   #identity: Identity = UNRESTRICTED;
   #hasProof = false;
   #remoteAddress: string | null = null;
@@ -368,7 +368,7 @@ export class Link {
     const remote = this.#agreeWith(body);
     if (remote === null) return;
     if (this.isDialer) this.#proveTo(remote, body);
-    else if (this.#verifier !== null) this.#answerTo(body, this.#verifier);
+    else if (this.#verifier !== null) this.#respondTo(body, this.#verifier);
   }
 
   /** Decodes a hello. Closes the link, and returns null, if the two sides can't have a link. */
@@ -386,12 +386,12 @@ export class Link {
   }
 
   /** The acceptor's part: says hello, and proves that it is a node. */
-  #answerTo(dialerHello: Uint8Array, verifier: Verifier): void {
+  #respondTo(dialerHello: Uint8Array, verifier: Verifier): void {
     const { hello } = this.#owner;
     this.#state = "proof";
     this.#exchange = { dialerHello, acceptorHello: encodeHello(hello), certificate: this.#socket.certificate ?? null };
-    this.#answer = verifier.answer(splitAuthentication(dialerHello).data, this.#exchange);
-    this.#socket.send(linkFrame(LinkKind.hello, 0, withAuthentication(this.#exchange.acceptorHello, this.#answer)));
+    this.#response = verifier.respond(splitAuthentication(dialerHello).data, this.#exchange);
+    this.#socket.send(linkFrame(LinkKind.hello, 0, withAuthentication(this.#exchange.acceptorHello, this.#response)));
   }
 
   /** The dialer's part: checks the acceptor's proof, and sends its own. */
@@ -414,7 +414,7 @@ export class Link {
     if (remote === null || verifier === null) return;
     this.#hasProof = proof.byteLength > 0;
     this.#verify(async () => {
-      const identity = await verifier.identify(proof, this.#answer, this.#exchange);
+      const identity = await verifier.identify(proof, this.#response, this.#exchange);
       if (!ownField(remote, "isDelegated")) return this.#admit(remote, identity);
       if (identity.right !== "node") return NO_DELEGATION;
       if (this.#state !== "verifying") return null;

@@ -5,8 +5,8 @@
 
 import type { Identity } from "../../platform/security/rights.ts";
 import type { Hello } from "../link/index.ts";
-import type { Answer } from "./answer.ts";
 import type { Protocol } from "./protocol.ts";
+import type { Responder } from "./responder.ts";
 
 /** Sends messages to an actor, in this process or in another one. */
 export interface ActorRef<M, A> {
@@ -63,7 +63,7 @@ export interface Sender {
 }
 
 export type Delivery<M, A, I = never> =
-  | { readonly type: "message"; readonly message: M; readonly sender: Sender; readonly answer: Answer<A> | null }
+  | { readonly type: "message"; readonly message: M; readonly sender: Sender; readonly responder: Responder<A> | null }
   /** A watched link was opened or lost. All messages received over the link are delivered before its loss. */
   | { readonly type: "link"; readonly up: boolean; readonly url: string | null; readonly peer: Peer }
   /** An event that the actor's own process has posted. */

@@ -12,7 +12,7 @@ import { type Codec, decodeError } from "./protocol.ts";
 
 /** The callbacks through which the code that sends a question settles it. */
 export interface Settle<A> {
-  ok(answer: A): void;
+  ok(response: A): void;
   fail(error: ConclaveError): void;
   /**
    * Records the link that carries the question, or the `Endpoint` at which it waits for a link. If that carrier is
@@ -26,7 +26,7 @@ interface QuestionOptions<A> {
   readonly deadlineMs: number;
   readonly timeoutMs: number;
   readonly codec: Pick<Codec<A>, "decode"> | null;
-  readonly resolve: (answer: A) => void;
+  readonly resolve: (response: A) => void;
   readonly reject: (error: unknown) => void;
 }
 
@@ -57,8 +57,8 @@ class Question<A> implements Settle<A> {
     return Math.max(deadlineMs, silentSinceMs + timeoutMs) + Math.min(roundTripMs, MAX_ROUND_TRIP_MS);
   }
 
-  ok(answer: A): void {
-    if (this.#end()) this.#options.resolve(answer);
+  ok(response: A): void {
+    if (this.#end()) this.#options.resolve(response);
   }
 
   fail(error: unknown): void {
@@ -156,7 +156,7 @@ export class Asks {
   }
 
   /** An answer was received. It counts only if it came over the link that carried the question. */
-  answered(correlation: number, link: object, body: Uint8Array): void {
+  handleResponse(correlation: number, link: object, body: Uint8Array): void {
     const question = this.#questions.get(correlation);
     if (question?.carrier === link) question.decode(body);
   }

@@ -32,11 +32,11 @@ const toReadiness = (reason: string | null): PageContent =>
  */
 export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", ui }: PageSources) =>
   ({
-    "/livez": { right: "none", allowsAnyHost: true, answer: () => ({ body: "ok\n" }) },
+    "/livez": { right: "none", allowsAnyHost: true, respond: () => ({ body: "ok\n" }) },
     "/readyz": {
       right: "none",
       allowsAnyHost: true,
-      answer: () => {
+      respond: () => {
         const reason = whyNotReady();
         return reason instanceof Promise ? reason.then(toReadiness) : toReadiness(reason);
       },
@@ -44,7 +44,7 @@ export const createPages = ({ whyNotReady = () => null, getMetrics = () => "", u
     ...(getMetrics !== null && {
       "/metrics": {
         right: "read",
-        answer: () => ({ headers: { "content-type": METRICS_CONTENT_TYPE }, body: getMetrics() }),
+        respond: () => ({ headers: { "content-type": METRICS_CONTENT_TYPE }, body: getMetrics() }),
       },
     }),
     ...(ui === undefined ? {} : createUiPages(ui)),
@@ -68,7 +68,7 @@ const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
   ({
     "/ui": {
       right: "none",
-      answer: () =>
+      respond: () =>
         getPage().then(
           (body) => ({ headers: getUiHeaders(body), body }),
           // `getPage` fails if the page was not built, as in the package on JSR, which has only sources.
@@ -80,7 +80,7 @@ const createUiPages = ({ getPage, getRecording, isMemberOrigin }: UiSources) =>
     },
     "/ui/recording": {
       right: "admin",
-      answer: ({ query, origin }) => {
+      respond: ({ query, origin }) => {
         const after = Number(query.get("after") ?? 0);
         if (!Number.isSafeInteger(after)) return { status: 400, body: '"after" must be a whole number.\n' };
         const isShared = origin !== null && isMemberOrigin(origin);

@@ -21,9 +21,9 @@ export interface Codec<T> {
 /** The messages that an actor accepts, and its answers. */
 export interface Protocol<M, A> {
   readonly message: Codec<M>;
-  readonly answer: Codec<A>;
+  readonly response: Codec<A>;
   /** Returns the traffic class of the response to a message. By default, it depends on the size of the response. */
-  answerTrafficOf?(encoded: Uint8Array): TrafficClass;
+  responseTrafficOf?(encoded: Uint8Array): TrafficClass;
   /**
    * Returns the right that the sender of a message must have. It reads only the type of the message, so that a
    * forbidden message is never decoded.
@@ -78,7 +78,7 @@ export function variants<M extends { readonly type: string }>(
 }
 
 /** The answer codec of actors that never answer. */
-export const NO_ANSWER: Codec<never> = {
+export const NO_RESPONSE: Codec<never> = {
   write: () => {},
   decode: () => {
     throw new ConclaveError("BAD_MESSAGE", "This actor does not answer questions.");

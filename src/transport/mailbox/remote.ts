@@ -13,14 +13,14 @@ import {
   TrafficClass,
 } from "../link/index.ts";
 import type { ActorRef, AskOptions, Peer } from "./actor.ts";
-import type { Answer } from "./answer.ts";
 import { type Asks, unreachable } from "./asks.ts";
 import { type Envelope, encodeError, type Protocol, writeEnvelope } from "./protocol.ts";
+import type { Responder } from "./responder.ts";
 
 export const Kind = {
   tell: FIRST_FREE_KIND,
   ask: FIRST_FREE_KIND + 1,
-  answer: FIRST_FREE_KIND + 2,
+  response: FIRST_FREE_KIND + 2,
   error: FIRST_FREE_KIND + 3,
 } as const;
 
@@ -55,7 +55,7 @@ export class RemoteRef<M, A> implements ActorRef<M, A> {
   ask(message: M, options: AskOptions): Promise<A> {
     const { asks, maxMessageBytes } = this.#route;
     const { to } = this.#envelope;
-    return asks.ask<A>(options, this.#protocol.answer, (correlation, settle) => {
+    return asks.ask<A>(options, this.#protocol.response, (correlation, settle) => {
       const frame = encodeMessage(beginFrame(Kind.ask, correlation), this.#envelope, this.#protocol, message);
       if (frame.byteLength > maxMessageBytes) {
         const limit = `messages have at most ${maxMessageBytes} bytes`;
@@ -128,21 +128,21 @@ export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message:
 type Question = Pick<Frame, "correlation" | "traffic">;
 
 /** Returns the `Answer` for a question. It replies over the link that has carried the question. */
-export function answerOver<M, A>(
+export function responderOver<M, A>(
   link: Link,
   { correlation, traffic }: Question,
   protocol: Protocol<M, A>,
   content: Uint8Array,
-): Answer<A> {
-  const answerTraffic = protocol.answerTrafficOf?.(content);
+): Responder<A> {
+  const responseTraffic = protocol.responseTrafficOf?.(content);
   let isOpen = true;
   return {
-    ok: (answer) => {
+    ok: (response) => {
       if (!isOpen) return;
-      const writer = beginFrame(Kind.answer, correlation);
-      protocol.answer.write(writer, answer);
+      const writer = beginFrame(Kind.response, correlation);
+      protocol.response.write(writer, response);
       isOpen = false;
-      sendAnswer(link, { correlation, traffic }, writer, answerTraffic);
+      sendResponse(link, { correlation, traffic }, writer, responseTraffic);
     },
     fail: (error) => {
       if (isOpen) sendError(link, { correlation, traffic }, error);
@@ -152,18 +152,18 @@ export function answerOver<M, A>(
 }
 
 export function sendError(link: Link, question: Question, error: ConclaveError): void {
-  sendAnswer(link, question, errorFrame(question, error));
+  sendResponse(link, question, errorFrame(question, error));
 }
 
 const errorFrame = ({ correlation }: Question, error: ConclaveError): ByteWriter =>
   beginFrame(Kind.error, correlation).raw(encodeError(error));
 
 /** @param traffic by default, the size of the answer determines it */
-function sendAnswer(link: Link, question: Question, writer: ByteWriter, traffic?: TrafficClass): void {
+function sendResponse(link: Link, question: Question, writer: ByteWriter, traffic?: TrafficClass): void {
   const isControl = question.traffic === TrafficClass.control && writer.length <= MAX_CONTROL_BYTES;
   const small = isControl ? TrafficClass.control : TrafficClass.call;
   const bySize = writer.length > MAX_CALL_BYTES ? TrafficClass.bulk : small;
   if (link.send(endFrame(writer, traffic ?? bySize)) || !link.isOpen) return;
-  const error = new ConclaveError("ANSWER_TOO_LARGE", "The answer is larger than the largest message of the link.");
+  const error = new ConclaveError("RESPONSE_TOO_LARGE", "The answer is larger than the largest message of the link.");
   link.send(endFrame(errorFrame(question, error), small));
 }

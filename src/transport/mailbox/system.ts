@@ -23,13 +23,13 @@ import {
   type Routes,
 } from "../link/index.ts";
 import type { ActorContext, ActorRef, Behaviour, Delivery, Peer, Sender } from "./actor.ts";
-import type { Answer } from "./answer.ts";
 import { Asks } from "./asks.ts";
 import { Endpoint, type LinkWatcher } from "./endpoint.ts";
 import { type FindRelay, type LinkEvent, Links, type ListenAt } from "./links.ts";
 import { Mailbox } from "./mailbox.ts";
 import { type Envelope, normalUrl, type Protocol, parseAddress, readEnvelope } from "./protocol.ts";
-import { answerOver, Kind, LinkPeer, RemoteRef, type Route, sendError } from "./remote.ts";
+import { Kind, LinkPeer, RemoteRef, type Route, responderOver, sendError } from "./remote.ts";
+import type { Responder } from "./responder.ts";
 
 export type ActorEvent =
   | LinkEvent
@@ -104,7 +104,7 @@ interface Inbox extends LinkWatcher {
   /** Decodes and delivers a message from another process. */
   remote(content: Uint8Array, sender: Sender & { readonly peer: Peer }, link: Link, frame: Frame): void;
   /** Delivers a message from this process. */
-  local(message: unknown, sender: Sender, answer: Answer<unknown> | null): boolean;
+  local(message: unknown, sender: Sender, responder: Responder<unknown> | null): boolean;
   close(): void;
 }
 
@@ -277,32 +277,32 @@ export class ActorSystem {
 
   #inbox<M, A, I>(name: string, protocol: Protocol<M, A>, mailbox: Mailbox<Delivery<M, A, I>>): Inbox {
     let rejected = 0;
-    const put = (message: M, sender: Sender, answer: Answer<A> | null): boolean => {
-      if (mailbox.put({ type: "message", message, sender, answer }, sender.peer)) return true;
+    const put = (message: M, sender: Sender, responder: Responder<A> | null): boolean => {
+      if (mailbox.put({ type: "message", message, sender, responder }, sender.peer)) return true;
       if (rejected++ % REJECTIONS_PER_EVENT === 0) this.#emit({ type: "mailbox-full", actor: name, rejected });
-      answer?.fail(busy(`The mailbox of "${name}" is full.`, MAILBOX_RETRY_MS));
+      responder?.fail(busy(`The mailbox of "${name}" is full.`, MAILBOX_RETRY_MS));
       return false;
     };
     return {
       remote: (content, sender, link, frame) => {
-        const answer = frame.kind === Kind.ask ? answerOver(link, frame, protocol, content) : null;
+        const responder = frame.kind === Kind.ask ? responderOver(link, frame, protocol, content) : null;
         try {
           const missingRight = findMissingRight(sender.peer.identity, protocol.rightOf(content));
-          if (missingRight === null) put(protocol.message.decode(content), sender, answer);
-          else this.#deny(name, sender.peer, missingRight, answer);
+          if (missingRight === null) put(protocol.message.decode(content), sender, responder);
+          else this.#deny(name, sender.peer, missingRight, responder);
         } catch (error) {
           const reason = shorten(messageOf(error), MAX_REASON_LENGTH);
-          answer?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${reason}`));
+          responder?.fail(new ConclaveError("BAD_MESSAGE", `"${name}" can't decode the message: ${reason}`));
         }
       },
-      local: (message, sender, answer) => put(message as M, sender, answer),
+      local: (message, sender, responder) => put(message as M, sender, responder),
       link: (up, url, peer) => mailbox.putOwn({ type: "link", up, url, peer }),
       close: () => mailbox.close(),
     };
   }
 
-  #deny(actor: string, peer: Peer, reason: string, answer: Answer<never> | null): void {
-    answer?.fail(new ConclaveError("FORBIDDEN", reason));
+  #deny(actor: string, peer: Peer, reason: string, responder: Responder<never> | null): void {
+    responder?.fail(new ConclaveError("FORBIDDEN", reason));
     const count = (this.#denials.get(peer) ?? 0) + 1;
     this.#denials.set(peer, count);
     // Emit the event only at the 1st, 2nd, 4th, 8th, … rejection, so that a peer can't flood the log.
@@ -326,7 +326,7 @@ export class ActorSystem {
       this.#emit({ type: "handler-failed", actor: name, error: messageOf(error), count });
       for (const delivery of batch) {
         if (delivery.type !== "message") continue;
-        delivery.answer?.fail(new ConclaveError("ACTOR_FAILED", `"${name}" failed: ${messageOf(error)}`));
+        delivery.responder?.fail(new ConclaveError("ACTOR_FAILED", `"${name}" failed: ${messageOf(error)}`));
       }
     };
     try {
@@ -365,8 +365,8 @@ export class ActorSystem {
         case Kind.ask:
           if (!this.#deliver(link, peer, frame)) return;
           break;
-        case Kind.answer:
-          this.#asks.answered(frame.correlation, link, frame.body);
+        case Kind.response:
+          this.#asks.handleResponse(frame.correlation, link, frame.body);
           break;
         case Kind.error:
           this.#asks.failed(frame.correlation, link, frame.body);

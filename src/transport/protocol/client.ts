@@ -3,7 +3,7 @@
 import * as v from "valibot";
 import type { Rights } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
-import { NO_ANSWER, type Protocol, variants } from "../mailbox/index.ts";
+import { NO_RESPONSE, type Protocol, variants } from "../mailbox/index.ts";
 import { leaderViewSchema } from "./leader.ts";
 
 const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
@@ -30,7 +30,7 @@ export const CLIENT_ACTOR = "client";
 export const clientProtocol: Protocol<ClientMessage, never> = {
   message,
   rightOf: message.rightOf,
-  answer: NO_ANSWER,
+  response: NO_RESPONSE,
   // `progress` has to follow the responses to earlier polls.
   trafficOf: ({ type }) => (type === "progress" ? TrafficClass.call : TrafficClass.control),
 };

@@ -11,7 +11,7 @@ const text = v.pipe(v.string(), v.minLength(1), v.maxLength(255));
 
 const entrySchema = v.object({ name: text, url: address });
 
-const answerSchema = v.variant("type", [
+const responseSchema = v.variant("type", [
   v.object({ type: v.literal("done") }),
   v.object({ type: v.literal("members"), members: v.array(entrySchema) }),
   v.object({ type: v.literal("leader"), view: leaderViewSchema }),
@@ -19,7 +19,7 @@ const answerSchema = v.variant("type", [
 
 /** A registered process. The name of a node is its id. */
 export type DirectoryEntry = v.InferOutput<typeof entrySchema>;
-export type DirectoryAnswer = v.InferOutput<typeof answerSchema>;
+export type DirectoryResponse = v.InferOutput<typeof responseSchema>;
 
 const term = v.pipe(v.number(), v.safeInteger(), v.minValue(1));
 
@@ -56,8 +56,8 @@ export const DIRECTORY_RIGHTS: Rights<DirectoryMessage> = {
 
 const message = variants(messageSchema, DIRECTORY_RIGHTS);
 
-export const directoryProtocol: Protocol<DirectoryMessage, DirectoryAnswer> = {
+export const directoryProtocol: Protocol<DirectoryMessage, DirectoryResponse> = {
   message,
   rightOf: message.rightOf,
-  answer: packed(answerSchema),
+  response: packed(responseSchema),
 };

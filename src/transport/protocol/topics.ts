@@ -11,7 +11,7 @@
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import type { Principal, Right } from "../../platform/security/rights.ts";
 import { TrafficClass } from "../link/index.ts";
-import { type Codec, NO_ANSWER, type Protocol } from "../mailbox/index.ts";
+import { type Codec, NO_RESPONSE, type Protocol } from "../mailbox/index.ts";
 
 /** The name of the actor, both on nodes and on clients. */
 export const TOPICS_ACTOR = "topics";
@@ -65,14 +65,14 @@ export const TOPIC_RIGHTS = {
   /** Asks the executor in `id` for the status of its actors. */
   "ask-executor": "read",
   /** Sends the answer of an executor to `Forwarded.replyTo`. */
-  answer: "write",
+  response: "write",
   broadcast: "write",
   "subscribe-calls": "write",
   /**
    * A caller gets its answers even without this subscription. The subscription only notifies the caller when the leader
    * steps down.
    */
-  "subscribe-answers": "read",
+  "subscribe-responses": "read",
   "subscribe-broadcasts": "read",
 } as const satisfies Record<string, Right>;
 
@@ -85,7 +85,7 @@ const REQUEST_TYPES = Object.keys(TOPIC_RIGHTS) as TopicRequestType[];
 export const SUBSCRIPTIONS = {
   message: "subscribe",
   call: "subscribe-calls",
-  answer: "subscribe-answers",
+  response: "subscribe-responses",
   broadcast: "subscribe-broadcasts",
 } as const satisfies Record<string, TopicRequestType>;
 
@@ -95,9 +95,9 @@ export type MessageKind = keyof typeof SUBSCRIPTIONS;
 export const REVOCATIONS = "revocations";
 
 /** The topic of the answers that a client gets. */
-export const ANSWERS = "answers";
+export const RESPONSES = "responses";
 
-const SENDING_TYPES: readonly string[] = ["publish", "call", "signal", "ask-executor", "answer", "broadcast"];
+const SENDING_TYPES: readonly string[] = ["publish", "call", "signal", "ask-executor", "response", "broadcast"];
 
 /** Whether a request sends a message, and so must not be repeated. All other requests are safe to repeat. */
 export const isSending = (type: TopicRequestType): boolean => SENDING_TYPES.includes(type);
@@ -156,7 +156,7 @@ function codecOf<Type extends string>(types: readonly Type[]): Codec<TopicMessag
  * The answer to a request. For a message, it is the number of clients to which the message was sent. For a
  * subscription, it is the number of clients that have subscriptions. Otherwise it is 0, except for `list-members`.
  */
-const answer: Codec<number> = {
+const response: Codec<number> = {
   write: (writer, count) => void writer.count(count),
   decode: (bytes) => new ByteReader(bytes).count(),
 };
@@ -167,8 +167,8 @@ const answer: Codec<number> = {
  */
 export const topicsProtocol: Protocol<TopicRequest, number> = {
   message: codecOf(REQUEST_TYPES),
-  answer,
-  answerTrafficOf: ([kind = -1]) =>
+  response,
+  responseTrafficOf: ([kind = -1]) =>
     REQUEST_TYPES[kind] === "call" || REQUEST_TYPES[kind] === "signal" ? TrafficClass.call : TrafficClass.bulk,
   trafficOf: ({ type }) => (type === "signal" ? TrafficClass.control : TrafficClass.call),
   rightOf: ([kind = -1]) => TOPIC_RIGHTS[typeOf(REQUEST_TYPES, kind)],
@@ -180,7 +180,7 @@ export const topicsProtocol: Protocol<TopicRequest, number> = {
  */
 export const subscriberProtocol: Protocol<TopicNotification, never> = {
   message: codecOf(NOTIFICATION_TYPES),
-  answer: NO_ANSWER,
+  response: NO_RESPONSE,
   rightOf: () => "node",
   trafficOf: ({ type }) => (type === "signal" ? TrafficClass.call : TrafficClass.bulk),
 };

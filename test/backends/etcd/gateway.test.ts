@@ -21,7 +21,7 @@ interface Received {
 
 /** Runs a test with a client whose HTTP requests are answered as `answer` says; not at all if that is null. */
 async function withServer(
-  answer: (request: Received) => string | null,
+  respond: (request: Received) => string | null,
   body: (client: EtcdClient, received: Received[]) => Promise<void>,
 ): Promise<void> {
   const received: Received[] = [];
@@ -30,7 +30,7 @@ async function withServer(
     const request = { path: url.pathname.replace("/v3/", ""), token: headers["authorization"] };
     received.push(request);
     await sleep(1);
-    const text = answer(request);
+    const text = respond(request);
     if (text !== null) return Object.assign(Readable.from([Buffer.from(text)]), { headers: {} }) as IncomingMessage;
     await whenAborted(signal);
     throw new HttpFailure(new Error("The request was aborted."), true);
@@ -63,9 +63,9 @@ for (const [version, format] of [
 ] as const) {
   test(`errors of etcd ${version} have the right code, and a write that may have taken effect is sent once`, async () => {
     for (const [code, message, forWrite, forRead] of ERRORS) {
-      const answer = ({ path }: Received): string =>
+      const respond = ({ path }: Received): string =>
         JSON.stringify(path === "auth/authenticate" ? { token: "t" } : format(code, message));
-      await withServer(answer, async (client, received) => {
+      await withServer(respond, async (client, received) => {
         assert.is(await codeOf(client.put("k", "v")), forWrite, message);
         const puts = received.filter(({ path }) => path === "kv/put");
         assert.ok(forWrite === "NO_LEADER" ? puts.length > 1 : puts.length === 1, message);
@@ -99,9 +99,9 @@ test("an error of a proxy in JSON is neither a result nor final", async () => {
   const errors = ['{"message":"no upstream"}', '{"code":503}', '{"error":{"code":502}}', '{"error":null}', "null"];
   const learner = '{"code":9,"message":"etcdserver: rpc not supported for learner"}';
   for (const error of [...errors, learner]) {
-    const answers = ['{"token":"t"}', error, '{"header":{"revision":"7"},"kvs":[{"key":"aw==","value":"dg=="}]}'];
+    const responses = ['{"token":"t"}', error, '{"header":{"revision":"7"},"kvs":[{"key":"aw==","value":"dg=="}]}'];
     await withServer(
-      () => answers.shift() ?? null,
+      () => responses.shift() ?? null,
       async (client) => assert.is((await client.get("k", { timeoutMs: 20_000 }))?.value, "v", error),
     );
   }
@@ -109,9 +109,9 @@ test("an error of a proxy in JSON is neither a result nor final", async () => {
 
 test("a watch continues after etcd was too busy to accept it", () => {
   const event = '{"result":{"events":[{"kv":{"key":"aw==","value":"dg==","mod_revision":"2"}}]}}';
-  const answers = ['{"token":"t"}', '{"error":{"grpc_code":8,"message":"etcdserver: too many requests"}}', event];
+  const responses = ['{"token":"t"}', '{"error":{"grpc_code":8,"message":"etcdserver: too many requests"}}', event];
   return withServer(
-    () => answers.shift() ?? null,
+    () => responses.shift() ?? null,
     async (client) => {
       const changes = client.watch("k", { fromRevision: 1 });
       assert.is((await changes.next()).value?.revision, 2);
@@ -122,12 +122,12 @@ test("a watch continues after etcd was too busy to accept it", () => {
 
 test("a client gets a new token when etcd no longer accepts the old one", () => {
   let tokens = 0;
-  const answer = ({ path, token }: Received): string => {
+  const respond = ({ path, token }: Received): string => {
     if (path === "auth/authenticate") return JSON.stringify({ token: `t${++tokens}` });
     if (token === "t1") return JSON.stringify({ code: 16, message: "etcdserver: invalid auth token" });
     return JSON.stringify({ header: { revision: "7" } });
   };
-  return withServer(answer, async (client, received) => {
+  return withServer(respond, async (client, received) => {
     assert.equal(await client.put("k", "v"), { revision: 7 });
     assert.equal(
       received.map(({ path, token }) => [path, token]),
@@ -143,7 +143,7 @@ test("a client gets a new token when etcd no longer accepts the old one", () => 
 
 test("a client with a user asks for a token when the users of etcd are enabled", () => {
   let hasUsers = false;
-  const answer = ({ path, token }: Received): string => {
+  const respond = ({ path, token }: Received): string => {
     if (path === "auth/authenticate" && !hasUsers) return JSON.stringify({ code: 9, message: "not enabled" });
     if (path === "auth/authenticate") return JSON.stringify({ token: "t" });
     const isRejected = hasUsers && token === undefined;
@@ -151,7 +151,7 @@ test("a client with a user asks for a token when the users of etcd are enabled",
       isRejected ? { code: 3, message: "etcdserver: user name is empty" } : { header: { revision: "7" } },
     );
   };
-  return withServer(answer, async (client) => {
+  return withServer(respond, async (client) => {
     assert.equal(await client.put("k", "v"), { revision: 7 });
     hasUsers = true;
     assert.equal(await Promise.all([client.get("a"), client.get("b"), client.get("c")]), [null, null, null]);
@@ -206,12 +206,12 @@ test.real("a write is sent once if a connection that was used before closes in p
 
 test("a watch gets a new token when etcd no longer accepts the old one", () => {
   let tokens = 0;
-  const answer = ({ path, token }: Received): string => {
+  const respond = ({ path, token }: Received): string => {
     if (path === "auth/authenticate") return JSON.stringify({ token: `t${++tokens}` });
     const reason = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     return JSON.stringify({ result: token === "t1" ? { canceled: true, cancel_reason: reason } : { created: true } });
   };
-  return withServer(answer, async (client, received) => {
+  return withServer(respond, async (client, received) => {
     const changes = client.watch("k", { fromRevision: 1 });
     const next = changes.next();
     await eventually("a watch with the new token", () =>

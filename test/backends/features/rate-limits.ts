@@ -41,11 +41,11 @@ export const rateLimits: Feature = {
 
     test("a call that was rejected is allowed later", async ([a]) => {
       const api = a.rateLimiter("api", { limit: 2, windowMs: 400 });
-      let answer = await api.take("", 2);
-      assert.ok(answer.allowed);
-      while (answer.allowed) answer = await api.take("", 2);
-      for (; !answer.allowed; answer = await api.take("", 2)) {
-        assert.ok(answer.retryAfterMs > 0 && answer.retryAfterMs <= 400);
+      let response = await api.take("", 2);
+      assert.ok(response.allowed);
+      while (response.allowed) response = await api.take("", 2);
+      for (; !response.allowed; response = await api.take("", 2)) {
+        assert.ok(response.retryAfterMs > 0 && response.retryAfterMs <= 400);
         await sleep(10);
       }
     });

@@ -24,18 +24,18 @@ let schemas = 0;
 async function openDisk(schema = `s${++schemas}`) {
   const server = await getServer();
   const driver = await openDriver(server.url);
-  const statements: { kind: string; text: string; values: unknown[]; answerBytes: number }[] = [];
+  const statements: { kind: string; text: string; values: unknown[]; responseBytes: number }[] = [];
   const createClient = (): DriverClient => {
     const client = driver.createClient();
     const send = client.query.bind(client);
     client.query = async (text, values = []) => {
       const result = await send(text, values);
       const kind = kindOf(text) ?? "read";
-      const answerBytes = result.rows.reduce(
+      const responseBytes = result.rows.reduce(
         (sum, { bytes }) => sum + Buffer.from(`${bytes ?? ""}`, "base64").length,
         0,
       );
-      if (kind !== "renew") statements.push({ kind, text, values, answerBytes });
+      if (kind !== "renew") statements.push({ kind, text, values, responseBytes });
       return result;
     };
     return client;
@@ -87,7 +87,7 @@ test.slow("concurrent small reads of many files share statements, and fetch only
   const wantedBytes = (await Promise.all(reads)).reduce((sum, length) => sum + length);
   assert.is(store.statements.length, 2);
   assert.is(
-    store.statements.reduce((sum, { answerBytes }) => sum + answerBytes, 0),
+    store.statements.reduce((sum, { responseBytes }) => sum + responseBytes, 0),
     wantedBytes,
   );
 });
@@ -104,7 +104,7 @@ test.slow("a scan reads ahead, and small reads and a read at another place do no
   await file.read(MIB, partBytes);
   for (const at of [0, 3_000]) await file.read(at, 3_000);
   assert.equal(
-    store.statements.map(({ answerBytes }) => answerBytes),
+    store.statements.map(({ responseBytes }) => responseBytes),
     [partBytes, MAX_READ_BYTES, MAX_READ_BYTES - partBytes, partBytes, 3_000, 3_000],
   );
 });
@@ -139,7 +139,7 @@ test.slow("a write and a small read do not wait until long reads have finished",
   assert.ok(store.statements.length <= before + 2);
   assert.is(longCount, 0);
   await Promise.all(reads);
-  assert.ok(store.statements.every(({ answerBytes }) => answerBytes <= MAX_READ_BYTES));
+  assert.ok(store.statements.every(({ responseBytes }) => responseBytes <= MAX_READ_BYTES));
 });
 
 test.slow("a missing block does not change the other reads of its statement", async () => {
@@ -162,7 +162,7 @@ test.slow("the next holder opens files without reading them, and the reads of th
   await using next = await openDisk(old.schema);
   assert.is(await (await next.disk.open("file", "reading")).size(), 1_000);
   assert.equal(
-    next.statements.map(({ answerBytes }) => answerBytes),
+    next.statements.map(({ responseBytes }) => responseBytes),
     [0],
   );
   assert.equal(await Promise.all([0, 1].map((at) => codeOf(file.read(at, 1)))), ["DATA_LOCKED", "DATA_LOCKED"]);

@@ -28,7 +28,7 @@ const SEEDS = Number(process.env["SEEDS"] ?? 2);
 const FAULTS = 8;
 const MAX_FREEZE_MS = 6_000;
 const LONG_TIMEOUT = { timeoutMs: 120_000 };
-const LOSSES: readonly Loss[] = ["request", "answer", "delay"];
+const LOSSES: readonly Loss[] = ["request", "response", "delay"];
 /** No worker runs during the faults, so the second queue is soon full. */
 const MAX_ITEMS = { a: 100_000, full: 20, z: 100_000 };
 const NAMES = ["a", "full", "z"] as const;

@@ -14,7 +14,7 @@ const SYNC = Buffer.from("S\0\0\0\x04");
  * - `answer`: the server commits it, and the connection breaks.
  * - `sync`: the server gets all of it but its end, and the connection stays open on the server's side.
  */
-export type Loss = "request" | "answer" | "sync";
+export type Loss = "request" | "response" | "sync";
 
 export class DatabaseProxy implements AsyncDisposable {
   readonly #server = createServer((client) => this.#accept(client));
@@ -91,7 +91,7 @@ export class DatabaseProxy implements AsyncDisposable {
 
   #accept(client: Socket): void {
     const server = connect({ port: Number(this.#target.port), host: this.#target.hostname, noDelay: true });
-    let onAnswer: (() => void) | null = null;
+    let onResponse: (() => void) | null = null;
     let isLeftOpen = false;
     const isSilent = (): boolean => this.#isSilent || this.#silent.has(client);
     for (const socket of [client, server]) {
@@ -104,7 +104,7 @@ export class DatabaseProxy implements AsyncDisposable {
       });
     }
     server.on("data", (bytes: Buffer) => {
-      if (onAnswer !== null) onAnswer();
+      if (onResponse !== null) onResponse();
       else if (!isSilent()) client.write(bytes);
     });
     client.on("data", (bytes: Buffer) => {
@@ -119,10 +119,10 @@ export class DatabaseProxy implements AsyncDisposable {
         client.destroy();
         loss.done();
       };
-      if (loss.kind === "answer") onAnswer = cut;
+      if (loss.kind === "response") onResponse = cut;
       isLeftOpen = loss.kind === "sync";
       if (loss.kind !== "request") server.write(isLeftOpen ? bytes.subarray(0, -SYNC.length) : bytes);
-      if (loss.kind !== "answer") cut();
+      if (loss.kind !== "response") cut();
     });
   }
 }

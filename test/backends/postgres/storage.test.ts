@@ -131,10 +131,10 @@ test.slow("a holder that is replaced during its start gives the next start a gra
 test.slow("a write takes effect once, and the holder goes on, wherever its connection breaks", async () => {
   const { start, server, sql } = await createStore();
   await using proxy = await DatabaseProxy.start(server.url);
-  const acquired = proxy.lose("answer", "epoch = epoch + 1");
+  const acquired = proxy.lose("response", "epoch = epoch + 1");
   const node = await start({}, proxy.url);
   await acquired;
-  for (const [i, loss] of (["request", "answer", "sync"] as const).entries()) {
+  for (const [i, loss] of (["request", "response", "sync"] as const).entries()) {
     const lost = proxy.lose(loss, "blocks SELECT");
     assert.is(await node.client.counter("calls").add(1, LONG_TIMEOUT), i + 1);
     await lost;

@@ -123,12 +123,12 @@ export class Load {
       const all = this.#application.all("web");
       const web = only ?? all[this.#requests++ % all.length];
       if (web === undefined) continue;
-      const answer = await fetch(originOf(web) + url, options)
+      const response = await fetch(originOf(web) + url, options)
         .then(async (response) => ({ status: response.status, text: await response.text() }))
         .catch(() => null);
-      if (answer !== null && answer.status !== 503) {
-        assert.ok(answer.status < 300, `${web.name} answers ${url} with ${answer.status}: ${answer.text}`);
-        return JSON.parse(answer.text);
+      if (response !== null && response.status !== 503) {
+        assert.ok(response.status < 300, `${web.name} answers ${url} with ${response.status}: ${response.text}`);
+        return JSON.parse(response.text);
       }
       this.repeated++;
     }

@@ -14,7 +14,7 @@ export interface Shipment {
   requests: number;
 }
 
-export interface HeldAnswer {
+export interface HeldResponse {
   readonly shipment: Shipment;
   release(): void;
 }
@@ -23,7 +23,7 @@ export class Carrier {
   /** By idempotency key. */
   readonly shipments = new Map<unknown, Shipment>();
   /** By the path of a process. */
-  readonly #holds = new Map<unknown, (held: HeldAnswer) => void>();
+  readonly #holds = new Map<unknown, (held: HeldResponse) => void>();
   readonly #server = createServer(async (request, response) => {
     const body = (await json(request).catch(() => null)) as Pick<Shipment, "order" | "items"> | null;
     if (body === null) return; // Its process was killed.
@@ -47,7 +47,7 @@ export class Carrier {
   }
 
   /** Resolves when a process has made its next shipment. It gets the answer when that is released. */
-  hold(process: string): Promise<HeldAnswer> {
+  hold(process: string): Promise<HeldResponse> {
     return new Promise((resolve) => void this.#holds.set(`/${process}`, resolve));
   }
 

@@ -33,7 +33,7 @@ export interface Shelf {
   readonly released?: number;
 }
 
-interface Answer<Body> {
+interface Responder<Body> {
   readonly code: number;
   readonly body: Body;
 }
@@ -144,7 +144,7 @@ export class Load {
   }
 
   /** Like a load balancer, sends a request to the processes in turn, until one of them answers it. */
-  async #request<Body>(method: string, path: string, body?: object): Promise<Answer<Body>> {
+  async #request<Body>(method: string, path: string, body?: object): Promise<Responder<Body>> {
     const json = body && { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
     for (; ; await sleep(POLL_MS)) {
       assert.not(this.#isClosed);
@@ -155,11 +155,11 @@ export class Load {
         .then(async (response) => ({ code: response.status, body: (await response.json()) as Body }))
         .catch((error) => ({ code: 503, body: String(error.cause ?? error) as Body }));
       server.requests.add(request);
-      const answer = await request.finally(() => server.requests.delete(request));
+      const response = await request.finally(() => server.requests.delete(request));
       this.#pauseMs = Math.min(Math.max(3 * (performance.now() - startMs), MIN_PAUSE_MS), MAX_PAUSE_MS);
-      if (answer.code === 200 || answer.code === 409) return answer;
-      const failure = `${server.name} answers ${method} ${path} with ${JSON.stringify(answer)}`;
-      assert.ok(answer.code === 503 && !this.isOrderly, failure);
+      if (response.code === 200 || response.code === 409) return response;
+      const failure = `${server.name} answers ${method} ${path} with ${JSON.stringify(response)}`;
+      assert.ok(response.code === 503 && !this.isOrderly, failure);
       this.#repeated++;
     }
   }

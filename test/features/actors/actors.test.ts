@@ -539,12 +539,12 @@ test("a call that changes nothing runs once, even if its answer is lost", () =>
         },
       },
     });
-    let answers = 0;
+    let responses = 0;
     const send: Messenger["send"] = async (route, message) =>
-      route.type === "answer" && ++answers === 1 ? 1 : client.messenger.send(route, message);
+      route.type === "response" && ++responses === 1 ? 1 : client.messenger.send(route, message);
     await withExecutor(client, mail, send, () => client.actor(mail, "a").send());
     // The second message is the response to a keep-alive, which shows the loss.
-    assert.equal([runs, answers], [1, 3]);
+    assert.equal([runs, responses], [1, 3]);
   }));
 
 test("subscribers of an actor learn that messages may be missing after its process has crashed", async () => {

@@ -168,7 +168,7 @@ test("a type that a user invents reaches no executor", () =>
   }));
 
 const USER_CALL: ActorCall = { ...FORWARDED, name: "room/eve", ...FROM_THIS_PROCESS, caller: "eve", user: "eve" };
-const READ_ANSWER = { type: "done", result: new Uint8Array(), isSaved: false } as const;
+const READ_RESPONSE = { type: "done", result: new Uint8Array(), isSaved: false } as const;
 
 test("a large call counts toward the limit of its user while it waits, even after a small attempt has replaced it", () =>
   withForger(["room/eve"], async ({ server, forward }) => {
@@ -186,7 +186,7 @@ test("the streams of a user count toward one rate, whenever they have begun", as
   const calls: ActorCall[] = [];
   const remote = new RemoteCalls(realEnvironment, async (call) => {
     calls.push(call);
-    return READ_ANSWER;
+    return READ_RESPONSE;
   });
   const forwarded = { ...USER_CALL, replyTo: "", body: new Uint8Array(), quotaBytes: 0 };
   await remote.handle(USER_CALL, forwarded);
@@ -202,7 +202,7 @@ test("an executor forgets the sequences of a user who acknowledges no answers, a
   const run = (user: string, conversation: string, number: number): boolean => {
     const place = [number, 0, number === 1 ? null : `${conversation}.${number - 1}`] as const;
     const call = { ...USER_CALL, user, conversation, number, place };
-    return sequencer.accept(actor, call)?.end(call, READ_ANSWER) !== undefined;
+    return sequencer.accept(actor, call)?.end(call, READ_RESPONSE) !== undefined;
   };
   const conversations = [..."abcdefghijklmnopqrst"];
   for (const conversation of conversations)

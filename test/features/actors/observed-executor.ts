@@ -9,11 +9,11 @@ import { actors, type SaveRequest } from "../../../src/features/actors/machine/m
 import { conversationOf } from "../../../src/features/actors/machine/saved-calls.ts";
 import { decodeSlots, slotOf } from "../../../src/features/actors/machine/state.ts";
 import {
-  type ActorAnswer,
-  type AnswerMessage,
+  type ActorResponse,
   type CallMessage,
   idOf,
   type Messenger,
+  type ResponseMessage,
 } from "../../../src/features/actors/messages.ts";
 import type { Client } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
@@ -36,7 +36,7 @@ export interface ObservedExecutor {
   beforePages(start: string): unknown;
   connectUser(subject: string): Promise<PageClient>;
   /** Passes one attempt of a user's call to an actor, as a gateway and the leader do. The default `id` is "1". */
-  call(user: string, method: string, fields?: Partial<CallMessage>, id?: string): Promise<ActorAnswer>;
+  call(user: string, method: string, fields?: Partial<CallMessage>, id?: string): Promise<ActorResponse>;
 }
 
 export const withObservedExecutor = (
@@ -46,7 +46,7 @@ export const withObservedExecutor = (
   withSecureCluster(1, async ({ start, connectPage }) => {
     const { client: program } = await start("n1", { quotaBytes: QUOTA_BYTES });
     const machine = program.machine(actors);
-    const replies = new Map<string, (answer: ActorAnswer) => void>();
+    const replies = new Map<string, (response: ActorResponse) => void>();
     let forward = (_: Forwarded): void => {};
     let slots: ReturnType<typeof decodeSlots> = [];
     const executor: ObservedExecutor = {
@@ -79,7 +79,7 @@ export const withObservedExecutor = (
       },
       async send(route, message, options) {
         const reply = replies.get(route.topic);
-        reply?.((message as AnswerMessage).answer);
+        reply?.((message as ResponseMessage).response);
         return reply === undefined ? program.messenger.send(route, message, options) : 1;
       },
     };

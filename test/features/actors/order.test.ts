@@ -5,7 +5,7 @@ import { Actors } from "../../../src/features/actors/client.ts";
 import type { AnyActor } from "../../../src/features/actors/definition.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
-import type { AnswerMessage, CallMessage, Messenger } from "../../../src/features/actors/messages.ts";
+import type { CallMessage, Messenger, ResponseMessage } from "../../../src/features/actors/messages.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { MAX_DEPTH } from "../../../src/platform/codec/plain-value.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
@@ -86,14 +86,14 @@ test("the calls of a method keep their order if the first one is lost", async ()
 
 test("a call that has changed nothing keeps its outcome, if its answer is lost and a later call is saved", async () => {
   await using cluster = await testCluster({ nodes: 1 });
-  const isUnsaved = ({ answer }: AnswerMessage) => answer.type !== "done" || !answer.isSaved;
+  const isUnsaved = ({ response }: ResponseMessage) => response.type !== "done" || !response.isSaved;
   const executor = await createLossy(cluster.client, isUnsaved, [list]);
   const one = cluster.client.actor(list, "1");
   const calls = Promise.all([outcomeOf(one.pop()), one.read(), outcomeOf(one.popOrPad())]);
   await one.push(7);
   await cluster.connect({ actors: [list] });
   await executor.close();
-  assert.equal([await calls, await one.read()], [["EMPTY", [], "ANSWER_TOO_LARGE"], [7]]);
+  assert.equal([await calls, await one.read()], [["EMPTY", [], "RESPONSE_TOO_LARGE"], [7]]);
 });
 
 test("the calls of a user keep their order beyond its share, and none waits for a method that interleaves", () =>

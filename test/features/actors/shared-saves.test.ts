@@ -92,10 +92,10 @@ test.virtual.slow("thousands of users with the longest subjects on one actor do 
   withObservedExecutor(room, async (executor) => {
     executor.beforeSave = () => sleep(SAVE_MS);
     const subjects = Array.from({ length: 2_000 }, (_, i) => `${i}`.padEnd(200, "€"));
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       subjects.map((subject) => executor.call(subject, "add", { conversation: "€".repeat(64) })),
     );
-    assert.equal([...new Set(answers.map(({ type }) => type))], ["done"]);
+    assert.equal([...new Set(responses.map(({ type }) => type))], ["done"]);
     assert.is((await executor.program.actor(room, "1").read()).count, subjects.length);
     const largestBytes = Math.max(...executor.saves.map((save) => encodeValue(save).byteLength));
     assert.ok(

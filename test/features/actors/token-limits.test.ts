@@ -3,7 +3,7 @@
 // @slow
 
 import * as assert from "uvu/assert";
-import type { ActorAnswer } from "../../../src/features/actors/messages.ts";
+import type { ActorResponse } from "../../../src/features/actors/messages.ts";
 import { defineActor } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { type Maximum, TOKEN_LIMITS } from "../../../src/platform/security/token-limits.ts";
@@ -46,12 +46,12 @@ const room = defineActor({
   },
 });
 
-function describe(answer: ActorAnswer): string {
-  if (answer.type === "failed") return answer.error.code;
-  return "isStream" in answer ? "stream" : answer.type;
+function describe(response: ActorResponse): string {
+  if (response.type === "failed") return response.error.code;
+  return "isStream" in response ? "stream" : response.type;
 }
 
-const distinct = (answers: readonly ActorAnswer[]): string[] => [...new Set(answers.map(describe))];
+const distinct = (responses: readonly ActorResponse[]): string[] => [...new Set(responses.map(describe))];
 
 for (const scope of ["subject", "all"] as const) {
   const isAll = scope === "all";
@@ -103,8 +103,8 @@ for (const scope of ["subject", "all"] as const) {
 
 test("a user who sends many calls at once can't save much more than its limit of results", () =>
   withObservedExecutor(room, async ({ call }) => {
-    const answers = await Promise.all(Array.from({ length: 50 }, () => call("eve", "addWithLargeResult")));
-    const savedBytes = answers.filter(({ type }) => type === "done").length * RESULT_BYTES;
+    const responses = await Promise.all(Array.from({ length: 50 }, () => call("eve", "addWithLargeResult")));
+    const savedBytes = responses.filter(({ type }) => type === "done").length * RESULT_BYTES;
     const { subject: maxBytes } = TOKEN_LIMITS.resultBytes(QUOTA_BYTES);
     assert.ok(savedBytes >= maxBytes && savedBytes <= 2 * maxBytes, `${savedBytes} bytes`);
   }));
@@ -112,8 +112,8 @@ test("a user who sends many calls at once can't save much more than its limit of
 test("methods that run at the same time save no results beyond their user's limit, and still take effect once", () =>
   withObservedExecutor(room, async ({ program, call, saves }) => {
     const add = (id: number, attempt: number) => call("eve", "addSlowly", { conversation: `${id}`, attempt }, `${id}`);
-    const answers = await Promise.all(Array.from({ length: 50 }, (_, id) => add(id, 1)));
-    assert.ok(answers.every((answer) => answer.type === "done" && answer.result.byteLength > RESULT_BYTES));
+    const responses = await Promise.all(Array.from({ length: 50 }, (_, id) => add(id, 1)));
+    assert.ok(responses.every((response) => response.type === "done" && response.result.byteLength > RESULT_BYTES));
     const kept = saves.flatMap(({ results }) => results).filter(([, result]) => result.byteLength > 0);
     assert.is(kept.length, TOKEN_LIMITS.resultBytes(QUOTA_BYTES).subject / RESULT_BYTES);
     assert.is(describe(await call("ann", "add")), "done");
@@ -131,10 +131,10 @@ for (const source of ["arguments", "copies of the state"]) {
       withObservedExecutor(room, async ({ program, call }) => {
         if (source !== "arguments") await program.actor(room, "1").grow();
         const args = encodeValue(source === "arguments" ? [MAPS] : []);
-        const answers = await Promise.all(
+        const responses = await Promise.all(
           Array.from({ length: 7 }, (_, i) => sleep(100 * i).then(() => call("eve", method, { args }))),
         );
-        assert.equal(distinct(answers), [accepted, refused]);
+        assert.equal(distinct(responses), [accepted, refused]);
         assert.is(describe(await call("ann", method, { args })), accepted);
         await sleep(20_000);
         assert.is(describe(await call("eve", method, { args })), accepted);

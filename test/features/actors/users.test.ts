@@ -10,7 +10,7 @@ import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { PageGateway } from "../../../src/pages/gateway/gateway.ts";
 import { decodeValue, encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
-import { ANSWERS, REVOCATIONS } from "../../../src/transport/protocol/topics.ts";
+import { RESPONSES, REVOCATIONS } from "../../../src/transport/protocol/topics.ts";
 import { type RawCall, RawPage } from "../../pages/raw-page.ts";
 import { HARMLESS_VALUES, POLLUTING_VALUES } from "../../platform/codec/prototype-keys.ts";
 import { eventually } from "../../support/network.ts";
@@ -150,7 +150,7 @@ test("a gateway whose secret has a subject calls no actor for another user that 
 test("a user gets neither the calls nor the answers of another one, and no topic reaches an actor's subscribers", () =>
   withRooms(async ({ cluster, server, user }) => {
     const eve = await RawPage.open(await cluster.getGateway(), tokenFor("eve", { actors: [""], topics: [""] }));
-    const names = [ANSWERS, REVOCATIONS, "programs", "room", "room/"];
+    const names = [RESPONSES, REVOCATIONS, "programs", "room", "room/"];
     for (const [i, name] of names.entries()) {
       eve.send({ type: "subscribe", id: 2 * i + 1, name, isActor: false });
       eve.send({ type: "subscribe", id: 2 * i + 2, name, isActor: true });
@@ -175,8 +175,8 @@ test("a user gets neither the calls nor the answers of another one, and no topic
 test("a user who knows the name of another one's call gets neither its result, nor blocks the next one", () =>
   withRooms(async ({ forge }) => {
     const say = async (subject: string, call: Partial<RawCall>): Promise<unknown> => {
-      const [, answer] = (await forge(subject, { name: "room/1", method: "say", ...call }, "hello")).received;
-      return answer?.type === "result" ? decodeValue(answer.value) : answer;
+      const [, response] = (await forge(subject, { name: "room/1", method: "say", ...call }, "hello")).received;
+      return response?.type === "result" ? decodeValue(response.value) : response;
     };
     assert.is(await say("ann", { id: 1 }), 1);
     assert.is(await say("eve", { id: 1, repetition: 1 }), 2);
@@ -335,7 +335,7 @@ test("an executor ignores calls with invalid fields, and answers the next one", 
 test("a caller ignores invalid answers of an executor, and a status an invalid status", () =>
   withSecureCluster(1, async ({ start }) => {
     const { client } = await start("n1");
-    const wrong = [null, { answer: null }, { answer: { type: "failed" } }, { busiest: [null], awake: 1n }];
+    const wrong = [null, { response: null }, { response: { type: "failed" } }, { busiest: [null], awake: 1n }];
     const send: Messenger["send"] = async (route, message) => {
       for (const change of wrong) await client.messenger.send(route, change && { ...(message as object), ...change });
       return client.messenger.send(route, message);
@@ -376,16 +376,16 @@ test.virtual.slow("a user's small calls with large answers get only a part of th
   withRooms(async ({ server, user }) => {
     await server.actor(room, "1").say("x".repeat(500_000));
     const [eve, ann] = [await user("eve", "room/1"), await user("ann", "room/1")];
-    let answers = 0;
+    let responses = 0;
     const reads = Array.from({ length: 40 }, () =>
       eve
         .actor<typeof room>("room", "1")
         .read()
-        .then(() => answers++),
+        .then(() => responses++),
     );
     await sleep(500);
     await ann.actor<typeof room>("room", "1", { timeoutMs: 100 }).read();
-    assert.ok(answers > 5 && answers < 20, `${answers} answers`);
+    assert.ok(responses > 5 && responses < 20, `${responses} answers`);
     await Promise.all(reads);
   }),
 );

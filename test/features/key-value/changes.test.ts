@@ -4,7 +4,6 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { type Change, decodeChanges } from "../../../src/features/key-value/answers.ts";
 import {
   encodeCommand,
   encodeQuery,
@@ -14,6 +13,7 @@ import {
   type Value,
 } from "../../../src/features/key-value/commands.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { type Change, decodeChanges } from "../../../src/features/key-value/responses.ts";
 import type { FeedBounds } from "../../../src/machine/change-feed.ts";
 import { HISTORY_PIECE } from "../../../src/machine/pieces.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
@@ -55,8 +55,8 @@ class Store {
     return page.changes;
   }
   poll(prefix: string, fromRevision: number): ChangesPage<Change> | null {
-    const answer = this.machine.poll(encodeQuery({ op: "changes", prefix, fromRevision, limit: 1_000 }));
-    return answer === null ? null : decodeChanges(answer);
+    const response = this.machine.poll(encodeQuery({ op: "changes", prefix, fromRevision, limit: 1_000 }));
+    return response === null ? null : decodeChanges(response);
   }
   firstRevision(): number {
     const page = this.page("", 0);

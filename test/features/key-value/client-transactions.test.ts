@@ -59,7 +59,7 @@ for (const [what, code, then] of [
     }));
 }
 
-test("a transaction that reads too much fails with ANSWER_TOO_LARGE, and changes nothing", () =>
+test("a transaction that reads too much fails with RESPONSE_TOO_LARGE, and changes nothing", () =>
   withFakes(async (fakes) => {
     const client = await connectWithData(fakes);
     const value = "x".repeat(700_000);
@@ -71,7 +71,7 @@ test("a transaction that reads too much fails with ANSWER_TOO_LARGE, and changes
     });
     await client.put("e", value);
     const gets = [{ get: "c" }, { get: "d" }, { get: "e" }] as const;
-    assert.is(await codeOf(client.transaction({ then: [{ increment: "n" }, ...gets] })), "ANSWER_TOO_LARGE");
+    assert.is(await codeOf(client.transaction({ then: [{ increment: "n" }, ...gets] })), "RESPONSE_TOO_LARGE");
     assert.is(await client.get("n"), null);
     const { results } = await client.transaction({ then: gets.slice(1) });
     assert.equal(
@@ -157,23 +157,23 @@ test("a transaction with a key, a value or a total size above the limit rejects 
 test("an answer that does not match the transaction rejects with UNKNOWN_OUTCOME", () =>
   withFakes(async (fakes) => {
     const client = await connectWithData(fakes);
-    const answers: Uint8Array[] = [];
+    const responses: Uint8Array[] = [];
     fakes.n1.commandScript = [
-      (batch, answer) => {
-        const forged = answers.shift();
+      (batch, responder) => {
+        const forged = responses.shift();
         if (forged === undefined) return false;
         const outcomes = Uint8Array.from([1, 0, 0, 0, 0, forged.byteLength, 0, 0, 0, ...forged]);
         fakes.n1.apply(batch, null);
-        answer.ok({ type: "outcomes", index: 1, outcomes });
+        responder.ok({ type: "outcomes", index: 1, outcomes });
         return true;
       },
     ];
     const revision = [3, 0, 0, 0, 0, 0, 0, 0];
     for (const forged of [[], [0], [7], [0, 1, ...revision], [0, 1, ...revision, 2], [0, 1, ...revision, 0, 0]]) {
-      answers.push(Uint8Array.from(forged));
+      responses.push(Uint8Array.from(forged));
       assert.is(await codeOf(client.transaction({ then: [{ get: "a" }] })), "UNKNOWN_OUTCOME", forged.join());
     }
-    answers.push(Uint8Array.from([0, 1, ...revision, 0]));
+    responses.push(Uint8Array.from([0, 1, ...revision, 0]));
     assert.equal(await client.transaction({ then: [{ get: "a" }] }), { succeeded: true, results: [null], revision: 3 });
   }));
 
@@ -202,10 +202,10 @@ test("a batch whose answers are too large is sent again in smaller batches, and 
   withFakes(async (fakes) => {
     const client = await connectWithData(fakes);
     fakes.n1.commandScript = [
-      (batch, answer) => {
+      (batch, responder) => {
         if (batch.commands.length < 4) return false;
         fakes.n1.apply(batch, null);
-        answer.fail(new ConclaveError("ANSWER_TOO_LARGE", "too large"));
+        responder.fail(new ConclaveError("RESPONSE_TOO_LARGE", "too large"));
         return true;
       },
     ];

@@ -5,21 +5,6 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
-  type Change,
-  decodeChanges,
-  decodePage,
-  decodeResult,
-  decodeTransactionOutcome,
-  encodeChanges,
-  encodePage,
-  encodeRejected,
-  encodeResult,
-  encodeTransactionOutcome,
-  type KeyValuePage,
-  type OperationOutcome,
-  type TransactionOutcome,
-} from "../../../src/features/key-value/answers.ts";
-import {
   type Condition,
   decodeCommand,
   decodeQuery,
@@ -33,6 +18,21 @@ import {
   type Value,
   valueBytes,
 } from "../../../src/features/key-value/commands.ts";
+import {
+  type Change,
+  decodeChanges,
+  decodePage,
+  decodeResult,
+  decodeTransactionOutcome,
+  encodeChanges,
+  encodePage,
+  encodeRejected,
+  encodeResult,
+  encodeTransactionOutcome,
+  type KeyValuePage,
+  type OperationOutcome,
+  type TransactionOutcome,
+} from "../../../src/features/key-value/responses.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import type { ChangesPage } from "../../../src/transport/protocol/changes-page.ts";
 import {

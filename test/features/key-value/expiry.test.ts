@@ -2,9 +2,9 @@
 
 import * as assert from "uvu/assert";
 import { keyvStore } from "../../../src/adapters/keyv.ts";
-import { decodeChanges, decodePage, decodeResult } from "../../../src/features/key-value/answers.ts";
 import { encodeCommand, encodeQuery, type KeyValueCommand } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { decodeChanges, decodePage, decodeResult } from "../../../src/features/key-value/responses.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { fromDisk } from "../../support/pieces.ts";

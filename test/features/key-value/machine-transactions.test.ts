@@ -5,13 +5,6 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
-  type Change,
-  decodeChanges,
-  decodePage,
-  decodeTransactionOutcome,
-  type KeyValueEntry,
-} from "../../../src/features/key-value/answers.ts";
-import {
   type Condition,
   encodeCommand,
   encodeQuery,
@@ -21,6 +14,13 @@ import {
   type Value,
 } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import {
+  type Change,
+  decodeChanges,
+  decodePage,
+  decodeTransactionOutcome,
+  type KeyValueEntry,
+} from "../../../src/features/key-value/responses.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { runs, suite } from "../../support/suite.ts";
 import { TransactionModel } from "./transaction-model.ts";
@@ -233,14 +233,14 @@ test("the bytes that a transaction writes and reads have limits, even if the com
   const grow = [append("a", "y"), append("b", "y"), append("c", "y")];
   assert.is(store.do({ success: grow, maxBytes: 275 }), "TOO_LARGE");
   assert.is(store.changes().length, 3);
-  assert.is(store.do({ success: [get("a"), get("b"), get("c"), put("d", "")], maxBytes: 272 }), "ANSWER_TOO_LARGE");
+  assert.is(store.do({ success: [get("a"), get("b"), get("c"), put("d", "")], maxBytes: 272 }), "RESPONSE_TOO_LARGE");
   assert.is(store.changes().length, 3);
   assert.is(typeof store.do({ success: [get("a"), get("b"), get("c")], maxBytes: 273 }), "object");
   assert.is(typeof store.do({ success: grow, maxBytes: 276 }), "object");
 
   store.put("large", new Uint8Array(MAX_TRANSACTION_BYTES / 4));
   const unlimited = { maxValueBytes: Number.MAX_SAFE_INTEGER, maxBytes: Number.MAX_SAFE_INTEGER };
-  assert.is(store.do({ success: Array(128).fill(get("large")), ...unlimited }), "ANSWER_TOO_LARGE");
+  assert.is(store.do({ success: Array(128).fill(get("large")), ...unlimited }), "RESPONSE_TOO_LARGE");
   const copies = Array.from({ length: 5 }, (_, i) => append("large", bytes(i)));
   assert.is(store.do({ success: copies.slice(0, 2), ...unlimited }), "INVALID_ARGUMENT");
 });

@@ -5,12 +5,6 @@
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
 import {
-  decodePage,
-  decodeResult,
-  type KeyValueEntry,
-  type KeyValuePage,
-} from "../../../src/features/key-value/answers.ts";
-import {
   type Expected,
   encodeCommand,
   encodeQuery,
@@ -21,6 +15,12 @@ import {
   type Value,
 } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import {
+  decodePage,
+  decodeResult,
+  type KeyValueEntry,
+  type KeyValuePage,
+} from "../../../src/features/key-value/responses.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { cpuMs } from "../../support/cpu-time.ts";
 import { fromDisk } from "../../support/pieces.ts";
@@ -89,8 +89,8 @@ test("stored bytes do not share memory with commands and answers", () => {
     const message = convert(encodeCommand({ op: "put", key: "k", value: bytes(1, 2, 3) }));
     store.machine.apply(message, CONTEXT);
     message.fill(0);
-    const answer = store.machine.query(encodeQuery({ op: "get", key: "k" }));
-    answer.fill(0);
+    const response = store.machine.query(encodeQuery({ op: "get", key: "k" }));
+    response.fill(0);
     assert.equal(store.get("k")?.value, bytes(1, 2, 3));
   }
 });

@@ -3,9 +3,9 @@
 // @deno-in-full
 
 import * as assert from "uvu/assert";
-import { decodeResult } from "../../../src/features/key-value/answers.ts";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { FEED_BOUNDS, KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { decodeResult } from "../../../src/features/key-value/responses.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { fromDisk } from "../../support/pieces.ts";
 import { suite } from "../../support/suite.ts";

@@ -1,7 +1,7 @@
 /** A simple model of the key-value store: each transaction changes a copy, which replaces the state if it succeeds. */
 
-import type { Change, KeyValueEntry, OperationOutcome } from "../../../src/features/key-value/answers.ts";
 import type { Condition, TransactionCommand, Value } from "../../../src/features/key-value/commands.ts";
+import type { Change, KeyValueEntry, OperationOutcome } from "../../../src/features/key-value/responses.ts";
 
 export class TransactionModel {
   #entries = new Map<string, KeyValueEntry>();

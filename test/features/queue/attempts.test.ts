@@ -5,7 +5,7 @@ import { queues } from "../../../src/features/queue/machine/machine.ts";
 import type { Client, Job, Queue } from "../../../src/index.ts";
 import { realEnvironment } from "../../../src/platform/runtime/real-environment.ts";
 import { formatStack, MAX_STACK_LENGTH } from "../../../src/platform/stack.ts";
-import { delayAnswers } from "../../simulator/workloads/features/slow-worker.ts";
+import { delayResponses } from "../../simulator/workloads/features/slow-worker.ts";
 import { SECRET, withSecureCluster } from "../../support/secure-cluster.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep, type VirtualHost } from "../../support/virtual-time.ts";
@@ -27,7 +27,7 @@ const withQueue = (host: VirtualHost, body: (tools: Tools) => Promise<void>): Pr
     const warnings: string[] = [];
     const warn = (_: string, text: string, detail = ""): void => void warnings.push(`${text}\n${detail}`);
     const connectAs = (process: string, getDelayMs = () => 0): Promise<Client> => {
-      const network = delayAnswers({ ...realEnvironment, network: host.network.at(process) }, getDelayMs);
+      const network = delayResponses({ ...realEnvironment, network: host.network.at(process) }, getDelayMs);
       return connect({ secret: SECRET, environment: { ...realEnvironment, network, warn } });
     };
     await body({ queue: (await start("n1")).client.queue("q"), warnings, connectAs });

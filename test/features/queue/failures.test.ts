@@ -115,12 +115,12 @@ test("a job gets its usual back-off if `backoff` returns undefined, and with a w
   await using cluster = await testCluster({ nodes: 1 });
   const warnings = collectWarnings("backoff");
   const queue = cluster.client.queue<number>("backoff");
-  const answers = [() => 7_000, () => undefined, () => Number.NaN, fail, async () => fail()];
-  const startsMs = answers.map((): number[] => []);
+  const responses = [() => 7_000, () => undefined, () => Number.NaN, fail, async () => fail()];
+  const startsMs = responses.map((): number[] => []);
   const run = ({ data }: Job<number>): unknown => startsMs[data]?.push(performance.now()) === 1 && fail();
-  const backoff = (_: unknown, { data }: Job<number>) => answers[data]?.() as number;
+  const backoff = (_: unknown, { data }: Job<number>) => responses[data]?.() as number;
   await using _worker = queue.work(run, { backoff });
-  for (const id of await queue.pushBulk(answers.map((_, data) => ({ data, backoff: 2_000 })))) await queue.result(id);
+  for (const id of await queue.pushBulk(responses.map((_, data) => ({ data, backoff: 2_000 })))) await queue.result(id);
   assert.equal(
     startsMs.map(([first = 0, second = 0]) => Math.round((second - first) / 1_000)),
     [7, 2, 2, 2, 2],

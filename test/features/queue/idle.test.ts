@@ -2,7 +2,7 @@
 
 import * as assert from "uvu/assert";
 import type { Client } from "../../../src/index.ts";
-import { MAX_ANSWER_MS } from "../../../src/server/requests/waits.ts";
+import { MAX_RESPONSE_MS } from "../../../src/server/requests/waits.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
@@ -52,8 +52,8 @@ for (const fault of ["killed", "cut off"]) {
       await untilIdle(client, 2);
       if (fault === "killed") cluster.kill(other.id);
       else isolate(cluster, other.id);
-      assert.ok((await runJobs(client, 20)) < 2 * MAX_ANSWER_MS);
-      assert.ok((await runJobs(client, 20)) < MAX_ANSWER_MS);
+      assert.ok((await runJobs(client, 20)) < 2 * MAX_RESPONSE_MS);
+      assert.ok((await runJobs(client, 20)) < MAX_RESPONSE_MS);
       assert.equal([...attempts], [1]);
       assert.is(await client.tryLock("door"), null);
       cluster.heal();
@@ -67,7 +67,7 @@ test("30 clients that do not answer delay a job by a few timeouts, also after a 
     await untilIdle(client, 30);
     await using _worker = client.queue("q").work(() => {});
     await untilIdle(client, 31);
-    assert.ok((await runJobs(client, 1)) < 7 * MAX_ANSWER_MS);
+    assert.ok((await runJobs(client, 1)) < 7 * MAX_RESPONSE_MS);
   }));
 
 test("a client that does not answer delays only one job, however many of its workers wait", () =>
@@ -76,8 +76,8 @@ test("a client that does not answer delays only one job, however many of its wor
     await untilIdle(client, 1);
     await using _worker = client.queue("q").work(() => {});
     await untilIdle(client, 2);
-    assert.ok((await runJobs(client, 1)) < 2 * MAX_ANSWER_MS);
-    for (let i = 0; i < 3; i++) assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS / 2);
+    assert.ok((await runJobs(client, 1)) < 2 * MAX_RESPONSE_MS);
+    for (let i = 0; i < 3; i++) assert.ok((await runJobs(client, 1)) < MAX_RESPONSE_MS / 2);
   }));
 
 for (const [what, leave] of [
@@ -90,7 +90,7 @@ for (const [what, leave] of [
       await untilIdle(client, 1);
       await using _worker = client.queue("q").work(() => {});
       await untilIdle(client, 2);
-      assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS / 2);
+      assert.ok((await runJobs(client, 1)) < MAX_RESPONSE_MS / 2);
     }));
 }
 
@@ -101,7 +101,7 @@ test("a worker that is busy with its job does not delay the next job", () =>
     await using _worker = client.queue("q").work(() => {});
     await untilIdle(client, 2);
     await Promise.all([client.queue("q").push(null), taken]);
-    assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS / 2);
+    assert.ok((await runJobs(client, 1)) < MAX_RESPONSE_MS / 2);
   }));
 
 test("idle clients get jobs in turn, however many workers each has, and each job wakes only one of them", () =>
@@ -133,7 +133,7 @@ test("a worker whose request waits for its commit is not replaced", () =>
     const replaced = waitSilently(next, "next").then(() => "replaced");
     await untilIdle(client, 2);
     await client.queue("q").push(null);
-    assert.is(await Promise.race([replaced, sleep(MAX_ANSWER_MS + 20)]), undefined);
+    assert.is(await Promise.race([replaced, sleep(MAX_RESPONSE_MS + 20)]), undefined);
     cluster.heal();
     assert.is((await taken)?.jobs.length, 1);
   }));
@@ -148,7 +148,7 @@ for (const fault of ["is killed", "is cut off", "steps down"]) {
       else if (fault === "is cut off") isolate(cluster, id);
       else await client.cluster.transferLeadership();
       await client.put("the next leader", "answers");
-      assert.ok((await runJobs(client, 1)) < MAX_ANSWER_MS);
+      assert.ok((await runJobs(client, 1)) < MAX_RESPONSE_MS);
       cluster.heal();
     }));
 }

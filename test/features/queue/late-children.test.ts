@@ -199,8 +199,14 @@ test.slow("a flow grows beyond 10,000 jobs, and its parent reads its children in
     for (let i = 0; i < 999; i++) machine.ack(machine.takeReady("child"));
   }
   const parent = machine.takeReady("parent");
-  const answer = machine.query("children", { queue: "q", id: "p", serial: parent.serial, first: 0, withResults: true });
-  assert.equal([answer?.count, Number(answer?.page.length) < 2_500], [10_989, true]);
+  const response = machine.query("children", {
+    queue: "q",
+    id: "p",
+    serial: parent.serial,
+    first: 0,
+    withResults: true,
+  });
+  assert.equal([response?.count, Number(response?.page.length) < 2_500], [10_989, true]);
 });
 
 test.virtual.slow("children are added once, wherever the connection or the leader fails", () =>

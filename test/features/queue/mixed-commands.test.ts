@@ -108,7 +108,9 @@ class States {
 
   #check(event: ObservedMachineEvent): void {
     const getChanges = (fromRevision: number) => {
-      const page = decodeTypedChanges(this.checked.answerTo({ type: "changes", topic: null, fromRevision, limit: 99 }));
+      const page = decodeTypedChanges(
+        this.checked.respondTo({ type: "changes", topic: null, fromRevision, limit: 99 }),
+      );
       if (page.type !== "changes") throw new RangeError(`the changes are ${page.type}`);
       return page.changes.map(({ revision, bytes }) => ({ revision, change: decodeValue(bytes) }));
     };

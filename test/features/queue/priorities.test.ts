@@ -33,8 +33,8 @@ test("a waiting job goes behind the jobs with its new priority, and its group ke
       ["y", 0],
       ["unknown", 0],
     ] as const;
-    const answers = await Promise.all(changes.map(([id, priority]) => queue.changePriority(id, priority)));
-    assert.equal([answers, await runAll(queue)], [[true, true, true, true, false], "cybxda"]);
+    const responses = await Promise.all(changes.map(([id, priority]) => queue.changePriority(id, priority)));
+    assert.equal([responses, await runAll(queue)], [[true, true, true, true, false], "cybxda"]);
   }));
 
 test("a delayed, an active and a failed job keep their states, and have the new priority when they wait again", () =>

@@ -217,13 +217,13 @@ for (const [winner, race] of Object.entries(RACES)) {
 test("a receive counts from when it is awaited: before its first race, and again after a lost race", () =>
   withWorkflow(async ({ queue, warnings, step, start, waitsIn }) => {
     await start(async (job) => {
-      const answer = job.receive("answer");
+      const response = job.receive("answer");
       await sleep(1_000);
       await step(job, "ask");
-      await Promise.race([answer, job.sleep("reminder", 100)]);
+      await Promise.race([response, job.sleep("reminder", 100)]);
       await step(job, "remind");
       await job.sleep("pause", 100);
-      return [await answer, await Promise.all([job.receive("m"), step(job, "beside")])];
+      return [await response, await Promise.all([job.receive("m"), step(job, "beside")])];
     });
     await sleep(10_000);
     await waitsIn("answer");
@@ -236,10 +236,10 @@ test("a receive counts from when it is awaited: before its first race, and again
 test("a promise from `then` that has lost a race gets its message when it is awaited again", () =>
   withWorkflow(async ({ queue, step, start, waitsIn }) => {
     await start(async (job) => {
-      const answer = job.receive("answer").then(String);
-      await Promise.race([answer, job.sleep("reminder", 100)]);
+      const response = job.receive("answer").then(String);
+      await Promise.race([response, job.sleep("reminder", 100)]);
       await step(job, "remind");
-      return await answer;
+      return await response;
     });
     await sleep(1_000);
     await waitsIn("answer");
@@ -250,9 +250,9 @@ test("a promise from `then` that has lost a race gets its message when it is awa
 test("a receive that one branch awaits still counts after it has lost a race in another branch", () =>
   withWorkflow(async ({ queue, start, timeline }) => {
     await start(async (job) => {
-      const answer = job.receive("answer");
-      const main = async () => await answer;
-      const remind = () => Promise.race([answer.then(String), job.sleep("reminder", 100)]);
+      const response = job.receive("answer");
+      const main = async () => await response;
+      const remind = () => Promise.race([response.then(String), job.sleep("reminder", 100)]);
       return (await Promise.all([main(), remind()]))[0];
     });
     await sleep(1_000);

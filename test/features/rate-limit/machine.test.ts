@@ -89,26 +89,26 @@ test("no period has more allowed calls than the bucket permits, and retryAfterMs
       for (const { key, share, ms } of script) {
         machine.advance(ms);
         const cost = Math.ceil((limit * share) / 100);
-        const answer = take(`${key}`, cost);
+        const response = take(`${key}`, cost);
         const own = spent.filter((one) => one.key === key);
-        if (answer.allowed && cost > 0) own.push({ key, cost, atMs: machine.nowMs });
+        if (response.allowed && cost > 0) own.push({ key, cost, atMs: machine.nowMs });
         let sum = 0;
         for (const { cost: one, atMs } of own.toReversed()) {
           sum += one;
           const least = sum - limit - ((machine.nowMs - atMs) * limit) / windowMs;
           assert.ok(least <= 1e-9, `${sum} in ${machine.nowMs - atMs} ms`);
-          if (answer.allowed) assert.ok(answer.remaining + least <= 1e-9, "remaining is too high");
+          if (response.allowed) assert.ok(response.remaining + least <= 1e-9, "remaining is too high");
         }
-        if (answer.allowed && cost > 0) spent.push({ key, cost, atMs: machine.nowMs });
-        if (!answer.allowed) {
+        if (response.allowed && cost > 0) spent.push({ key, cost, atMs: machine.nowMs });
+        if (!response.allowed) {
           const { nowMs } = machine;
-          if (answer.retryAfterMs > 1) {
-            machine.advance(answer.retryAfterMs - 1);
+          if (response.retryAfterMs > 1) {
+            machine.advance(response.retryAfterMs - 1);
             assert.not(take(`${key}`, cost).allowed);
             machine.advance(1);
-          } else machine.advance(answer.retryAfterMs);
+          } else machine.advance(response.retryAfterMs);
           assert.ok(take(`${key}`, cost).allowed);
-          spent.push({ key, cost, atMs: nowMs + answer.retryAfterMs });
+          spent.push({ key, cost, atMs: nowMs + response.retryAfterMs });
         }
       }
     }),

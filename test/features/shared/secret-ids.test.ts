@@ -16,10 +16,13 @@ const ALL_CHANGES = { type: "changes", topic: null, fromRevision: 1, limit: 100 
 
 const query = (name: string, args: unknown): MachineCall => ({ type: "query", name, args });
 
-function checkAnswers(machine: { answerTo(call: MachineCall): Uint8Array }, ...queries: readonly MachineCall[]): void {
+function checkResponses(
+  machine: { respondTo(call: MachineCall): Uint8Array },
+  ...queries: readonly MachineCall[]
+): void {
   for (const call of [ALL_CHANGES, ...queries]) {
-    const answer = new TextDecoder().decode(machine.answerTo(call));
-    assert.not(answer.includes("secret"), `${JSON.stringify(call)}: ${answer}`);
+    const response = new TextDecoder().decode(machine.respondTo(call));
+    assert.not(response.includes("secret"), `${JSON.stringify(call)}: ${response}`);
   }
 }
 
@@ -29,15 +32,15 @@ test("queries and changes of locks do not reveal the ids of holders and waiting 
   for (const owner of OWNERS) machine.command("acquire", { ...request, owner }, "lease");
   machine.command("update", { name: "a", owner: "secret 1", value: 2 });
   machine.command("release", { name: "a", owner: "secret 1" });
-  checkAnswers(machine, query("inspect", { name: "a" }));
+  checkResponses(machine, query("inspect", { name: "a" }));
   machine.endLease("lease");
-  checkAnswers(machine);
+  checkResponses(machine);
 });
 
 test("queries and changes of barriers do not reveal the ids of the clients", () => {
   const machine = new TestMachine(barriers);
   for (const owner of OWNERS) machine.command("enter", { name: "b", owner, parties: 2 }, "lease");
-  checkAnswers(machine, query("inspect", { name: "b" }));
+  checkResponses(machine, query("inspect", { name: "b" }));
 });
 
 test("queries and changes of queues do not reveal the ids of consumers, and only the consumer can acknowledge a job", () => {
@@ -45,14 +48,14 @@ test("queries and changes of queues do not reveal the ids of consumers, and only
   const options = { first: 0, count: 1, visibilityTimeoutMs: TTL_MS, maxAttempts: 1 };
   const push = { queue: "q", jobs: [{ id: "job", data: new Uint8Array(1), delayMs: 0 }], maxItems: 10, maxBytes: 100 };
   machine.command("push", push);
-  checkAnswers(machine, query("status", { queue: "q" }));
+  checkResponses(machine, query("status", { queue: "q" }));
   const token = machine.command("take", { queue: "q", consumer: "secret 1", ...options }).jobs[0]?.token ?? 0;
   const taken = { queue: "q", id: "job", token };
-  checkAnswers(machine, query("job", { queue: "q", id: "job" }));
+  checkResponses(machine, query("job", { queue: "q", id: "job" }));
   assert.equal(machine.command("ack", { queue: "q", acks: [{ id: "job", token, consumer: "other" }] }), [false]);
   assert.not(machine.command("nack", { ...taken, consumer: "other", delayMs: 0 }));
   assert.ok(machine.command("nack", { ...taken, consumer: "secret 1 0", delayMs: 0 }));
-  checkAnswers(machine, query("jobs", { queue: "q", state: "failed", cursor: null, limit: 10 }));
+  checkResponses(machine, query("jobs", { queue: "q", state: "failed", cursor: null, limit: 10 }));
 });
 
 test("clients can't call the commands of timers", () => {

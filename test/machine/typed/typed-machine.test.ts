@@ -163,8 +163,8 @@ test("calls of unknown names, unknown machines or with invalid bytes are rejecte
   assert.equal(fixture.ask("unknown", "open"), UNAVAILABLE);
   const call = encodeCall({ name: "bank" }, { type: "command", name: "open", args: undefined });
   for (const bytes of [call.subarray(0, -1), Uint8Array.of(...call, 1)]) {
-    const answer = decodeCallResult(fixture.machines.apply(bytes, fixture.context()));
-    assert.is(answer.type === "rejected" && answer.code, "BAD_CALL");
+    const response = decodeCallResult(fixture.machines.apply(bytes, fixture.context()));
+    assert.is(response.type === "rejected" && response.code, "BAD_CALL");
   }
 });
 

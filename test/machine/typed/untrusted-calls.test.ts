@@ -59,7 +59,7 @@ test("a result, changes, timers or a rejection beyond the limit count as a bug o
       by,
     );
   }
-  assert.throws(() => replicated.query("read", 300), /ANSWER_TOO_LARGE/);
+  assert.throws(() => replicated.query("read", 300), /RESPONSE_TOO_LARGE/);
   assert.is(replicated.content, before);
   for (const by of ["result", "emit", "timer"]) replicated.command("send", { by, count: 7 });
   assert.throws(() => replicated.command("send", { by: "rejection", count: 7 }), /AS_ASKED/);

@@ -141,22 +141,22 @@ for (const place of ["its own port", "a shared server"]) {
     });
   }
 
-  const countAnswers = async (text: string): Promise<number> => {
+  const countResponses = async (text: string): Promise<number> => {
     let count = 0;
-    const port = await listen(path, { pages: { "/page": { right: "none", answer: () => ({ body: `${count++}` }) } } });
+    const port = await listen(path, { pages: { "/page": { right: "none", respond: () => ({ body: `${count++}` }) } } });
     await send(port, text);
     return count;
   };
 
   test(`a listener on ${place} handles only the first of many pipelined requests`, async () => {
-    assert.is(await countAnswers(get(path).repeat(1_000)), 1);
+    assert.is(await countResponses(get(path).repeat(1_000)), 1);
   });
 
   test(`a listener on ${place} closes a connection whose GET request has a body, or costly headers`, async () => {
     const long = ["Host", "Origin", "Sec-WebSocket-Protocol"].map((name) => `${name}: xn--${"a".repeat(600)}\r\n`);
     const bodies = ["Transfer-Encoding: chunked\r\n", "Content-Length: 9\r\n"];
     for (const headers of [...bodies, ...long, "X: y\r\n".repeat(150)]) {
-      assert.is(await countAnswers(get(path, headers)), 0, headers);
+      assert.is(await countResponses(get(path, headers)), 0, headers);
     }
   });
 
@@ -172,7 +172,7 @@ for (const place of ["its own port", "a shared server"]) {
   });
 
   test(`a listener on ${place} closes a connection whose response does not end`, async () => {
-    const pages = { "/page": { right: "none", answer: () => new Promise<never>(() => {}) } } as const;
+    const pages = { "/page": { right: "none", respond: () => new Promise<never>(() => {}) } } as const;
     await send(await listen(path, { pages, upgradeTimeoutMs: 50 }), get(path));
   });
 }
@@ -265,27 +265,27 @@ for (const isUpgrade of [false, true]) {
   test(`TLS ${isUpgrade ? "after an upgrade" : "on a port of its own"} answers only a short ClientHello that needs no second one`, async () => {
     const listener = await (isUpgrade ? await share("/node") : network).listen({ ...LISTEN, security }, () => {});
     afterTest(() => void listener.close());
-    const isAnswered = async (...segments: Uint8Array[]): Promise<boolean> => {
+    const hasResponse = async (...segments: Uint8Array[]): Promise<boolean> => {
       const socket = net.connect({ port: listener.port, host: "127.0.0.1", noDelay: true }).on("error", () => {});
       if (isUpgrade) {
         socket.write(upgradeTo("tls/1.3", "/node"));
         await once(socket, "data");
       }
-      const answer = new Promise<boolean>((resolve) => {
+      const response = new Promise<boolean>((resolve) => {
         socket.once("data", (chunk) => resolve(chunk[0] === 0x16)).once("close", () => resolve(false));
       });
       for (const segment of segments)
         await new Promise((resolve) => socket.write(segment, () => setImmediate(resolve)));
-      return answer.finally(() => socket.destroy());
+      return response.finally(() => socket.destroy());
     };
     const ordinary = clientHello({ authorities: 10 });
-    assert.ok(await isAnswered(ordinary.subarray(0, 3), ordinary.subarray(3, 50), ordinary.subarray(50)));
+    assert.ok(await hasResponse(ordinary.subarray(0, 3), ordinary.subarray(3, 50), ordinary.subarray(50)));
     const costly = [{ authorities: 2_000 }, { authorities: 16_000, recordBytes: 999 }, { hasKeyShare: false }];
-    for (const options of costly) assert.not(await isAnswered(clientHello(options)), JSON.stringify(options));
+    for (const options of costly) assert.not(await hasResponse(clientHello(options)), JSON.stringify(options));
     // Two chunks of invalid input have ended a process of Deno.
-    for (let i = 0; i < 20; i++) assert.not(await isAnswered(Buffer.concat([hex("16"), Buffer.alloc(150_000)])));
-    for (let at = 5; at < ordinary.length; at += 3) await isAnswered(ordinary.with(at, 0xff));
-    assert.ok(await isAnswered(ordinary));
+    for (let i = 0; i < 20; i++) assert.not(await hasResponse(Buffer.concat([hex("16"), Buffer.alloc(150_000)])));
+    for (let at = 5; at < ordinary.length; at += 3) await hasResponse(ordinary.with(at, 0xff));
+    assert.ok(await hasResponse(ordinary));
   });
 }
 

@@ -408,13 +408,13 @@ listening("requests without an upgrade are answered by path and method", async (
     throw new Error("a bug");
   };
   const pages = {
-    "/health": { right: "none", answer: () => ({ body: "ok" }) },
-    "/failing": { right: "none", answer: fail },
-    "/ui/*": { right: "none", answer: async () => ({ body: "ui" }) },
+    "/health": { right: "none", respond: () => ({ body: "ok" }) },
+    "/failing": { right: "none", respond: fail },
+    "/ui/*": { right: "none", respond: async () => ({ body: "ui" }) },
   } as const;
   const server = await serve({ pages });
   const url = `http://127.0.0.1:${server.listener.port}`;
-  const answers = await Promise.all(
+  const responses = await Promise.all(
     ["GET /", "GET /health", "HEAD /health?x=1", "POST /health", "GET /failing", "GET /ui/a/b", "GET /other"].map(
       async (line) => {
         const [method = "", path] = line.split(" ");
@@ -423,7 +423,7 @@ listening("requests without an upgrade are answered by path and method", async (
       },
     ),
   );
-  assert.equal(answers, [
+  assert.equal(responses, [
     "GET /: 426 This path accepts WebSockets only.",
     "GET /health: 200 ok",
     "HEAD /health?x=1: 200 ",
@@ -436,7 +436,7 @@ listening("requests without an upgrade are answered by path and method", async (
 });
 
 listening("a page receives the text of POST requests up to a limit, and no other requests", async () => {
-  const echo: Page = { method: "POST", right: "none", answer: ({ body }) => ({ body }) };
+  const echo: Page = { method: "POST", right: "none", respond: ({ body }) => ({ body }) };
   const server = await serve({ pages: { "/echo": echo } });
   const statusOf = async (init: RequestInit): Promise<string> => {
     const response = await fetch(`http://127.0.0.1:${server.listener.port}/echo`, init);

@@ -75,12 +75,12 @@ async function open(url: string): Promise<End> {
 }
 
 /** Sends a request as text. Returns everything that is received until the connection closes. */
-async function answerTo(port: number, request: readonly string[]): Promise<string> {
+async function respondTo(port: number, request: readonly string[]): Promise<string> {
   const socket = net.connect(port, "127.0.0.1");
   socket.write(`${[...request, "Host: localhost"].join("\r\n")}\r\n\r\n`);
-  let answer = "";
-  for await (const bytes of socket) answer += String(bytes);
-  return answer;
+  let response = "";
+  for await (const bytes of socket) response += String(bytes);
+  return response;
 }
 
 const UPGRADE = [
@@ -133,7 +133,7 @@ for (const isFirst of [true, false]) {
     if (isFirst) addGreedy();
     const node = await attach(server, `/${isFirst}`);
     if (!isFirst) addGreedy();
-    await answerTo(port, [`GET /${isFirst} HTTP/1.1`, ...UPGRADE]);
+    await respondTo(port, [`GET /${isFirst} HTTP/1.1`, ...UPGRADE]);
     await warnings.when("the warning", (text) => text.includes("noServer"));
     assert.equal(node.accepted.all, []);
   });
@@ -146,7 +146,7 @@ test("Socket.IO does not close the connection of a node as an unanswered upgrade
   new SocketIo(server, { serveClient: false, destroyUpgradeTimeout: 20 });
   const end = await open(`ws://127.0.0.1:${port}/conclave`);
   // Socket.IO closes this later connection after it has checked the connection of the node.
-  await answerTo(port, ["GET /other HTTP/1.1", ...UPGRADE]);
+  await respondTo(port, ["GET /other HTTP/1.1", ...UPGRADE]);
   (await node.accepted.when("the connection")).socket.send(Uint8Array.of(1));
   assert.equal(await message(end), Uint8Array.of(1));
   await node.listener.close();
@@ -183,7 +183,7 @@ test("nodes reject an upgrade at another path if the program has no listener for
   const port = await listening(server);
   await Promise.all([attach(server, "/a"), attach(server, "/b")]);
   const errors = await uncaught(async () => {
-    assert.match(await answerTo(port, ["GET /other HTTP/1.1", ...UPGRADE]), /^HTTP\/1\.1 400 [\s\S]*no upgrade$/);
+    assert.match(await respondTo(port, ["GET /other HTTP/1.1", ...UPGRADE]), /^HTTP\/1\.1 400 [\s\S]*no upgrade$/);
     for (const path of ["/a", "/b"]) (await open(`ws://127.0.0.1:${port}${path}`)).socket.terminate();
   });
   assert.equal(errors, []);
@@ -230,11 +230,11 @@ async function recordTraffic(isSecure: boolean, prepare: (server: Server, log: u
   await prepare(server, log);
   for (const request of FOREIGN_REQUESTS) {
     const socket = isSecure ? tls.connect({ ...address, rejectUnauthorized: false }) : net.connect(address);
-    let answer = "";
-    socket.on("error", () => {}).on("data", (bytes) => (answer += String(bytes)));
+    let response = "";
+    socket.on("error", () => {}).on("data", (bytes) => (response += String(bytes)));
     socket.once("data", () => socket.write(requestOf("GET /last", "Connection: close\r\n"))).write(request);
     await new Promise((resolve) => socket.once("close", resolve));
-    log.push(answer, bodies.splice(0).join(""));
+    log.push(response, bodies.splice(0).join(""));
   }
   return log;
 }
@@ -256,12 +256,12 @@ test("a server can close while its node has connections, and answers the request
   const port = await listening(server);
   const node = await attach(server);
   const end = await open(`ws://127.0.0.1:${port}/conclave`);
-  const answer = answerTo(port, ["GET / HTTP/1.1", "Connection: close"]);
+  const response = respondTo(port, ["GET / HTTP/1.1", "Connection: close"]);
   const [respond] = await requests.first(1);
   const isClosed = new Promise<void>((resolve) => server.close(() => resolve()));
   assert.equal(await closed(end), { code: 1001, reason: "the server is closing" });
   respond?.();
-  assert.match(await answer, /hello/);
+  assert.match(await response, /hello/);
   await isClosed;
   await node.listener.close();
 });
@@ -274,9 +274,9 @@ test("a connection that was accepted before the server closed no longer reaches 
   await once(server, "connection");
   const isClosed = new Promise<void>((resolve) => server.close(() => resolve()));
   socket.write(["GET /conclave HTTP/1.1", "Host: localhost", ...UPGRADE, "", ""].join("\r\n"));
-  let answer = "";
-  for await (const bytes of socket) answer += String(bytes);
-  assert.match(answer, /^(HTTP\/1\.1 503 |$)/, "Bun breaks the connection");
+  let response = "";
+  for await (const bytes of socket) response += String(bytes);
+  assert.match(response, /^(HTTP\/1\.1 503 |$)/, "Bun breaks the connection");
   await isClosed;
   assert.equal(node.accepted.all, []);
   await node.listener.close();
@@ -285,19 +285,19 @@ test("a connection that was accepted before the server closed no longer reaches 
 test("the node answers requests for its pages, and the program all others", async () => {
   const server = createServer();
   const port = await listening(server);
-  const node = await attach(server, "/conclave", { "/health": { right: "none", answer: () => ({ body: "ok" }) } });
+  const node = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
   passRequests(server, node);
   const get = async (path: string): Promise<string> => (await fetch(`http://127.0.0.1:${port}${path}`)).text();
-  const answers = async (): Promise<readonly string[]> => Promise.all(["/conclave/health", "/health", "/"].map(get));
-  assert.equal(await answers(), ["ok", "program", "program"]);
+  const responses = async (): Promise<readonly string[]> => Promise.all(["/conclave/health", "/health", "/"].map(get));
+  assert.equal(await responses(), ["ok", "program", "program"]);
   await node.listener.close();
-  assert.equal(await answers(), ["program", "program", "program"]);
+  assert.equal(await responses(), ["program", "program", "program"]);
 });
 
 test("a request for a page that the program also answers causes no error", async () => {
   const server = createServer();
   const port = await listening(server);
-  const node = await attach(server, "/conclave", { "/health": { right: "none", answer: () => ({ body: "ok" }) } });
+  const node = await attach(server, "/conclave", { "/health": { right: "none", respond: () => ({ body: "ok" }) } });
   server.on("request", node.handleRequest).on("request", (_request, response) => response.end("program"));
   const errors = await uncaught(async () => {
     assert.is(await (await fetch(`http://127.0.0.1:${port}/conclave/health`)).text(), "program");
@@ -339,7 +339,7 @@ test("the client of a node reaches another node on the same server", async () =>
 test("on an HTTP/2 server, the path of the WebSocket and the pages are answered, and nothing throws", async () => {
   const server = http2.createServer();
   await once(server.listen(0, "127.0.0.1"), "listening");
-  const pages = { "/livez": { right: "none", answer: () => ({ body: "ok" }) } } as const;
+  const pages = { "/livez": { right: "none", respond: () => ({ body: "ok" }) } } as const;
   const { listener, handleRequest } = await attach(server as never, "/conclave", pages);
   server.on("request", (request, response) => handleRequest(request as never, response as never));
   const session = http2.connect(`http://127.0.0.1:${(server.address() as net.AddressInfo).port}`);
@@ -357,7 +357,7 @@ test("on an HTTP/2 server, the path of the WebSocket and the pages are answered,
 test("an exception in the answer to a request closes its connection, and does not reach the program", async () => {
   const server = createServer();
   const port = await listening(server);
-  const pages = { "/bad": { right: "none", answer: () => ({ headers: { "no name": "" }, body: "" }) } } as const;
+  const pages = { "/bad": { right: "none", respond: () => ({ headers: { "no name": "" }, body: "" }) } } as const;
   const { listener, handleRequest } = await attach(server, "/conclave", pages);
   server.on("request", handleRequest);
   const errors = await uncaught(async () => {

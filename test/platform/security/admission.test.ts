@@ -147,9 +147,9 @@ async function statusesAt(
   const statusOf = async (page: string, own: readonly string[] = []): Promise<number> => {
     const socket = connectTcp(address).on("error", () => {});
     socket.write([`GET ${base + page || "/"} HTTP/1.1`, `Host: ${host}`, ...own, ...headers, "", ""].join("\r\n"));
-    const [answer] = await once(socket, "data");
+    const [response] = await once(socket, "data");
     socket.destroy();
-    return Number(String(answer).split(" ")[1]);
+    return Number(String(response).split(" ")[1]);
   };
   return [await statusOf("", UPGRADE), await statusOf("/metrics"), await statusOf("/livez")];
 }

@@ -16,7 +16,7 @@ import {
   directoryProtocol,
 } from "../../../src/transport/protocol/directory.ts";
 import { encodeBatch, encodeList } from "../../../src/transport/protocol/entry.ts";
-import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
+import type { NodeMessage, NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { encodeMessage } from "../../../src/transport/protocol/raft-codec.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
@@ -111,8 +111,8 @@ const target = (changes: Partial<Target>): Uint8Array =>
   writeTarget(new ByteWriter(), { type: "command", machine: "", name: "put", keys: ["a"], ...changes }).finish();
 
 /** Sends queries, and returns the code of the error or the type of the answer. */
-const outcomeOf = (answer: Promise<NodeAnswer>): Promise<string> =>
-  answer.then(
+const outcomeOf = (response: Promise<NodeResponse>): Promise<string> =>
+  response.then(
     ({ type }) => type,
     (error) => error.code ?? `${error}`,
   );

@@ -37,7 +37,7 @@ const handshakes = conversations.flatMap(({ dialer, acceptor }) => [...dialer.sl
 const UNKNOWN = "unknown-actor";
 
 /** Whether the node has read everything that was sent before a question to an unknown actor. */
-const isAnswer = (event?: LinkEndEvent): boolean =>
+const isResponse = (event?: LinkEndEvent): boolean =>
   event?.type === "close" || (event?.type === "frame" && Buffer.from(event.body).includes(UNKNOWN));
 
 /** Returns a message whose contents are changed, while most of its frames and envelopes stay valid, so that the link stays open. */
@@ -45,7 +45,7 @@ function changeContents(message: Uint8Array, prng: Prng): readonly Uint8Array[] 
   if (prng.chance(0.001)) return [variantOf(message, prng)];
   return parseFrames(message).flatMap((frame) => {
     if (frame.kind < FIRST_FREE_KIND) return [];
-    if (frame.kind >= Kind.answer) return [frameOf({ ...frame, body: corrupt(frame.body, prng) })];
+    if (frame.kind >= Kind.response) return [frameOf({ ...frame, body: corrupt(frame.body, prng) })];
     const reader = new ByteReader(frame.body);
     readEnvelope(reader);
     const envelope = frame.body.subarray(0, frame.body.byteLength - reader.remaining);
@@ -65,7 +65,7 @@ async function attackWith(cluster: SecureCluster, secret: string, maxFrames: num
     for (let at = 0; at < batch.length; at += 50) socket.send(join(batch.slice(at, at + 50)));
     all.length = 0;
     socket.send(ask(UNKNOWN, new Uint8Array(0), 1));
-    await end.events.until("the answer to the last message", () => isAnswer(all.at(-1)));
+    await end.events.until("the answer to the last message", () => isResponse(all.at(-1)));
     frames += batch.length;
   }
   socket.terminate();

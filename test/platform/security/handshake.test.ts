@@ -30,7 +30,7 @@ interface Attack {
   /** The hellos as the other side receives them. */
   readonly dialerHello?: (hello: Uint8Array) => Uint8Array;
   readonly acceptorHello?: (hello: Uint8Array) => Uint8Array;
-  readonly answer?: (answer: Uint8Array, exchange: Exchange) => Uint8Array;
+  readonly respond?: (response: Uint8Array, exchange: Exchange) => Uint8Array;
   readonly proof?: (proof: Uint8Array) => Uint8Array;
   /** The certificate that the dialer sees. */
   readonly certificate?: string | null;
@@ -48,15 +48,15 @@ async function shakeHands(dialer: Authenticator, acceptor: Verifier, attack: Att
     acceptorHello,
     certificate: CERTIFICATE,
   };
-  const answer = acceptor.answer(offer, atAcceptor);
+  const response = acceptor.respond(offer, atAcceptor);
   const atDialer: Exchange = {
     dialerHello: sent,
     acceptorHello: (attack.acceptorHello ?? same)(acceptorHello),
     certificate: attack.certificate === undefined ? CERTIFICATE : attack.certificate,
   };
-  const received = attack.answer === undefined ? answer : attack.answer(answer, atDialer);
+  const received = attack.respond === undefined ? response : attack.respond(response, atDialer);
   const proof = await dialer.prove(received, atDialer);
-  return acceptor.identify((attack.proof ?? same)(proof), answer, atAcceptor);
+  return acceptor.identify((attack.proof ?? same)(proof), response, atAcceptor);
 }
 
 async function rejects(code: string, handshake: Promise<unknown>): Promise<void> {
@@ -129,17 +129,17 @@ test("a changed hello is rejected, on whichever side it was changed", async () =
 
 test("an answer or proof of an earlier handshake is rejected", async () => {
   const [dialer, acceptor] = [withSecrets([SECRET]), withSecrets([SECRET])];
-  let answer: Uint8Array = Buffer.alloc(0);
+  let response: Uint8Array = Buffer.alloc(0);
   let proof: Uint8Array = Buffer.alloc(0);
-  await shakeHands(dialer, acceptor, { answer: (bytes) => (answer = bytes), proof: (bytes) => (proof = bytes) });
-  await rejects("WRONG_SECRET", shakeHands(dialer, acceptor, { answer: () => answer }));
+  await shakeHands(dialer, acceptor, { respond: (bytes) => (response = bytes), proof: (bytes) => (proof = bytes) });
+  await rejects("WRONG_SECRET", shakeHands(dialer, acceptor, { respond: () => response }));
   await rejects("WRONG_SECRET", shakeHands(dialer, acceptor, { proof: () => proof }));
 });
 
 test("a client can't answer as a node, not even to a client with the same secret", async () => {
   const client = withSecrets([derived({ right: "admin" })]);
-  const impostor = (_answer: Uint8Array, exchange: Exchange): Uint8Array => client.answer(client.offer(), exchange);
-  await rejects("WRONG_SECRET", shakeHands(client, withSecrets([SECRET]), { answer: impostor }));
+  const impostor = (_response: Uint8Array, exchange: Exchange): Uint8Array => client.respond(client.offer(), exchange);
+  await rejects("WRONG_SECRET", shakeHands(client, withSecrets([SECRET]), { respond: impostor }));
 });
 
 test("an attacker who has a certificate that the dialer trusts, but no secret, is rejected", async () => {
@@ -198,7 +198,7 @@ test("invalid bytes are rejected with WRONG_SECRET, and never throw anything els
   for (const text of invalid) {
     const bytes = (): Uint8Array => Buffer.from(text);
     await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { proof: bytes }));
-    await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { answer: bytes }));
+    await rejects("WRONG_SECRET", shakeHands(withSecrets([SECRET]), withSecrets([SECRET]), { respond: bytes }));
   }
 });
 

@@ -84,8 +84,8 @@ const tests: Readonly<Record<string, () => Promise<void>>> = {
     checkMemory("write", 25, async (cluster) => {
       const system = cluster.system(secretFor({ right: "write" }));
       const secret = "secret";
-      const answer = await cluster.ref(system, "n1").ask({ type: "open-session", secret }, { timeoutMs: 60_000 });
-      const session = answer.type === "session" ? answer.session : 0;
+      const response = await cluster.ref(system, "n1").ask({ type: "open-session", secret }, { timeoutMs: 60_000 });
+      const session = response.type === "session" ? response.session : 0;
       const commands = [encodeCommand({ op: "put", key: "a", value: "1" })];
       return (i) => {
         const batch = encodeBatch({ type: "commands", session, secret, floor: i, first: i, commands });

@@ -24,7 +24,7 @@ import { afterTest, suite } from "../../support/suite.ts";
 const test = suite("runtime: inherited fields");
 
 const security = createSecurity({ secret: SECRET, insecure: true });
-const page = { right: "read", answer: () => ({ body: "" }) } as const;
+const page = { right: "read", respond: () => ({ body: "" }) } as const;
 
 function pollute(fields: object): void {
   for (const [name, value] of Object.entries(fields)) {

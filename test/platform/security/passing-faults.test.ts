@@ -14,7 +14,7 @@ import { sleep } from "../../support/virtual-time.ts";
 
 const test = suite("security: passing faults");
 
-const answer =
+const respond =
   (status: string) =>
   (socket: Socket): void =>
     void socket.once("data", () => socket.end(`HTTP/1.1 ${status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`));
@@ -25,8 +25,8 @@ const FAULTS: Readonly<Record<string, (socket: Socket) => void>> = {
   "closes it after the first bytes": (socket) => socket.once("data", () => socket.end()),
   "resets it after the first bytes": (socket) => socket.once("data", () => socket.resetAndDestroy()),
   "closes it within the handshake of TLS": (socket) => socket.once("data", () => socket.end(Uint8Array.of(22, 3, 3))),
-  "answers 502": answer("502 Bad Gateway"),
-  "answers 503": answer("503 Service Unavailable"),
+  "answers 502": respond("502 Bad Gateway"),
+  "answers 503": respond("503 Service Unavailable"),
   "closes it with TLS, and passes the next one to the node": (socket) =>
     socket.once("data", (bytes) => (bytes[0] === 22 ? socket.destroy() : socket.end("HTTP/1.1 426 TLS\r\n\r\n"))),
 };
@@ -47,7 +47,7 @@ for (const [name, fault] of Object.entries(FAULTS)) {
 }
 
 test("a call fails with NO_LEADER if a proxy answers with its own self-signed certificate", async () => {
-  const server = createTlsServer(CERTIFICATE, answer("503 Service Unavailable"));
+  const server = createTlsServer(CERTIFICATE, respond("503 Service Unavailable"));
   await once(server.listen(0, "127.0.0.1").unref(), "listening");
   await using client = await connect({
     nodes: [`ws://127.0.0.1:${(server.address() as AddressInfo).port}`],

@@ -149,9 +149,9 @@ test("a client rejects each variant of a node's answer as a wrong secret", () =>
     const client = new SecretAuthenticator({ secrets: [parseSecret(SECRET)] });
     const exchange = { dialerHello: HELLO, acceptorHello: HELLO, certificate: null };
     const statement = { secret: OFFER.secrets[0], nonce: "nonce", certificate: null };
-    const answer = { statement: JSON.stringify(statement), signature: Buffer.alloc(64, 1).toString("base64url") };
-    const withStatements = variantsOf(statement).map((json) => JSON.stringify({ ...answer, statement: json }));
-    for (const json of [...variantsOf(answer), ...withStatements]) {
+    const response = { statement: JSON.stringify(statement), signature: Buffer.alloc(64, 1).toString("base64url") };
+    const withStatements = variantsOf(statement).map((json) => JSON.stringify({ ...response, statement: json }));
+    for (const json of [...variantsOf(response), ...withStatements]) {
       const error = await client.prove(Buffer.from(json), exchange).catch((thrown) => thrown);
       assert.ok(hasCode(error, "WRONG_SECRET"), `${error} for ${json}`);
     }

@@ -3,7 +3,7 @@
 import * as assert from "uvu/assert";
 import { encodeCommand } from "../../../src/features/key-value/commands.ts";
 import { encodeBatch } from "../../../src/transport/protocol/entry.ts";
-import type { NodeAnswer, NodeMessage } from "../../../src/transport/protocol/node.ts";
+import type { NodeMessage, NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import { codeOf } from "../../support/network.ts";
 import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
@@ -26,8 +26,8 @@ const batchOf = ({ value = "1", floor = 1, ...batch }: Batch): NodeMessage => ({
   batch: encodeBatch({ type: "commands", floor, ...batch, commands: [encodeCommand({ op: "put", key: "a", value })] }),
 });
 
-const outcomeOf = (answer: NodeAnswer): string | undefined =>
-  answer.type === "outcomes" ? decodeOutcomes(answer.outcomes)[0]?.type : answer.type;
+const outcomeOf = (response: NodeResponse): string | undefined =>
+  response.type === "outcomes" ? decodeOutcomes(response.outcomes)[0]?.type : response.type;
 
 test("a client can't use, skip or read anything of the session of another client", () =>
   withSecureCluster(1, async (cluster) => {

@@ -15,9 +15,9 @@ import {
 import { CLIENT_ACTOR, clientProtocol } from "../../../src/transport/protocol/client.ts";
 import {
   DIRECTORY_ACTOR,
-  type DirectoryAnswer,
   type DirectoryEntry,
   type DirectoryMessage,
+  type DirectoryResponse,
   directoryProtocol,
 } from "../../../src/transport/protocol/directory.ts";
 import type { LeaderView } from "../../../src/transport/protocol/leader.ts";
@@ -30,7 +30,7 @@ const ASK = { timeoutMs: 5_000 };
 const N1 = { name: "n1", url: "ws://127.0.0.1:7101" };
 const N2 = { name: "n2", url: "ws://127.0.0.1:7102" };
 
-type DirectoryRef = ActorRef<DirectoryMessage, DirectoryAnswer>;
+type DirectoryRef = ActorRef<DirectoryMessage, DirectoryResponse>;
 
 interface Participant {
   readonly system: ActorSystem;
@@ -83,7 +83,7 @@ async function withDirectory(
           if (delivery.type === "message" && delivery.message.type === "leader") pushed.add(delivery.message.view);
           else if (delivery.type === "link" && delivery.up) {
             ref.ask({ type: "subscribe" }, ASK).then(
-              (answer) => answer.type === "leader" && current.add(answer.view),
+              (response) => response.type === "leader" && current.add(response.view),
               () => {},
             );
           }
@@ -108,11 +108,11 @@ async function withDirectory(
   }
 }
 
-const register = (ref: DirectoryRef, member: typeof N1): Promise<DirectoryAnswer> =>
+const register = (ref: DirectoryRef, member: typeof N1): Promise<DirectoryResponse> =>
   ref.ask({ type: "register", ...member }, ASK);
-const claim = (ref: DirectoryRef, term: number, { name: id, url }: typeof N1): Promise<DirectoryAnswer> =>
+const claim = (ref: DirectoryRef, term: number, { name: id, url }: typeof N1): Promise<DirectoryResponse> =>
   ref.ask({ type: "claim", term, id, url }, ASK);
-const resign = (ref: DirectoryRef, term: number, { name: id }: typeof N1): Promise<DirectoryAnswer> =>
+const resign = (ref: DirectoryRef, term: number, { name: id }: typeof N1): Promise<DirectoryResponse> =>
   ref.ask({ type: "resign", term, id }, ASK);
 const view = (term: number, leader: typeof N1 | null): LeaderView => ({
   term,
@@ -120,18 +120,18 @@ const view = (term: number, leader: typeof N1 | null): LeaderView => ({
 });
 
 async function list(ref: DirectoryRef): Promise<readonly DirectoryEntry[]> {
-  const answer = await ref.ask({ type: "list" }, ASK);
-  assert.ok(answer.type === "members");
-  return answer.members;
+  const response = await ref.ask({ type: "list" }, ASK);
+  assert.ok(response.type === "members");
+  return response.members;
 }
 
 const lookUp = async (ref: DirectoryRef, name: string): Promise<DirectoryEntry | null> =>
   (await list(ref)).find((entry) => entry.name === name) ?? null;
 
 async function current(ref: DirectoryRef): Promise<LeaderView> {
-  const answer = await ref.ask({ type: "subscribe" }, ASK);
-  assert.ok(answer.type === "leader");
-  return answer.view;
+  const response = await ref.ask({ type: "subscribe" }, ASK);
+  assert.ok(response.type === "leader");
+  return response.view;
 }
 
 const test = virtualSuite("directory");
@@ -194,8 +194,8 @@ test("a subscriber gets the current leader at once, and then every change in ord
   withDirectory(async ({ participant }) => {
     const [leader, subscriber] = [participant(), participant()];
     await claim(leader.directory, 1, N1);
-    const answers = subscriber.follow();
-    assert.equal(await answers.first(1), [view(1, N1)]);
+    const responses = subscriber.follow();
+    assert.equal(await responses.first(1), [view(1, N1)]);
     await resign(leader.directory, 1, N1);
     await claim(leader.directory, 2, N2);
     for (let term = 3; term <= 20; term++) await claim(leader.directory, term, term % 2 === 0 ? N2 : N1);
@@ -214,13 +214,13 @@ test("a subscriber that reconnects gets the current leader", () =>
   withDirectory(async ({ participant, restart }) => {
     const [leader, subscriber] = [participant(), participant()];
     await claim(leader.directory, 1, N1);
-    const answers = subscriber.follow();
-    await answers.first(1);
+    const responses = subscriber.follow();
+    await responses.first(1);
     await restart();
     await claim(participant().directory, 5, N2); // The first leader may not have noticed yet that its link is lost.
     const term5 = (known: LeaderView): boolean => known.term === 5;
-    const hasTerm5 = (): boolean => answers.all.some(term5) || subscriber.pushed.all.some(term5);
-    await Promise.race([answers.until("term 5", hasTerm5), subscriber.pushed.until("term 5", hasTerm5)]);
+    const hasTerm5 = (): boolean => responses.all.some(term5) || subscriber.pushed.all.some(term5);
+    await Promise.race([responses.until("term 5", hasTerm5), subscriber.pushed.until("term 5", hasTerm5)]);
     assert.equal(await current(subscriber.directory), view(5, N2));
   }));
 
@@ -426,9 +426,9 @@ test("a leader change is pushed to 100 subscribers in each turn, and a newer cha
   });
   let reported = 0;
   const peer = (): Peer => ({ hello: N1, ref: () => ({ tell: () => ++reported }) }) as unknown as Peer;
-  type Mail = Delivery<DirectoryMessage, DirectoryAnswer, DirectoryInput>;
+  type Mail = Delivery<DirectoryMessage, DirectoryResponse, DirectoryInput>;
   const from = (message: DirectoryMessage): Mail => {
-    return { type: "message", message, sender: { name: "", peer: peer() }, answer: null };
+    return { type: "message", message, sender: { name: "", peer: peer() }, responder: null };
   };
   const claim = (term: number): Mail => from({ type: "claim", term, id: N1.name, url: N1.url });
   void take(Array.from({ length: 1_000 }, () => from({ type: "subscribe" })));
@@ -449,15 +449,15 @@ test("a message for which the directory fails does not affect other messages of 
     throw new Error("a bug");
   };
   const behaviour = directoryActor(context, { ownerOf: () => null, onEvent });
-  const answers: string[] = [];
-  const delivery = (message: DirectoryMessage): Delivery<DirectoryMessage, DirectoryAnswer, DirectoryInput> => ({
+  const responses: string[] = [];
+  const delivery = (message: DirectoryMessage): Delivery<DirectoryMessage, DirectoryResponse, DirectoryInput> => ({
     type: "message",
     message,
     sender: { name: "", peer: null },
-    answer: { ok: ({ type }) => void answers.push(type), fail: ({ code }) => void answers.push(code) },
+    responder: { ok: ({ type }) => void responses.push(type), fail: ({ code }) => void responses.push(code) },
   });
   void behaviour([delivery({ type: "register", ...N1 }), delivery({ type: "list" })]);
-  assert.equal(answers, ["ACTOR_FAILED", "members"]);
+  assert.equal(responses, ["ACTOR_FAILED", "members"]);
 });
 
 test.run();

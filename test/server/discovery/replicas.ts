@@ -98,13 +98,13 @@ export class Replicas {
   }
 
   async areReady(...numbers: readonly number[]): Promise<boolean> {
-    const answers = await Promise.all(numbers.map((number) => this.#get(number, "/readyz")));
-    return answers.every((answer) => answer.trim() === "ok");
+    const responses = await Promise.all(numbers.map((number) => this.#get(number, "/readyz")));
+    return responses.every((response) => response.trim() === "ok");
   }
 
   async #get(number: number, path: string): Promise<string> {
     const request = { host: addressOf(number), body: "", query: new URLSearchParams(), origin: null };
-    return String((await this.#pages.get(number)?.[path]?.answer(request))?.body);
+    return String((await this.#pages.get(number)?.[path]?.respond(request))?.body);
   }
 }
 

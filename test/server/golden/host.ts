@@ -128,7 +128,7 @@ export class Host {
   /** Returns the answer of `/readyz`, or null if the node is ready. */
   async #whyNotReady(): Promise<string | null> {
     const request = { host: this.address, body: "", query: new URLSearchParams(), origin: null };
-    const page = await this.#process?.pages?.["/readyz"]?.answer(request);
+    const page = await this.#process?.pages?.["/readyz"]?.respond(request);
     const text = String(page?.body ?? "not listening").trim();
     return text === "ok" ? null : text;
   }

@@ -7,9 +7,9 @@
 
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { decodePage } from "../../../src/features/key-value/answers.ts";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { decodePage } from "../../../src/features/key-value/responses.ts";
 import { hasCode } from "../../../src/index.ts";
 import { ReplicatedState } from "../../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";

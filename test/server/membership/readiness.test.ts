@@ -117,12 +117,12 @@ test.virtual(
   withHosts(async (hosts) => {
     const nodes = ABC.map((id) => ({ id, url: urlOf(id) }));
     const limits = { maxLogBytes: 65_536 };
-    let answerAtSnapshot = "";
+    let responseAtSnapshot = "";
     const onEvent = async ({ type }: NodeEvent): Promise<void> => {
       if (type !== "snapshot-installed") return;
       hosts.cut("c", "a", "b");
       await sleep(100);
-      answerAtSnapshot = await hosts.readyz("c");
+      responseAtSnapshot = await hosts.readyz("c");
     };
     const options = { config: { cluster: "conclave", nodes, limits } };
     await hosts.found(ABC, options);
@@ -131,8 +131,8 @@ test.virtual(
     await sleep(100);
     await hosts.node("a").client.put("k", "after the snapshot");
     await hosts.start("c", { ...options, onEvent });
-    await eventually("the snapshot", () => answerAtSnapshot !== "");
-    assert.match(answerAtSnapshot, "not ready");
+    await eventually("the snapshot", () => responseAtSnapshot !== "");
+    assert.match(responseAtSnapshot, "not ready");
     hosts.network.heal();
     await untilReady(hosts, "c");
   }),

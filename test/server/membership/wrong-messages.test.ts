@@ -25,7 +25,7 @@ const test = virtualSuite("node: wrong messages about membership");
 const withIdleNodes = (body: (cluster: InProcessCluster) => Promise<void>) => () => withNodes(2, body, { idle: true });
 
 /** Starts n1, which joins through a process that answers with these errors, and then never. */
-async function joinWithAnswers(cluster: InProcessCluster, errors: ConclaveError[]) {
+async function joinWithResponses(cluster: InProcessCluster, errors: ConclaveError[]) {
   const requests = new Events<JoinRequest>();
   const url = cluster.urlOf("n2");
   const system = cluster.system("n2", { url, incarnation: "of n2" });
@@ -34,7 +34,7 @@ async function joinWithAnswers(cluster: InProcessCluster, errors: ConclaveError[
       if (delivery.type !== "message" || delivery.message.type !== "join") continue;
       requests.add(delivery.message);
       const error = errors.shift();
-      if (error !== undefined) delivery.answer?.fail(error);
+      if (error !== undefined) delivery.responder?.fail(error);
     }
   });
   await system.listen({ host: "127.0.0.1", port: Number(new URL(url).port) });
@@ -44,7 +44,7 @@ async function joinWithAnswers(cluster: InProcessCluster, errors: ConclaveError[
 
 /** n2 leads just long enough to send n1 these configurations. It commits all but the last one. */
 async function joinWithLog(cluster: InProcessCluster, getLog: (n1: Member, n2: Member) => Member[][]) {
-  const { requests, n1 } = await joinWithAnswers(cluster, []);
+  const { requests, n1 } = await joinWithResponses(cluster, []);
   const { url, incarnation } = await requests.when("a request", () => true);
   const leader = { ...createMember("n2", cluster.urlOf("n2"), "voter"), incarnation: "of n2" };
   const entries = getLog({ ...createMember("n1", url, "learner"), incarnation }, leader).map((members, i) => ({
@@ -80,7 +80,7 @@ test(
       const view = { term: 1, leader: { id: "n3", url } };
       return new ConclaveError("NOT_LEADER", "It does not lead.", { details: { view } });
     });
-    const { requests } = await joinWithAnswers(cluster, errors);
+    const { requests } = await joinWithResponses(cluster, errors);
     await requests.until("four requests", () => requests.all.length === 4);
     assert.equal(getJoinEvents(cluster), [{ type: "joining", through: cluster.urlOf("n2") }]);
   }),
@@ -90,7 +90,7 @@ test(
   "a joining node reports a repeated rejection once, and does not report a request that its stop ends",
   withIdleNodes(async (cluster) => {
     const error = new ConclaveError("FORBIDDEN", "n1 was removed from the cluster.");
-    const { requests } = await joinWithAnswers(cluster, [error, error, error]);
+    const { requests } = await joinWithResponses(cluster, [error, error, error]);
     await requests.until("four requests", () => requests.all.length === 4);
     await cluster.stop("n1");
     await sleep(10_000);

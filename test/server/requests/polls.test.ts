@@ -1,15 +1,15 @@
 /** Queries that wait: answered when there is a result or their time is over, within limits, and in slices. */
 
 import * as assert from "uvu/assert";
-import { decodeChanges } from "../../../src/features/key-value/answers.ts";
 import { encodeCommand, encodeQuery } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { decodeChanges } from "../../../src/features/key-value/responses.ts";
 import type { ChangeListener, RawMachine } from "../../../src/machine/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import { MAX_POLL_WAIT_MS } from "../../../src/server/requests/polls.ts";
-import type { Answer } from "../../../src/transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import type { Responder } from "../../../src/transport/mailbox/index.ts";
+import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { CONTEXT } from "../../machine/apply-context.ts";
 import { ManualClock } from "../../support/network.ts";
 import { fromDisk } from "../../support/pieces.ts";
@@ -22,7 +22,7 @@ import { createContext, createPeer, follow } from "../context.ts";
  */
 function setUp(limits: object = {}, changes: object = {}) {
   const clock = new ManualClock();
-  const state = { costMs: 0, attempts: 0, answers: [] as string[] };
+  const state = { costMs: 0, attempts: 0, responses: [] as string[] };
   let report: ChangeListener = () => {};
   const machine: Partial<RawMachine> = {
     poll: ([index = 0, bytes = 0]) => {
@@ -41,12 +41,12 @@ function setUp(limits: object = {}, changes: object = {}) {
   const { raft, replicated } = context;
   follow(raft, "n2");
   const { polls } = createParts(context);
-  const answerTo = (name: string): Answer<NodeAnswer> => ({
+  const respondTo = (name: string): Responder<NodeResponse> => ({
     ok: (one) => {
       const result = one.type === "polled" && one.result === null ? "nothing yet" : one.type;
-      state.answers.push(`${name}: ${result}`);
+      state.responses.push(`${name}: ${result}`);
     },
-    fail: (error: ConclaveError) => void state.answers.push(`${name}: ${error.code}`),
+    fail: (error: ConclaveError) => void state.responses.push(`${name}: ${error.code}`),
   });
   let lastId = 0;
   const client = createPeer("client");
@@ -59,7 +59,7 @@ function setUp(limits: object = {}, changes: object = {}) {
     run: (): void => polls.run(),
     /** Adds a poll that is answered from entry `index` on. */
     add: (name: string, index: number, { waitMs = 1_000, id = ++lastId, peer = client, bytes = 0 } = {}): void =>
-      polls.add({ id, waitMs, query: Uint8Array.of(index, bytes) }, peer, answerTo(name)),
+      polls.add({ id, waitMs, query: Uint8Array.of(index, bytes) }, peer, respondTo(name)),
     report,
     applyTo: (index: number, key = ""): void => {
       while (replicated.appliedIndex < index) replicated.apply(replicated.appliedIndex + 1, null);
@@ -77,12 +77,12 @@ test("a poll is answered at once if there is a result, otherwise after an entry 
   node.add("a", 1);
   node.add("b", 2);
   node.run();
-  assert.equal(node.answers, ["a: polled"]);
+  assert.equal(node.responses, ["a: polled"]);
   node.run();
   assert.is(node.attempts, 2, "nothing was applied, so the query is not repeated");
   node.applyTo(3);
   node.run();
-  assert.equal(node.answers, ["a: polled", "b: polled"]);
+  assert.equal(node.responses, ["a: polled", "b: polled"]);
 });
 
 test("a poll without a result is answered when its time is over, and the answer says that there is none yet", () => {
@@ -94,7 +94,7 @@ test("a poll without a result is answered when its time is over, and the answer 
   const atMs = (ms: number): string[] => {
     node.clock.advance(ms - node.clock.nowMs());
     if (node.context.wakes > 0) node.run();
-    return node.answers;
+    return node.responses;
   };
   assert.equal(atMs(199), []);
   assert.equal(atMs(200), ["short: nothing yet"]);
@@ -111,7 +111,7 @@ test("a poll is answered with a result that is applied just as its time is over"
   node.clock.advance(100);
   node.applyTo(1);
   node.run();
-  assert.equal(node.answers, ["a: polled"]);
+  assert.equal(node.responses, ["a: polled"]);
 });
 
 test("many polls are repeated in slices, each of them once", () => {
@@ -129,7 +129,7 @@ test("many polls are repeated in slices, each of them once", () => {
     node.run();
   }
   assert.is(node.attempts, 20);
-  assert.equal(node.answers.length, 5);
+  assert.equal(node.responses.length, 5);
 });
 
 test("no poll waits forever behind others, however fast entries are applied", () => {
@@ -139,12 +139,12 @@ test("no poll waits forever behind others, however fast entries are applied", ()
   node.add("last", 2);
   node.run();
   node.costMs = 2;
-  for (let index = 2; node.answers.length === 0; index++) {
+  for (let index = 2; node.responses.length === 0; index++) {
     assert.ok(index < 8, "all polls were repeated by now");
     node.applyTo(index);
     node.run();
   }
-  assert.equal(node.answers, ["last: polled"]);
+  assert.equal(node.responses, ["last: polled"]);
 });
 
 test("polls are limited in number and bytes, and those that have ended no longer count", () => {
@@ -188,7 +188,7 @@ test("a poll ends without an answer if its connection is lost or the client canc
   node.polls.handleLinkLost(other);
   node.applyTo(1);
   node.run();
-  assert.equal(node.answers, ["b: polled"]);
+  assert.equal(node.responses, ["b: polled"]);
   node.add("a again", 1, { id: 7 });
   assert.throws(() => node.add("duplicate", 1, { id: 7 }), /is already open/);
 });
@@ -201,18 +201,18 @@ test("a node without a leader for too long rejects pending and new polls, until 
   node.run();
   node.clock.advance(node.electionTimeoutMs);
   node.run();
-  assert.equal(node.answers, [], "an election may be in progress");
+  assert.equal(node.responses, [], "an election may be in progress");
   node.clock.advance(1);
   node.run();
-  assert.equal(node.answers, ["a: NO_LEADER"]);
+  assert.equal(node.responses, ["a: NO_LEADER"]);
   node.add("b", 9);
   node.run();
-  assert.equal(node.answers.slice(1), ["b: NO_LEADER"]);
+  assert.equal(node.responses.slice(1), ["b: NO_LEADER"]);
   node.setLeader("n2");
   node.run();
   node.add("c", 9);
   node.run();
-  assert.is(node.answers.length, 2);
+  assert.is(node.responses.length, 2);
 });
 
 test("polls continue if the leader is lost for less than an election timeout at a time", () => {
@@ -224,7 +224,7 @@ test("polls continue if the leader is lost for less than an election timeout at 
     node.clock.advance(node.electionTimeoutMs - 1);
   }
   node.run();
-  assert.equal(node.answers, []);
+  assert.equal(node.responses, []);
 });
 
 function setUpWithTopics() {
@@ -244,7 +244,7 @@ test("a poll with a topic is repeated only after a change of that topic", () => 
   assert.is(node.attempts, 49);
   for (const topic of ["other", "7", "7"]) node.change(topic);
   assert.is(node.attempts, 51);
-  assert.equal(node.answers, ["7: polled"]);
+  assert.equal(node.responses, ["7: polled"]);
   node.polls.cancel(8, node.client);
   node.change("8");
   assert.is(node.attempts, 51, "a cancelled poll is not repeated");
@@ -254,7 +254,7 @@ test("a poll with a topic is repeated only after a change of that topic", () => 
   assert.is(node.attempts, 51, "another machine has other topics");
   node.report({ type: "replaced" });
   node.run();
-  assert.is(node.answers.length, 48, "a new state concerns every topic");
+  assert.is(node.responses.length, 48, "a new state concerns every topic");
 });
 
 test("a poll with a topic also ends when its time is over, when there is no leader, and when all are rejected", () => {
@@ -265,18 +265,18 @@ test("a poll with a topic also ends when its time is over, when there is no lead
   node.run();
   node.clock.advance(100);
   node.run();
-  assert.equal(node.answers, ["short: nothing yet"]);
+  assert.equal(node.responses, ["short: nothing yet"]);
   node.setLeader(null);
   node.run();
   node.clock.advance(node.electionTimeoutMs + 1);
   node.run();
-  assert.equal(node.answers.slice(1), ["long: NO_LEADER", "third: NO_LEADER"]);
+  assert.equal(node.responses.slice(1), ["long: NO_LEADER", "third: NO_LEADER"]);
   node.setLeader("n2");
   node.run();
   node.add("rejected", 9, { bytes: 1 });
   node.run();
   node.polls.rejectAll(new ConclaveError("UNREACHABLE", "the node has stopped"));
-  assert.equal(node.answers.slice(3), ["rejected: UNREACHABLE"]);
+  assert.equal(node.responses.slice(3), ["rejected: UNREACHABLE"]);
 });
 
 /** A node with a real store that keeps 10 changes. It runs its polls in the middle of a restore, too. */
@@ -303,10 +303,10 @@ function setUpWithStore() {
     },
     watch: (prefix: string, waitMs = 1_000): void => {
       const query = encodeQuery({ op: "changes", prefix, fromRevision: 1, limit: 10 });
-      const ok = (answer: NodeAnswer): void => {
-        const page = answer.type === "polled" && answer.result !== null ? decodeChanges(answer.result) : null;
+      const ok = (response: NodeResponse): void => {
+        const page = response.type === "polled" && response.result !== null ? decodeChanges(response.result) : null;
         const text = page?.type === "changes" && `[${page.changes.map(({ key }) => key)}], next ${page.nextRevision}`;
-        node.answers.push(`${prefix}: ${text || page?.type}`);
+        node.responses.push(`${prefix}: ${text || page?.type}`);
       };
       node.polls.add({ id: ++lastId, waitMs, query }, node.client, {
         ok,
@@ -322,7 +322,7 @@ test("a put repeats only the polls of the prefixes of its key", () => {
   for (const prefix of ["", "a", "ab", "abc", "ac", "b"]) node.watch(prefix);
   node.attempts = 0;
   node.put("ab");
-  assert.equal(node.answers, [": [ab], next 2", "a: [ab], next 2", "ab: [ab], next 2"]);
+  assert.equal(node.responses, [": [ab], next 2", "a: [ab], next 2", "ab: [ab], next 2"]);
   assert.is(node.attempts, 3);
 });
 
@@ -334,7 +334,7 @@ test("a quiet watch gets the latest revision when its time is over, and when hal
   node.clock.advance(100);
   node.run();
   node.put("x");
-  assert.equal(node.answers, ["short: [], next 6"]);
+  assert.equal(node.responses, ["short: [], next 6"]);
   assert.equal(node.client.messages, [{ type: "progress", polls: [[2, 7]] }]);
 });
 
@@ -342,10 +342,10 @@ test("if one turn replaces the whole history, only a waiting watch that has lost
   const node = setUpWithStore();
   for (const prefix of ["early", "late", "quiet"]) node.watch(prefix);
   node.put("early", ..."x".repeat(20), "late1", "late2", "early");
-  assert.equal(node.answers, ["early: compacted", "late: [late1,late2], next 25"]);
+  assert.equal(node.responses, ["early: compacted", "late: [late1,late2], next 25"]);
   node.clock.advance(1_000);
   node.run();
-  assert.is(node.answers[2], "quiet: [], next 25");
+  assert.is(node.responses[2], "quiet: [], next 25");
 });
 
 test("a waiting watch gets the changes in a snapshot, also if its time is over during the restore", async () => {
@@ -357,7 +357,7 @@ test("a waiting watch gets the changes in a snapshot, also if its time is over d
   const { index, pieces } = leader.context.replicated.snapshot();
   await node.context.replicated.restore(index, fromDisk(pieces));
   node.run();
-  assert.equal(node.answers, ["a: [a], next 3", "b: [b], next 3"]);
+  assert.equal(node.responses, ["a: [a], next 3", "b: [b], next 3"]);
 });
 
 test("a query that the machine throws at fails only its own poll", () => {
@@ -365,7 +365,7 @@ test("a query that the machine throws at fails only its own poll", () => {
   node.add("a", 255);
   node.add("b", 0);
   node.run();
-  assert.equal(node.answers, ["a: MACHINE_FAILED", "b: polled"]);
+  assert.equal(node.responses, ["a: MACHINE_FAILED", "b: polled"]);
 });
 
 test("a result that does not fit into one message is an error", () => {
@@ -373,7 +373,7 @@ test("a result that does not fit into one message is an error", () => {
   node.add("a", 0, { bytes: 101 });
   node.add("b", 0, { bytes: 100 });
   node.run();
-  assert.equal(node.answers, ["a: ANSWER_TOO_LARGE", "b: polled"]);
+  assert.equal(node.responses, ["a: RESPONSE_TOO_LARGE", "b: polled"]);
 });
 
 test("all polls can be rejected at once, and are not answered again", () => {
@@ -382,10 +382,10 @@ test("all polls can be rejected at once, and are not answered again", () => {
   node.run();
   node.add("b", 9);
   node.polls.rejectAll(new ConclaveError("UNREACHABLE", "the node has stopped"));
-  assert.equal([...node.answers].sort(), ["a: UNREACHABLE", "b: UNREACHABLE"]);
+  assert.equal([...node.responses].sort(), ["a: UNREACHABLE", "b: UNREACHABLE"]);
   node.add("c", 0);
   node.run();
-  assert.equal(node.answers.slice(2), ["c: polled"]);
+  assert.equal(node.responses.slice(2), ["c: polled"]);
 });
 
 test.run();

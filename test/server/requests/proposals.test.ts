@@ -4,27 +4,27 @@ import * as assert from "uvu/assert";
 import { type ConclaveError, hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
 import { EntryKind, logIndex, type ProposalOutcome, term } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
-import type { Answer } from "../../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../../src/transport/mailbox/index.ts";
 import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
-import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { type Applied, decodeOutcomes } from "../../../src/transport/protocol/outcome.ts";
 import { suite } from "../../support/suite.ts";
 import { connect, createContext, createPeer, follow } from "../context.ts";
 
 const DATA = encodeEntryData({ type: "compare" });
 
-interface Client extends Answer<NodeAnswer> {
-  readonly answers: (NodeAnswer | ConclaveError)[];
+interface Client extends Responder<NodeResponse> {
+  readonly responses: (NodeResponse | ConclaveError)[];
 }
 
 function createClient(): Client {
-  const answers: (NodeAnswer | ConclaveError)[] = [];
-  return { answers, ok: (answer) => void answers.push(answer), fail: (error) => void answers.push(error) };
+  const responses: (NodeResponse | ConclaveError)[] = [];
+  return { responses, ok: (response) => void responses.push(response), fail: (error) => void responses.push(error) };
 }
 
 /** The type of each answer, and the code of each error. */
-const codes = ({ answers }: Client): unknown[] =>
-  answers.map((answer) => ("code" in answer ? answer.code : answer.type));
+const codes = ({ responses }: Client): unknown[] =>
+  responses.map((response) => ("code" in response ? response.code : response.type));
 
 function isBusy(check: () => void): boolean {
   try {
@@ -75,11 +75,11 @@ test("the outcomes of an applied batch are sent to the client that proposed it",
   assert.is(new Set(tickets).size, 2, "each proposal has its own ticket");
   proposals.handleOutcomes([appended(tickets[1], 6), appended(tickets[0], 5)]);
   apply(6, 1, { type: "outcomes", outcomes: [{ type: "gap" }] });
-  assert.equal(first.answers, []);
-  const [answer] = second.answers;
-  assert.ok(answer !== undefined && "type" in answer && answer.type === "outcomes");
-  assert.equal(decodeOutcomes(answer.outcomes), [{ type: "gap" }]);
-  assert.is(answer.index, 6, "the index of the entry");
+  assert.equal(first.responses, []);
+  const [response] = second.responses;
+  assert.ok(response !== undefined && "type" in response && response.type === "outcomes");
+  assert.equal(decodeOutcomes(response.outcomes), [{ type: "gap" }]);
+  assert.is(response.index, 6, "the index of the entry");
 });
 
 test("an opened session is answered with its number, an unknown one with SESSION_EXPIRED", () => {
@@ -88,7 +88,7 @@ test("an opened session is answered with its number, an unknown one with SESSION
   proposals.handleOutcomes([appended(propose(opening), 5), appended(propose(unknown), 6)]);
   apply(5, 1, { type: "session-opened", session: 5 });
   apply(6, 1, { type: "session-unknown" });
-  assert.equal(opening.answers, [{ type: "session", session: 5 }]);
+  assert.equal(opening.responses, [{ type: "session", session: 5 }]);
   assert.equal(codes(unknown), ["SESSION_EXPIRED"]);
 });
 
@@ -116,7 +116,7 @@ test("a node that is not the leader names the leader", () => {
   connect(context, "n2");
   proposals.handleOutcomes([{ ticket: propose(client), rejection: "not-leader" }]);
   assert.equal(codes(client), ["NOT_LEADER"]);
-  const [error] = client.answers;
+  const [error] = client.responses;
   assert.ok(error !== undefined && "code" in error);
   assert.equal(error.details, { view: { term: 1, leader: { id: "n2", url: "ws://n2:7000" } } });
 });
@@ -126,7 +126,7 @@ test("proposals are rejected with BUSY and a retry time while leadership is tran
   const client = createClient();
   proposals.handleOutcomes([{ ticket: propose(client), rejection: "transferring" }]);
   assert.equal(codes(client), ["BUSY"]);
-  assert.ok((retryAfterMs(client.answers[0]) ?? 0) > 0);
+  assert.ok((retryAfterMs(client.responses[0]) ?? 0) > 0);
 });
 
 test("proposals count towards the limit until they are applied, whether they are in the log or not", () => {

@@ -6,9 +6,9 @@ import { logIndex } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
 import type { Origin } from "../../../src/server/requests/backlog.ts";
 import { MAX_BEHIND_MS } from "../../../src/server/requests/reads.ts";
-import type { Answer } from "../../../src/transport/mailbox/index.ts";
+import type { Responder } from "../../../src/transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../../src/transport/protocol/entry.ts";
-import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { ManualClock } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createContext, createPeer } from "../context.ts";
@@ -36,10 +36,10 @@ function setUp(limits: object = {}) {
     clock,
     reads,
     /** Submits a linearizable read, and returns its ticket. */
-    submit: (queries: readonly Uint8Array[], answer: Answer<NodeAnswer>): number => {
+    submit: (queries: readonly Uint8Array[], responder: Responder<NodeResponse>): number => {
       reads.add(
         { consistency: "linearizable", anywhere: true, minIndex: 0, queries: encodeList(queries) },
-        answer,
+        responder,
         null,
       );
       const input = context.inputs.at(-1);
@@ -48,8 +48,13 @@ function setUp(limits: object = {}) {
     },
     /** The majority has confirmed that the read may be answered once this index is applied. */
     confirm: (ticket: number, index: number): void => reads.handleOutcomes([{ ticket, index: logIndex(index) }]),
-    addStale: (queries: readonly Uint8Array[], answer: Answer<NodeAnswer>, minIndex = 0, link: Origin = null): void =>
-      reads.add({ consistency: "stale", anywhere: true, minIndex, queries: encodeList(queries) }, answer, link),
+    addStale: (
+      queries: readonly Uint8Array[],
+      responder: Responder<NodeResponse>,
+      minIndex = 0,
+      link: Origin = null,
+    ): void =>
+      reads.add({ consistency: "stale", anywhere: true, minIndex, queries: encodeList(queries) }, responder, link),
     applyTo: (index: number): void => {
       while (replicated.appliedIndex < index) replicated.apply(replicated.appliedIndex + 1, null);
     },
@@ -58,112 +63,112 @@ function setUp(limits: object = {}) {
 
 /** Records the number of results of each read, or the code of its error. */
 function createClient() {
-  const answers: (number | string)[] = [];
-  const answer: Answer<NodeAnswer> = {
-    ok: (one) => void answers.push(one.type === "results" ? decodeList(one.results, 1_000).length : one.type),
-    fail: (error: ConclaveError) => void answers.push(error.code),
+  const responses: (number | string)[] = [];
+  const responder: Responder<NodeResponse> = {
+    ok: (one) => void responses.push(one.type === "results" ? decodeList(one.results, 1_000).length : one.type),
+    fail: (error: ConclaveError) => void responses.push(error.code),
   };
-  return { answers, answer };
+  return { responses, responder };
 }
 
 const test = suite("node: reads");
 
 test("the queries of one message are answered in slices, each in its own turn", () => {
   const node = setUp();
-  const { answers, answer } = createClient();
+  const { responses, responder } = createClient();
   node.costMs = 2;
-  node.addStale([query(1), query(1), query(1), query(1), query(1)], answer);
+  node.addStale([query(1), query(1), query(1), query(1), query(1)], responder);
   node.reads.run();
-  assert.equal([answers, node.executed, node.context.wakes], [[], 3, 1]);
+  assert.equal([responses, node.executed, node.context.wakes], [[], 3, 1]);
   node.reads.run();
-  assert.equal([answers, node.executed, node.context.wakes], [[5], 5, 1]);
+  assert.equal([responses, node.executed, node.context.wakes], [[5], 5, 1]);
 });
 
 test("a turn ends in time even if every read fails", () => {
   const node = setUp({ maxMessageBytes: 2 * KiB });
-  const { answers, answer } = createClient();
+  const { responses, responder } = createClient();
   node.costMs = 2;
-  for (let i = 0; i < 100; i++) node.addStale([query(2 * KiB)], answer);
+  for (let i = 0; i < 100; i++) node.addStale([query(2 * KiB)], responder);
   node.reads.run();
-  assert.equal([answers.length, node.context.wakes], [3, 1]);
+  assert.equal([responses.length, node.context.wakes], [3, 1]);
 });
 
 test("reads that wait for processor time have the same limit as those that wait for a majority", () => {
   const node = setUp({ maxReads: 2 });
-  const { answers, answer } = createClient();
+  const { responses, responder } = createClient();
   node.costMs = 100; // Each turn answers one query.
-  const addConfirmed = (): void => node.confirm(node.submit([query(1)], answer), 0);
+  const addConfirmed = (): void => node.confirm(node.submit([query(1)], responder), 0);
   for (let i = 0; i < 2; i++) addConfirmed();
   node.reads.run();
   assert.throws(addConfirmed, /Too many reads/);
-  while (answers.length < 2) node.reads.run();
+  while (responses.length < 2) node.reads.run();
   addConfirmed();
 });
 
 test("reads are answered in the order in which they become ready", () => {
   const node = setUp();
-  const { answers, answer } = createClient();
-  const ticket = node.submit([query(1), query(1)], answer);
-  node.addStale([query(1)], answer);
+  const { responses, responder } = createClient();
+  const ticket = node.submit([query(1), query(1)], responder);
+  node.addStale([query(1)], responder);
   node.confirm(ticket, 1);
   node.reads.run();
-  assert.equal(answers, [1], "index 1 is not applied yet");
+  assert.equal(responses, [1], "index 1 is not applied yet");
   node.applyTo(1);
   node.reads.run();
-  assert.equal(answers, [1, 2]);
+  assert.equal(responses, [1, 2]);
 });
 
 test("a read whose results do not fit into one message fails as soon as they exceed it", () => {
   const node = setUp({ maxMessageBytes: 10 * KiB });
-  const { answers, answer } = createClient();
+  const { responses, responder } = createClient();
   node.addStale(
     Array.from({ length: 100 }, () => query(KiB)),
-    answer,
+    responder,
   );
   node.reads.run();
-  assert.equal([answers, node.executed], [["ANSWER_TOO_LARGE"], 9]);
+  assert.equal([responses, node.executed], [["RESPONSE_TOO_LARGE"], 9]);
 });
 
 test("pending reads are limited in number and bytes, and answered ones no longer count", () => {
   const node = setUp({ maxReads: 3, maxReadBytes: 100 });
-  const { answers, answer } = createClient();
-  const first = node.submit([query(60)], answer);
-  const second = node.submit([query(60)], answer);
-  assert.throws(() => node.submit([], answer), /Too many reads/, "too many bytes");
+  const { responses, responder } = createClient();
+  const first = node.submit([query(60)], responder);
+  const second = node.submit([query(60)], responder);
+  assert.throws(() => node.submit([], responder), /Too many reads/, "too many bytes");
   node.confirm(first, 0);
   node.reads.run();
-  assert.equal(answers, [1]);
-  node.submit([], answer);
-  node.submit([], answer);
-  assert.throws(() => node.submit([], answer), /Too many reads/, "too many messages");
-  node.addStale([], answer);
+  assert.equal(responses, [1]);
+  node.submit([], responder);
+  node.submit([], responder);
+  assert.throws(() => node.submit([], responder), /Too many reads/, "too many messages");
+  node.addStale([], responder);
   node.reads.handleOutcomes([{ ticket: second, rejection: "not-leader" }]);
-  assert.equal(answers, [1, "NOT_LEADER"]);
-  node.submit([], answer);
+  assert.equal(responses, [1, "NOT_LEADER"]);
+  node.submit([], responder);
 });
 
 test("a query that the machine throws at fails its own message, and the next one is answered", () => {
   const node = setUp();
-  const { answers, answer } = createClient();
-  node.addStale([query(1), query(0)], answer);
-  node.addStale([query(1)], answer);
+  const { responses, responder } = createClient();
+  node.addStale([query(1), query(0)], responder);
+  node.addStale([query(1)], responder);
   node.reads.run();
-  assert.equal(answers, ["MACHINE_FAILED", 1]);
+  assert.equal(responses, ["MACHINE_FAILED", 1]);
 });
 
 /** Adds a stale read of a client that has seen `minIndex`, and records the index of the answer, or the code of the error. */
 function readStale({ addStale }: ReturnType<typeof setUp>, minIndex: number, link: Origin = null) {
-  const answers: (number | string)[] = [];
+  const responses: (number | string)[] = [];
   const errors: ConclaveError[] = [];
-  const answer: Answer<NodeAnswer> = {
-    ok: (one) => void answers.push(one.type === "results" ? one.index : one.type),
+  const responder: Responder<NodeResponse> = {
+    ok: (one) => void responses.push(one.type === "results" ? one.index : one.type),
     fail: (error: ConclaveError) => {
-      answers.push(error.code);
+      responses.push(error.code);
       errors.push(error);
     },
   };
-  addStale([query(1)], answer, minIndex, link);
-  return { answers, errors };
+  addStale([query(1)], responder, minIndex, link);
+  return { responses, errors };
 }
 
 test("a stale read waits until the index that its client has seen is applied, and no longer", () => {
@@ -171,13 +176,17 @@ test("a stale read waits until the index that its client has seen is applied, an
   node.applyTo(1);
   const [third, second, first] = [readStale(node, 3), readStale(node, 2), readStale(node, 1)];
   node.reads.run();
-  assert.equal([first.answers, second.answers, third.answers], [[1], [], []], "an answer contains the applied index");
+  assert.equal(
+    [first.responses, second.responses, third.responses],
+    [[1], [], []],
+    "an answer contains the applied index",
+  );
   node.applyTo(2);
   node.reads.run();
-  assert.equal([second.answers, third.answers], [[2], []]);
+  assert.equal([second.responses, third.responses], [[2], []]);
   node.applyTo(4);
   node.reads.run();
-  assert.equal(third.answers, [4]);
+  assert.equal(third.responses, [4]);
 });
 
 test("each stale read is answered as soon as its index is applied, whatever the order of arrival", () => {
@@ -188,7 +197,7 @@ test("each stale read is answered as soon as its index is applied, whatever the 
     node.applyTo(applied);
     node.reads.run();
     assert.equal(
-      reads.map(({ answers }) => answers.length === 1),
+      reads.map(({ responses }) => responses.length === 1),
       indexes.map((index) => index <= applied),
     );
   }
@@ -197,12 +206,12 @@ test("each stale read is answered as soon as its index is applied, whatever the 
 test("if entries are applied between the queries of a read, its answer contains the later index", () => {
   const node = setUp();
   const indexes: number[] = [];
-  const answer: Answer<NodeAnswer> = {
+  const responder: Responder<NodeResponse> = {
     ok: (one) => void indexes.push("index" in one ? one.index : -1),
     fail: () => {},
   };
   node.costMs = 100; // Each turn answers one query.
-  node.addStale([query(1), query(1)], answer);
+  node.addStale([query(1), query(1)], responder);
   node.reads.run();
   node.applyTo(1);
   while (indexes.length === 0) node.reads.run();
@@ -211,12 +220,12 @@ test("if entries are applied between the queries of a read, its answer contains 
 
 test("the answer to a linearizable read contains the applied index, not the confirmed one", () => {
   const node = setUp();
-  const answers: NodeAnswer[] = [];
-  const ticket = node.submit([query(1)], { ok: (one) => void answers.push(one), fail: () => {} });
+  const responses: NodeResponse[] = [];
+  const ticket = node.submit([query(1)], { ok: (one) => void responses.push(one), fail: () => {} });
   node.applyTo(3);
   node.confirm(ticket, 2);
   node.reads.run();
-  assert.ok(answers[0]?.type === "results" && answers[0].index === 3);
+  assert.ok(responses[0]?.type === "results" && responses[0].index === 3);
 });
 
 test("a node that does not catch up in time rejects the stale read, so that the client asks another node", () => {
@@ -224,18 +233,18 @@ test("a node that does not catch up in time rejects the stale read, so that the 
   const first = readStale(node, 1);
   node.clock.advance(MAX_BEHIND_MS - 1);
   const second = readStale(node, Number.MAX_SAFE_INTEGER);
-  assert.equal(first.answers, []);
+  assert.equal(first.responses, []);
   node.clock.advance(1);
-  assert.equal([first.answers, second.answers], [["BUSY"], []]);
+  assert.equal([first.responses, second.responses], [["BUSY"], []]);
   const [error] = first.errors;
   assert.is(error?.details["appliedIndex"], 0);
   assert.ok((retryAfterMs(error) ?? 0) > 0);
   node.clock.advance(MAX_BEHIND_MS);
-  assert.equal(second.answers, ["BUSY"]);
+  assert.equal(second.responses, ["BUSY"]);
   assert.is(node.clock.timers, 0, "no timer is left");
   node.applyTo(1);
   node.reads.run();
-  assert.equal([first.answers.length, node.executed], [1, 0], "a rejected read is not answered later");
+  assert.equal([first.responses.length, node.executed], [1, 0], "a rejected read is not answered later");
 });
 
 test("stale reads that wait for a node to catch up are limited, per connection and in total, and do not block others", () => {
@@ -246,7 +255,7 @@ test("stale reads that wait for a node to catch up are limited, per connection a
   assert.throws(() => readStale(node, 1, greedy), /of this connection/);
   const ready = readStale(node, 0, greedy);
   node.reads.run();
-  assert.equal(ready.answers, [0], "a read that can be answered at once does not wait");
+  assert.equal(ready.responses, [0], "a read that can be answered at once does not wait");
   assert.throws(() => {
     for (const link of links.slice(1)) for (let i = 0; i < 2; i++) readStale(node, 1, link);
   }, /Too many reads/);
@@ -256,15 +265,15 @@ test("stale reads that wait for a node to catch up are limited, per connection a
 
 test("a read that a majority has confirmed does not expire, unlike stale reads before and after it", () => {
   const node = setUp();
-  const { answers, answer } = createClient();
+  const { responses, responder } = createClient();
   const before = readStale(node, 1);
-  node.confirm(node.submit([query(1), query(1)], answer), 2);
+  node.confirm(node.submit([query(1), query(1)], responder), 2);
   const after = readStale(node, 3);
   node.clock.advance(MAX_BEHIND_MS);
-  assert.equal([before.answers, answers, after.answers], [["BUSY"], [], ["BUSY"]]);
+  assert.equal([before.responses, responses, after.responses], [["BUSY"], [], ["BUSY"]]);
   node.applyTo(2);
   node.reads.run();
-  assert.equal(answers, [2]);
+  assert.equal(responses, [2]);
 });
 
 test("a node that has stopped leaves no timer, and sets no new one", () => {
@@ -278,12 +287,12 @@ test("a node that has stopped leaves no timer, and sets no new one", () => {
 test("all reads can be rejected at once, whatever they wait for, and no longer count towards the limits", () => {
   const node = setUp({ maxReads: 2 });
   const submitted = createClient();
-  const ticket = node.submit([query(1)], submitted.answer);
+  const ticket = node.submit([query(1)], submitted.responder);
   const waiting = readStale(node, 5);
   const ready = readStale(node, 0);
   node.reads.rejectAll(new ConclaveError("UNREACHABLE", "the node has stopped"));
   assert.equal(
-    [submitted.answers, waiting.answers, ready.answers],
+    [submitted.responses, waiting.responses, ready.responses],
     [["UNREACHABLE"], ["UNREACHABLE"], ["UNREACHABLE"]],
   );
   node.confirm(ticket, 0);
@@ -291,7 +300,7 @@ test("all reads can be rejected at once, whatever they wait for, and no longer c
   node.reads.run();
   node.clock.advance(MAX_BEHIND_MS);
   assert.equal(
-    [submitted.answers, waiting.answers, ...later.map(({ answers }) => answers)],
+    [submitted.responses, waiting.responses, ...later.map(({ responses }) => responses)],
     [["UNREACHABLE"], ["UNREACHABLE"], [0], [0]],
     "each was answered once",
   );

@@ -60,9 +60,9 @@ function createHub() {
       ),
       ask: (type, topic, fields = {}) =>
         new Promise((resolve) => {
-          const answer = { ok: resolve, fail: ({ code }: ConclaveError) => resolve(code) };
+          const responder = { ok: resolve, fail: ({ code }: ConclaveError) => resolve(code) };
           const message = { type, topic, id: "", value: NO_VALUE, ...fields };
-          void topics.behaviour([{ type: "message", message, sender: { name: "", peer: client.peer }, answer }]);
+          void topics.behaviour([{ type: "message", message, sender: { name: "", peer: client.peer }, responder }]);
         }),
       leave: async () => topics.behaviour([{ type: "link", up: false, url: null, peer: client.peer }]),
     };
@@ -179,13 +179,13 @@ test("a broadcast to many clients takes several turns, so that heartbeats are no
   const { clock, connect } = createHub();
   const clients = Array.from({ length: 500 }, (_, i) => connect(`${i}`));
   for (const client of clients) await client.ask("subscribe", "all");
-  const answer = clients[0]?.ask("publish", "all");
+  const response = clients[0]?.ask("publish", "all");
   for (const sent of [200, 400, 500]) {
     await turns();
     assert.is(clients.filter(({ received }) => received.length === 1).length, sent);
     clock.turn();
   }
-  assert.is(await answer, 500);
+  assert.is(await response, 500);
 });
 
 test("requests that wait behind a long broadcast have no effect once their secret is revoked", async () => {
@@ -195,8 +195,8 @@ test("requests that wait behind a long broadcast have no effect once their secre
     await client.ask("subscribe", "rooms/7");
   }
   const message = { type: "publish", topic: "rooms/7", id: "", value: NO_VALUE } as const;
-  const answer = { ok: () => {}, fail: () => {} };
-  const delivery = { type: "message", message, sender: { name: "", peer: eve.peer }, answer } as const;
+  const responder = { ok: () => {}, fail: () => {} };
+  const delivery = { type: "message", message, sender: { name: "", peer: eve.peer }, responder } as const;
   void topics.behaviour([delivery, delivery, delivery]);
   state.revoked.add("eve");
   for (let turn = 0; turn < 10; turn++) {
@@ -211,7 +211,7 @@ test("a client that waits for no answer can neither join nor request the members
   const sender = { name: "", peer: connect("eve").peer };
   for (const type of ["watch-members", "join"] as const) {
     const message = { type, topic: "rooms/7", id: "a", value: NO_VALUE };
-    await topics.behaviour([{ type: "message", message, sender, answer: null }]);
+    await topics.behaviour([{ type: "message", message, sender, responder: null }]);
   }
   assert.is(topics.size, 0);
 });

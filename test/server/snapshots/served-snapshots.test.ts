@@ -4,8 +4,8 @@ import * as assert from "uvu/assert";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { ServedSnapshots } from "../../../src/server/snapshots/served-snapshots.ts";
 import type { SnapshotInfo } from "../../../src/storage/index.ts";
-import type { Answer, Peer } from "../../../src/transport/mailbox/index.ts";
-import type { NodeAnswer } from "../../../src/transport/protocol/node.ts";
+import type { Peer, Responder } from "../../../src/transport/mailbox/index.ts";
+import type { NodeResponse } from "../../../src/transport/protocol/node.ts";
 import { ManualClock, turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
 import { createPeer } from "../context.ts";
@@ -67,32 +67,32 @@ function setUp() {
       maxPartBytes: 1,
     },
   );
-  const answerTo = (name: string): Answer<NodeAnswer> => ({
-    ok: (answer) => void state.got.push(`${name}: ${answer.type === "snapshot" ? answer.index : answer.type}`),
+  const respondTo = (name: string): Responder<NodeResponse> => ({
+    ok: (response) => void state.got.push(`${name}: ${response.type === "snapshot" ? response.index : response.type}`),
     fail: (error) => void state.got.push(`${name}: ${error.code}`),
   });
   const read = (name: string, index: number, peer: Peer): void => {
     try {
-      served.read(index, 0, peer, answerTo(name));
+      served.read(index, 0, peer, respondTo(name));
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
       state.got.push(`${name}: ${error.code}`);
     }
   };
   const chunks = new Uint8Array(1);
-  return Object.assign(state, { clock, served, answerTo, read, chunks });
+  return Object.assign(state, { clock, served, respondTo, read, chunks });
 }
 
 test("a backup uses the latest snapshot if it is current; otherwise a new one is written", async () => {
   const one = setUp();
   one.latest = infoOf(9);
-  one.served.begin(linkTo("a"), one.answerTo("a"));
+  one.served.begin(linkTo("a"), one.respondTo("a"));
   assert.is(one.writing.length, 1);
   assert.equal(one.served.held, []);
   one.latest = infoOf(11);
   one.writing[0]?.resolve(infoOf(11));
   await turns();
-  one.served.begin(linkTo("b"), one.answerTo("b"));
+  one.served.begin(linkTo("b"), one.respondTo("b"));
   await turns();
   assert.is(one.writing.length, 1);
   assert.equal(one.got, ["a: 11", "b: 11"]);
@@ -101,11 +101,11 @@ test("a backup uses the latest snapshot if it is current; otherwise a new one is
 
 test("a snapshot that cannot be written does not count towards the limit on backups", async () => {
   const one = setUp();
-  for (const name of ["a", "b", "c"]) one.served.begin(linkTo(name), one.answerTo(name));
+  for (const name of ["a", "b", "c"]) one.served.begin(linkTo(name), one.respondTo(name));
   assert.equal(one.got, ["c: BUSY"]);
   one.writing[0]?.reject(new ConclaveError("DISK_FULL", "no space"));
   await turns();
-  one.served.begin(linkTo("d"), one.answerTo("d"));
+  one.served.begin(linkTo("d"), one.respondTo("d"));
   assert.equal(one.got, ["c: BUSY", "a: DISK_FULL"]);
   one.writing[1]?.resolve(infoOf(10));
   one.writing[2]?.resolve(infoOf(10));
@@ -117,7 +117,7 @@ test("only the process that requested a snapshot can read it, one part at a time
   const one = setUp();
   one.latest = infoOf(10);
   const [own, other] = [linkTo("a"), linkTo("b")];
-  one.served.begin(own, one.answerTo("a"));
+  one.served.begin(own, one.respondTo("a"));
   await turns();
   one.read("b", 10, other);
   one.read("a", 9, own);
@@ -143,7 +143,7 @@ test("a snapshot is kept for ten minutes after a part was read, or for half a mi
   const one = setUp();
   one.latest = infoOf(10);
   const [slow, gone, back] = [linkTo("slow"), linkTo("gone"), linkTo("gone")];
-  for (const peer of [slow, gone]) one.served.begin(peer, one.answerTo(peer.hello.process));
+  for (const peer of [slow, gone]) one.served.begin(peer, one.respondTo(peer.hello.process));
   await turns();
   one.read("slow", 10, slow);
   one.served.handleLinkLost(gone);
@@ -165,14 +165,14 @@ test("a snapshot is kept for ten minutes after a part was read, or for half a mi
 
 test("a snapshot of which no part is read counts for half a minute after it was written: its client may have given up", async () => {
   const one = setUp();
-  for (const name of ["a", "b"]) one.served.begin(linkTo(name), one.answerTo(name));
+  for (const name of ["a", "b"]) one.served.begin(linkTo(name), one.respondTo(name));
   one.clock.advance(MINUTE_MS);
   for (const writing of one.writing) writing.resolve(infoOf(10));
   await turns();
   one.clock.advance(MINUTE_MS / 2 - 1);
-  one.served.begin(linkTo("c"), one.answerTo("c"));
+  one.served.begin(linkTo("c"), one.respondTo("c"));
   one.clock.advance(1);
-  one.served.begin(linkTo("c"), one.answerTo("c"));
+  one.served.begin(linkTo("c"), one.respondTo("c"));
   await turns();
   assert.equal(one.got, ["a: 10", "b: 10", "c: BUSY"]);
   assert.is(one.writing.length, 3);
@@ -183,7 +183,7 @@ test("a process that starts again after it has lost its connection counts once",
   one.latest = infoOf(10);
   for (let i = 0; i < 5; i++) {
     const link = linkTo("a");
-    one.served.begin(link, one.answerTo("a"));
+    one.served.begin(link, one.respondTo("a"));
     await turns();
     one.served.handleLinkLost(link);
   }

@@ -32,7 +32,7 @@ async function createFetcher(onRequest: (offset: number) => void = () => {}) {
   const context = createContext({ store: await SnapshotStore.open(disk, FOLDER, { salt: 1 }) });
   const requests: number[] = [];
   const peer = createPeer("n2", {
-    async answer(message) {
+    async respond(message) {
       if (message.type !== "read-snapshot") throw new Error(`unexpected message: ${message.type}`);
       requests.push(message.offset);
       onRequest(message.offset);

@@ -17,10 +17,10 @@ test("after a pause, the page is connecting until each node has answered, or has
   let nowMs = START_MS;
   let down: readonly string[] = [];
   let onTick = (): void => {};
-  const untilAnswered = (): Promise<void> => setImmediate().then(() => setImmediate());
+  const untilResponse = (): Promise<void> => setImmediate().then(() => setImmediate());
   const tick = (): Promise<void> => {
     onTick();
-    return untilAnswered();
+    return untilResponse();
   };
   Date.now = () => nowMs;
   Object.assign(globalThis, {
@@ -44,7 +44,7 @@ test("after a pause, the page is connecting until each node has answered, or has
     down = ["n1"];
     recordings.resume();
     assert.equal(stateOf(), ["connecting", false]);
-    await untilAnswered();
+    await untilResponse();
     assert.equal(stateOf(), ["connected", false]);
     await tick();
     assert.equal(stateOf(), ["connected", true]);
@@ -53,7 +53,7 @@ test("after a pause, the page is connecting until each node has answered, or has
     nowMs += 60_000;
     down = ["n1", "n2", "n3"];
     recordings.resume();
-    await untilAnswered();
+    await untilResponse();
     nowMs += 4_000;
     await tick();
     assert.equal(stateOf(), ["lost", true]);

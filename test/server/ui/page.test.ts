@@ -150,7 +150,7 @@ const FORGED: readonly unknown[] = [
 ];
 
 /** Returns the answers of a server in which every name is markup, and every value is `value`. */
-function adversarialAnswers(value: unknown): Readonly<Record<string, object>> {
+function adversarialResponses(value: unknown): Readonly<Record<string, object>> {
   const part = (item: object) => ({ items: [item], more: false });
   const members = membersWith([])
     .slice(0, 1)
@@ -183,12 +183,12 @@ inBrowser("names and values from a cluster or a recording never become elements,
     const page = await browser.newPage();
     const unexpected: string[] = [];
     page.on("pageerror", ({ message }) => unexpected.push(message));
-    let answers = adversarialAnswers(MARKUP);
+    let responses = adversarialResponses(MARKUP);
     await page.route("**/*", (route) => {
       const { pathname, href } = new URL(route.request().url());
       if (pathname === "/ui") return route.fulfill({ headers: getUiHeaders(html), body: html });
-      if (!(pathname in answers)) unexpected.push(href);
-      return route.fulfill({ json: answers[pathname] });
+      if (!(pathname in responses)) unexpected.push(href);
+      return route.fulfill({ json: responses[pathname] });
     });
     const assertOnlyText = async (): Promise<void> => {
       assert.is(await page.locator('img, #injected, [onerror], [style*="evil"]').count(), 0);
@@ -214,7 +214,7 @@ inBrowser("names and values from a cluster or a recording never become elements,
     await page.getByRole("link", { name: "Data" }).click();
     await seeText("key-rows", "instances");
     for (const forged of FORGED) {
-      answers = adversarialAnswers(forged);
+      responses = adversarialResponses(forged);
       await page.reload();
       await seeText("key-rows", "instances");
       const text = JSON.stringify(Array.isArray(forged) ? forged[0] : forged);

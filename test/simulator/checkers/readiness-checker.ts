@@ -45,8 +45,8 @@ export class ReadinessChecker {
   }
 
   isReady(id: string): boolean {
-    const answer = this.#pages.get(id)?.answer(REQUEST);
-    return answer !== undefined && !(answer instanceof Promise) && answer.status !== 503;
+    const response = this.#pages.get(id)?.respond(REQUEST);
+    return response !== undefined && !(response instanceof Promise) && response.status !== 503;
   }
 
   /** Called after each event of a process. */

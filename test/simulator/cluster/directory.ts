@@ -100,7 +100,7 @@ export class SimulatedDirectory {
           if (delivery.peer.hello.process !== directoryProcess) newestTerm = 0;
           directoryProcess = delivery.peer.hello.process;
           directory.ask({ type: "subscribe" }, { timeoutMs: 60_000 }).then(
-            (answer) => answer.type === "leader" && receive(answer.view),
+            (response) => response.type === "leader" && receive(response.view),
             () => {},
           );
         }

@@ -9,9 +9,9 @@ export type Replay = ReadonlyMap<string, readonly Omit<Recording, "next" | "hasM
 
 /** Serves the page until it is closed. */
 export const serveReplay = (replay: Replay): Promise<LocalServer> =>
-  servePage(0, { "/ui/recording": { answer: recordingsOf(replay) } });
+  servePage(0, { "/ui/recording": { respond: recordingsOf(replay) } });
 
-function recordingsOf(complete: Replay): Page["answer"] {
+function recordingsOf(complete: Replay): Page["respond"] {
   // Drops empty recordings, which the page would take for a node that has recorded nothing since its start.
   const replay = new Map([...complete].map(([id, all]) => [id, all.filter(({ records }) => records.length > 0)]));
   const all = [...replay.values()].flat();

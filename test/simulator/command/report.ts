@@ -96,7 +96,7 @@ export function formatSummary(totals: Totals, elapsedMs: number): string {
   const { seeds, events, virtualMs, faults, coverage } = totals;
   const faultCount = sumOf(faults);
   const { operations, mainShare } = sumOperations(coverage);
-  const { actorCalls, actorAnswers, actorMoves, jobsAdded, jobsCompleted, jobAttemptsFailed, ...others } = coverage;
+  const { actorCalls, actorResponses, actorMoves, jobsAdded, jobsCompleted, jobAttemptsFailed, ...others } = coverage;
   const rows = [
     ["seeds", formatNumber(seeds)],
     ["events", `${formatNumber(events)}, ${formatNumber(eventsPerSecond(totals, elapsedMs))} per second`],
@@ -105,7 +105,7 @@ export function formatSummary(totals: Totals, elapsedMs: number): string {
       "clients",
       `${formatNumber(operations)} operations, ${Math.round(100 * mainShare)} % of them actor calls and jobs`,
     ],
-    ["actors", formatCounts({ calls: actorCalls, answers: actorAnswers, moves: actorMoves })],
+    ["actors", formatCounts({ calls: actorCalls, responses: actorResponses, moves: actorMoves })],
     ["jobs", formatCounts({ added: jobsAdded, completed: jobsCompleted, failedAttempts: jobAttemptsFailed })],
     ["faults", faultCount === 0 ? "none" : `${formatNumber(faultCount)}: ${formatCounts(faults)}`],
     ["coverage", formatCounts(others)],

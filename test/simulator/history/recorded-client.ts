@@ -8,8 +8,8 @@ import type {
   TransactionOperation,
   TransactionResult,
 } from "../../../src/client.ts";
-import type { KeyValueResults } from "../../../src/features/key-value/answers.ts";
 import type { Expected, Value } from "../../../src/features/key-value/commands.ts";
+import type { KeyValueResults } from "../../../src/features/key-value/responses.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import type { History } from "./history.ts";
 import type { KeyValueOperation, KeyValueResult } from "./key-value-model.ts";

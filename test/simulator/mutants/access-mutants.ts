@@ -249,7 +249,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
         file: "server/requests/topics.ts",
         find: "        const caller = this.#byAddress.get(name);\n",
         replace:
-          '        const caller = this.#byAddress.get(name);\n        for (const other of this.#byAddress.values()) {\n          if (other !== caller) this.#send(other, encode("answer", ANSWERS, "", value));\n        }\n',
+          '        const caller = this.#byAddress.get(name);\n        for (const other of this.#byAddress.values()) {\n          if (other !== caller) this.#send(other, encode("response", RESPONSES, "", value));\n        }\n',
       },
     ],
   },
@@ -261,8 +261,8 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/remote-calls.ts",
-        find: "return withoutInternals(answer, call);",
-        replace: "return answer;",
+        find: "return withoutInternals(response, call);",
+        replace: "return response;",
       },
     ],
   },

@@ -93,8 +93,8 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/actor-store.ts",
-        find: "this.#pendingAnswers.push(",
-        replace: "resolve(answer);\n    this.#pendingAnswers.push(",
+        find: "this.#pendingResponses.push(",
+        replace: "resolve(response);\n    this.#pendingResponses.push(",
       },
     ],
   },
@@ -177,7 +177,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/awake-actor.ts",
-        find: "    if (mayDeadlock) this.deadlocks.add(call, answer);\n",
+        find: "    if (mayDeadlock) this.deadlocks.add(call, response);\n",
         replace: "",
       },
     ],
@@ -430,7 +430,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
       {
         file: "features/actors/executor/actor-streams.ts",
         find: "resolve: stream.add }, accepted);",
-        replace: "resolve: () => {} }, accepted);\n      stream.add(answer);",
+        replace: "resolve: () => {} }, accepted);\n      stream.add(response);",
       },
     ],
   },

@@ -151,7 +151,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     rule: "A damaged payload counts as lost only when every other member has said that it has no copy.",
     ...DAMAGE,
     caughtBy: ["payloads-exact"],
-    edits: [{ file: "server/payloads/answers.ts", find: "this.#repair.isLost(payload)", replace: "true" }],
+    edits: [{ file: "server/payloads/responses.ts", find: "this.#repair.isLost(payload)", replace: "true" }],
   },
   {
     name: "read-error-is-damage",
@@ -165,7 +165,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
     rule: "A single node does not report a payload as lost because it can't read it.",
     ...BACKLOGS,
     caughtBy: ["payloads-exact"],
-    edits: [{ file: "server/payloads/answers.ts", find: "content === null && ", replace: "" }],
+    edits: [{ file: "server/payloads/responses.ts", find: "content === null && ", replace: "" }],
   },
   {
     name: "unreadable-payload-dropped",

@@ -100,8 +100,8 @@ export const USER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/actors/executor/awake-actor.ts",
-        find: 'hooks.end(user, answer.type === "done")',
-        replace: 'hooks.end(user, answer.type === "done" || this.#store.phase === "rejected")',
+        find: 'hooks.end(user, response.type === "done")',
+        replace: 'hooks.end(user, response.type === "done" || this.#store.phase === "rejected")',
       },
     ],
   },

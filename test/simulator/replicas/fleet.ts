@@ -79,8 +79,8 @@ export interface FleetOptions {
 export const idOf = ({ raft }: Pod): string => raft?.config.id ?? "";
 
 export function isReady({ readyPage, node }: Pod): boolean {
-  const answer = readyPage?.answer(READY_REQUEST);
-  return node !== null && answer !== undefined && !(answer instanceof Promise) && answer.status !== 503;
+  const response = readyPage?.respond(READY_REQUEST);
+  return node !== null && response !== undefined && !(response instanceof Promise) && response.status !== 503;
 }
 
 export class Fleet {
@@ -178,8 +178,8 @@ export class Fleet {
     return {
       lookup: () =>
         new Promise((resolve) => {
-          const answer = (): void => resolve(this.#all.filter(isListed).map(({ process }) => process.name));
-          own.process.environment.clock.setTimer(1, answer);
+          const respond = (): void => resolve(this.#all.filter(isListed).map(({ process }) => process.name));
+          own.process.environment.clock.setTimer(1, respond);
         }),
       getOwnAddresses: () => ["127.0.0.1", own.process.name],
       getHostName: () => own.host,

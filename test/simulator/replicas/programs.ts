@@ -140,7 +140,7 @@ export class Programs {
     const call = async (id: string, tally: Tally): Promise<void> => {
       count("actorCalls");
       await tally.add(() => client.actor(counter, id).add());
-      count("actorAnswers");
+      count("actorResponses");
     };
     const [id, tally] = pod.prng.pick([...this.#actors]);
     await Promise.all(Array.from({ length: 1 + pod.prng.below(MAX_BURST) }, () => call(id, tally)));

@@ -131,7 +131,7 @@ function createClaim(scheduler: Scheduler, prng: Prng): (id: string) => Promise<
   return (id) =>
     new Promise((resolve, reject) => {
       row ??= id;
-      const answer = (): void => (prng.chance(0.3) ? reject(new Error("the connection broke")) : resolve(row === id));
-      scheduler.schedule(prng.skewed(1, 1_000), "workload", null, answer);
+      const respond = (): void => (prng.chance(0.3) ? reject(new Error("the connection broke")) : resolve(row === id));
+      scheduler.schedule(prng.skewed(1, 1_000), "workload", null, respond);
     });
 }

@@ -30,8 +30,8 @@ test("a run with actors and queues counts their calls and jobs, and no other ope
   const features = ["actors", "queue-workers"];
   const { violation, coverage } = await simulate({ seed: 1, profile: "calm", events: 3_000, faults: [], features });
   assert.is(violation, null, JSON.stringify(violation));
-  const { actorCalls, actorAnswers, jobsAdded, jobsCompleted, otherOperations } = coverage;
-  assert.ok(actorAnswers > 0 && actorCalls >= actorAnswers, `${actorAnswers} of ${actorCalls} calls`);
+  const { actorCalls, actorResponses, jobsAdded, jobsCompleted, otherOperations } = coverage;
+  assert.ok(actorResponses > 0 && actorCalls >= actorResponses, `${actorResponses} of ${actorCalls} calls`);
   assert.ok(jobsAdded > 0 && jobsCompleted > 0, `${jobsCompleted} of ${jobsAdded} jobs`);
   assert.is(otherOperations, 0);
 });

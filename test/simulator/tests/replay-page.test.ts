@@ -37,17 +37,17 @@ test("every process of a simulated node can be replayed, on one time axis", asyn
 
 test("a replay shows the other nodes if the first member was down", async () => {
   const { url, close } = await serveReplay(new Map([["n2", [recording("n2", [state(0)])]]]));
-  const answer = await (await fetch(`${url}/recording?after=0`)).text();
+  const response = await (await fetch(`${url}/recording?after=0`)).text();
   await close();
-  const { id, members }: Recording = JSON.parse(answer);
+  const { id, members }: Recording = JSON.parse(response);
   assert.equal([id, members[0]?.id], ["n2", "n1"]);
 });
 
 test("a node whose last recording has no records is not down in a replay", async () => {
   const { url, close } = await serveReplay(new Map([["n1", [recording("n1", [state(0)]), recording("n1", [])]]]));
-  const answer: Recording = JSON.parse(await (await fetch(`${url}/recording?after=0`)).text());
+  const response: Recording = JSON.parse(await (await fetch(`${url}/recording?after=0`)).text());
   await close();
-  assert.equal([answer.records.length, answer.hasMore], [1, false]);
+  assert.equal([response.records.length, response.hasMore], [1, false]);
 });
 
 test("a web site that has the name of this computer cannot read a replay", async () => {

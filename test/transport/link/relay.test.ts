@@ -54,7 +54,7 @@ async function setUp({ network }: VirtualHost, nodeSecret = SECRET, wrap = (sock
     for (const delivery of batch) {
       if (delivery.type !== "message" || delivery.sender.peer === null) continue;
       peers.push(delivery.sender.peer);
-      delivery.answer?.ok(0);
+      delivery.responder?.ok(0);
     }
   });
   testActor(node);
@@ -95,8 +95,8 @@ test("a relayed client gets the hello of the node, and its messages arrive in bo
   assert.is((await opened(dial(security))).remote?.name, "node");
   const actor = connect(security).ref(`${NODE}/actor`, protocol);
   // These answers exceed the window of the flow control, so acknowledgements have to pass too.
-  const answers = await Promise.all(Array.from({ length: 8 }, () => actor.ask({ do: "large", value: 1e6 }, ASK)));
-  assert.equal(new Set(answers.map((answer) => String(answer).length)), new Set([1e6]));
+  const responses = await Promise.all(Array.from({ length: 8 }, () => actor.ask({ do: "large", value: 1e6 }, ASK)));
+  assert.equal(new Set(responses.map((response) => String(response).length)), new Set([1e6]));
 });
 
 test("a client without the right of a node can't delegate", async (host) => {

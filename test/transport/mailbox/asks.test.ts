@@ -25,31 +25,31 @@ function question(options: { timeoutMs?: number; signal?: AbortSignal; carrier?:
       sent.push({ correlation, settle });
       settle.sentOver(options.carrier ?? LINK, new Uint8Array(0));
     });
-  const answer = ask();
-  const answerWith = (value: number, correlation = sent[0]?.correlation ?? 0, link = LINK): void =>
-    asks.answered(correlation, link, encode(codec, value));
-  return { clock, asks, sent, ask, answer, answerWith, correlation: sent[0]?.correlation ?? 0 };
+  const response = ask();
+  const respondWith = (value: number, correlation = sent[0]?.correlation ?? 0, link = LINK): void =>
+    asks.handleResponse(correlation, link, encode(codec, value));
+  return { clock, asks, sent, ask, response, respondWith, correlation: sent[0]?.correlation ?? 0 };
 }
 
 const errorBytes = (code: ErrorCode): Uint8Array => encodeError(new ConclaveError(code, "no"));
 
 test("an answer settles its question, and all questions share one timer", async () => {
-  const { clock, answer, answerWith, ask, sent } = question();
+  const { clock, response, respondWith, ask, sent } = question();
   const second = ask();
   assert.is(clock.timers, 1);
-  answerWith(7);
-  answerWith(8, sent[1]?.correlation);
-  assert.equal([await answer, await second], [7, 8]);
+  respondWith(7);
+  respondWith(8, sent[1]?.correlation);
+  assert.equal([await response, await second], [7, 8]);
   clock.advance(1_000);
   assert.is(clock.timers, 0);
 });
 
 test("each question has its own deadline", async () => {
-  const { clock, asks, answer } = question();
+  const { clock, asks, response } = question();
   const ended: string[] = [];
   const long = asks.ask({ timeoutMs: 3_000 }, codec, () => {});
   const short = asks.ask({ timeoutMs: 10 }, codec, () => {});
-  const all = Object.entries({ answer, long, short }).map(([name, one]) =>
+  const all = Object.entries({ response, long, short }).map(([name, one]) =>
     codeOf(one).then((code) => ended.push(`${name} ${code}`)),
   );
   for (const ms of [10, 990, 2_000]) {
@@ -62,63 +62,63 @@ test("each question has its own deadline", async () => {
 });
 
 test("questions can be answered in any order", async () => {
-  const { ask, sent, answer, answerWith } = question();
+  const { ask, sent, response, respondWith } = question();
   const second = ask();
-  answerWith(2, sent[1]?.correlation);
-  answerWith(1);
-  assert.equal([await answer, await second], [1, 2]);
+  respondWith(2, sent[1]?.correlation);
+  respondWith(1);
+  assert.equal([await response, await second], [1, 2]);
 });
 
 test("open questions have different correlations, and none has the correlation 0", () => {
-  const { ask, sent, answerWith } = question();
+  const { ask, sent, respondWith } = question();
   const open = Array.from({ length: 100 }, () => ask().catch(() => {}));
   assert.is(open.length, 100);
   const used = sent.map(({ correlation }) => correlation);
   assert.is(new Set(used).size, 101);
   assert.ok(used.every((correlation) => correlation > 0));
-  assert.not.throws(() => answerWith(1, 0));
+  assert.not.throws(() => respondWith(1, 0));
 });
 
 test("an answer that comes over another link than the question is ignored", async () => {
-  const { asks, answer, answerWith, correlation } = question();
-  answerWith(1, correlation, OTHER);
+  const { asks, response, respondWith, correlation } = question();
+  respondWith(1, correlation, OTHER);
   asks.failed(correlation, OTHER, errorBytes("BUSY"));
-  answerWith(2);
-  assert.is(await answer, 2);
+  respondWith(2);
+  assert.is(await response, 2);
 });
 
 test("a second answer is ignored, and so is an answer without a question", async () => {
-  const { asks, answer, answerWith, correlation } = question();
-  answerWith(1);
-  answerWith(2);
-  answerWith(3, 4_711);
+  const { asks, response, respondWith, correlation } = question();
+  respondWith(1);
+  respondWith(2);
+  respondWith(3, 4_711);
   asks.failed(correlation, LINK, errorBytes("BUSY"));
-  assert.is(await answer, 1);
+  assert.is(await response, 1);
 });
 
 test("an error keeps its code, message and details", async () => {
-  const { asks, answer, correlation } = question();
+  const { asks, response, correlation } = question();
   const error = new ConclaveError("NOT_LEADER", "n2 leads", { details: { leader: "n2" } });
   asks.failed(correlation, LINK, encodeError(error));
-  const caught = await answer.catch((reason: unknown) => reason);
+  const caught = await response.catch((reason: unknown) => reason);
   assert.instance(caught, ConclaveError);
   if (!(caught instanceof ConclaveError)) return;
   assert.equal([caught.code, caught.message, caught.details], ["NOT_LEADER", "n2 leads", { leader: "n2" }]);
 });
 
 test("an answer or an error that can't be decoded fails the question with BAD_MESSAGE", async () => {
-  const { asks, answer, ask, sent, correlation } = question();
+  const { asks, response, ask, sent, correlation } = question();
   const second = ask();
-  asks.answered(correlation, LINK, INVALID);
+  asks.handleResponse(correlation, LINK, INVALID);
   asks.failed(sent[1]?.correlation ?? 0, LINK, INVALID);
-  assert.is(await codeOf(answer), "BAD_MESSAGE");
+  assert.is(await codeOf(response), "BAD_MESSAGE");
   assert.is(await codeOf(second), "BAD_MESSAGE");
 });
 
 test("a question fails with TIMEOUT at its deadline and not before", async () => {
-  const { clock, answer, answerWith } = question({ timeoutMs: 100 });
+  const { clock, response, respondWith } = question({ timeoutMs: 100 });
   let isSettled = false;
-  void answer
+  void response
     .catch(() => {})
     .then(() => {
       isSettled = true;
@@ -127,22 +127,22 @@ test("a question fails with TIMEOUT at its deadline and not before", async () =>
   await Promise.resolve();
   assert.is(isSettled, false);
   clock.advance(1);
-  assert.is(await codeOf(answer), "TIMEOUT");
-  answerWith(1); // Too late: ignored.
+  assert.is(await codeOf(response), "TIMEOUT");
+  respondWith(1); // Too late: ignored.
 });
 
 test("a question whose signal is already aborted is not sent", async () => {
-  const { answer, sent, clock } = question({ signal: AbortSignal.abort() });
-  assert.is(await codeOf(answer), "ABORTED");
+  const { response, sent, clock } = question({ signal: AbortSignal.abort() });
+  assert.is(await codeOf(response), "ABORTED");
   assert.is(sent.length, 0);
   assert.is(clock.timers, 0);
 });
 
 test("a signal that is aborted later ends the question, and its reason is the cause of the error", async () => {
   const controller = new AbortController();
-  const { answer, clock } = question({ signal: controller.signal });
+  const { response, clock } = question({ signal: controller.signal });
   controller.abort("no longer needed");
-  const caught = await answer.catch((reason: unknown) => reason);
+  const caught = await response.catch((reason: unknown) => reason);
   assert.ok(caught instanceof ConclaveError && caught.code === "ABORTED" && caught.cause === "no longer needed");
   clock.advance(1_000);
   assert.is(clock.timers, 0);
@@ -162,19 +162,19 @@ test("an answered question removes the listener from its signal", async () => {
     listeners.removed++;
     remove(...given);
   };
-  const { answer, answerWith } = question({ signal });
-  answerWith(1);
-  await answer;
+  const { response, respondWith } = question({ signal });
+  respondWith(1);
+  await response;
   assert.equal(listeners, { added: 1, removed: 1 });
 });
 
 test("the loss of a link fails the questions that were sent over it, and no others", async () => {
-  const { asks, answer, clock } = question();
+  const { asks, response, clock } = question();
   const other = asks.ask({ timeoutMs: 1_000 }, codec, (_correlation, settle) =>
     settle.sentOver(OTHER, new Uint8Array(0)),
   );
   asks.lost(LINK, "gone");
-  assert.is(await codeOf(answer), "UNREACHABLE");
+  assert.is(await codeOf(response), "UNREACHABLE");
   assert.is(clock.timers, 1);
   asks.lost(OTHER, "also gone");
   assert.is(await codeOf(other), "UNREACHABLE");
@@ -182,12 +182,12 @@ test("the loss of a link fails the questions that were sent over it, and no othe
 
 test("questions that waited at an endpoint depend on the link over which they were sent", async () => {
   const ENDPOINT = { name: "an endpoint" };
-  const { asks, answer, answerWith, ask } = question({ carrier: ENDPOINT });
+  const { asks, response, respondWith, ask } = question({ carrier: ENDPOINT });
   const second = ask();
   asks.moved(ENDPOINT, LINK);
   asks.lost(ENDPOINT, "no longer relevant");
-  answerWith(5);
-  assert.is(await answer, 5);
+  respondWith(5);
+  assert.is(await response, 5);
   asks.lost(LINK, "gone");
   assert.is(await codeOf(second), "UNREACHABLE");
 });
@@ -195,18 +195,18 @@ test("questions that waited at an endpoint depend on the link over which they we
 test("a question whose sending throws fails with the thrown error", async () => {
   const clock = new ManualClock();
   const asks = new Asks(clock);
-  const answer = asks.ask({ timeoutMs: 1_000 }, codec, () => {
+  const response = asks.ask({ timeoutMs: 1_000 }, codec, () => {
     throw new ConclaveError("INVALID_ARGUMENT", "can't be sent");
   });
-  assert.is(await codeOf(answer), "INVALID_ARGUMENT");
+  assert.is(await codeOf(response), "INVALID_ARGUMENT");
   clock.advance(1_000);
   assert.is(clock.timers, 0);
 });
 
 test("closing fails open and later questions with CLOSED, and leaves no timer", async () => {
-  const { asks, answer, ask, clock } = question();
+  const { asks, response, ask, clock } = question();
   asks.closeAll();
-  assert.is(await codeOf(answer), "CLOSED");
+  assert.is(await codeOf(response), "CLOSED");
   assert.is(await codeOf(ask()), "CLOSED");
   assert.is(clock.timers, 0);
 });

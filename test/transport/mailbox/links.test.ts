@@ -392,16 +392,16 @@ test("an answer from a process that did not get the question is ignored", () =>
   withSystems(async (start) => {
     const { system } = await start("caller");
     const [asked, other] = [await rawServer("asked"), await rawServer("other")];
-    const answer = system.ref(`${asked.url}/actor`, protocol).ask(echo(1), ASK);
+    const response = system.ref(`${asked.url}/actor`, protocol).ask(echo(1), ASK);
     system.ref(`${other.url}/actor`, protocol).tell(echo(2));
     const correlation = await asked.asked();
     const actor = testActor(system);
     const wrong = await other.end();
-    const body = encode(protocol.answer, 666);
+    const body = encode(protocol.response, 666);
     // The message after the wrong answers shows that they have arrived.
     const message = Uint8Array.of(5, ...new TextEncoder().encode("actor"), 0, ...encode(protocol.message, echo(3)));
     for (const one of [
-      { kind: Kind.answer, correlation, body },
+      { kind: Kind.response, correlation, body },
       { kind: Kind.error, correlation, body },
       { kind: Kind.tell, body: message },
     ] satisfies FrameFields[]) {
@@ -409,8 +409,8 @@ test("an answer from a process that did not get the question is ignored", () =>
     }
     await actor.received.first(1);
     const right = await asked.end();
-    right.socket.send(frameOf({ kind: Kind.answer, correlation, body: encode(protocol.answer, 1) }));
-    assert.is(await answer, 1);
+    right.socket.send(frameOf({ kind: Kind.response, correlation, body: encode(protocol.response, 1) }));
+    assert.is(await response, 1);
     await system.close();
     await Promise.all([asked.server.listener.close(), other.server.listener.close()]);
   }));
@@ -425,10 +425,10 @@ test("an answer to a question that timed out is ignored", () =>
     assert.is(await first, "TIMEOUT");
     const second = ref.ask(echo(2), ASK);
     const end = await asked.end();
-    const answer = (value: number, to: number) =>
-      end.socket.send(frameOf({ kind: Kind.answer, correlation: to, body: encode(protocol.answer, value) }));
-    answer(666, correlation);
-    answer(2, correlation + 1);
+    const respond = (value: number, to: number) =>
+      end.socket.send(frameOf({ kind: Kind.response, correlation: to, body: encode(protocol.response, value) }));
+    respond(666, correlation);
+    respond(2, correlation + 1);
     assert.is(await second, 2);
     await system.close();
     await asked.server.listener.close();

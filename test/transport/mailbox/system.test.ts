@@ -1,7 +1,7 @@
 import * as assert from "uvu/assert";
 import * as v from "valibot";
 import { hasCode, retryAfterMs } from "../../../src/platform/errors.ts";
-import { type ActorRef, NO_ANSWER, type Protocol, packed } from "../../../src/transport/mailbox/index.ts";
+import { type ActorRef, NO_RESPONSE, type Protocol, packed } from "../../../src/transport/mailbox/index.ts";
 import { codeOf, turns } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import {
@@ -77,8 +77,8 @@ for (const [place, withActor] of Object.entries(places)) {
 
   test(`questions are answered, ${place}`, () =>
     withActor(async ({ ref }) => {
-      const answers = await Promise.all([1, 2, 3].map((value) => ref.ask(echo(value), ASK)));
-      assert.equal(answers, [1, 2, 3]);
+      const responses = await Promise.all([1, 2, 3].map((value) => ref.ask(echo(value), ASK)));
+      assert.equal(responses, [1, 2, 3]);
     }));
 
   test(`an error keeps its code, message and details, ${place}`, () =>
@@ -199,7 +199,7 @@ test("a message that the actor can't decode is answered with BAD_MESSAGE, and th
     const wrong: Protocol<{ eat: string }, never> = {
       message,
       rightOf: () => "none",
-      answer: NO_ANSWER,
+      response: NO_RESPONSE,
     };
     const other = caller.system.ref(`${home.url}/actor`, wrong);
     assert.is(await codeOf(other.ask({ eat: "this" }, ASK)), "BAD_MESSAGE");
@@ -210,17 +210,17 @@ test("a message that the actor can't decode is answered with BAD_MESSAGE, and th
 
 test("an answer that can't be decoded fails the question with BAD_MESSAGE", () =>
   remotely(async ({ home, caller }) => {
-    const wrong = { ...protocol, answer: packed(v.boolean()) };
+    const wrong = { ...protocol, response: packed(v.boolean()) };
     const ref = caller.system.ref(`${home.url}/actor`, wrong);
     assert.is(await codeOf(ref.ask(echo(1), ASK)), "BAD_MESSAGE");
   }));
 
-test("an answer larger than the largest message fails with ANSWER_TOO_LARGE, and the link stays open", () =>
+test("an answer larger than the largest message fails with RESPONSE_TOO_LARGE, and the link stays open", () =>
   remotely(
     async ({ ref, caller }) => {
-      assert.is(await codeOf(ref.ask({ do: "large", value: 20_000 }, ASK)), "ANSWER_TOO_LARGE");
-      const answer = await ref.ask({ do: "large", value: 5_000 }, ASK);
-      assert.is(String(answer).length, 5_000);
+      assert.is(await codeOf(ref.ask({ do: "large", value: 20_000 }, ASK)), "RESPONSE_TOO_LARGE");
+      const response = await ref.ask({ do: "large", value: 5_000 }, ASK);
+      assert.is(String(response).length, 5_000);
       assert.is(caller.network.dialed, 1);
     },
     { linkLimits: { maxMessageBytes: 10_000 } },
@@ -230,7 +230,7 @@ test("an answer larger than the largest message fails with ANSWER_TOO_LARGE, and
 const blob: Protocol<string, number> = {
   message: packed(v.string()),
   rightOf: () => "none",
-  answer: packed(v.number()),
+  response: packed(v.number()),
 };
 
 test("a question larger than the largest message fails with TOO_LARGE", () =>
@@ -260,8 +260,8 @@ test("only the first answer to a question is sent", () =>
     home.system.spawn("twice", protocol, () => (batch) => {
       for (const delivery of batch) {
         if (delivery.type !== "message") continue;
-        delivery.answer?.ok(1);
-        delivery.answer?.ok(2);
+        delivery.responder?.ok(1);
+        delivery.responder?.ok(2);
         throw new Error("it broke after the answer");
       }
     });
@@ -362,10 +362,10 @@ test("a question that has failed with UNREACHABLE is not delivered later", () =>
 
 test("a question whose link is lost fails with UNREACHABLE, before its timeout", () =>
   remotely(async ({ ref, home, actor }) => {
-    const answer = codeOf(ref.ask({ do: "keep", value: 1 }, ASK));
+    const response = codeOf(ref.ask({ do: "keep", value: 1 }, ASK));
     await actor.received.first(1);
     await home.system.close();
-    assert.is(await answer, "UNREACHABLE");
+    assert.is(await response, "UNREACHABLE");
   }));
 
 test("at most 1,000 messages wait for a link", () =>

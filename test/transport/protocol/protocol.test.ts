@@ -9,15 +9,15 @@ import type { Codec } from "../../../src/transport/mailbox/index.ts";
 import { packed } from "../../../src/transport/mailbox/index.ts";
 import { clientProtocol } from "../../../src/transport/protocol/client.ts";
 import {
-  type DirectoryAnswer,
   type DirectoryMessage,
+  type DirectoryResponse,
   directoryProtocol,
 } from "../../../src/transport/protocol/directory.ts";
 import { encodeEntryData } from "../../../src/transport/protocol/entry.ts";
 import {
   FIRST_RAFT_KIND,
-  type NodeAnswer,
   type NodeMessage,
+  type NodeResponse,
   nodeProtocol,
 } from "../../../src/transport/protocol/node.ts";
 import { runs, suite } from "../../support/suite.ts";
@@ -115,7 +115,7 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   transfer: fc.record({ type: literal("transfer"), to: fc.option(name, { nil: null }) }),
 };
 
-const NODE_ANSWERS: { readonly [T in NodeAnswer["type"]]: fc.Arbitrary<NodeAnswer> } = {
+const NODE_RESPONSES: { readonly [T in NodeResponse["type"]]: fc.Arbitrary<NodeResponse> } = {
   outcomes: fc.record({ type: literal("outcomes"), index: count, outcomes: bytes }),
   results: fc.record({ type: literal("results"), index: count, results: bytes }),
   session: fc.record({ type: literal("session"), session: count }),
@@ -206,7 +206,7 @@ const DIRECTORY_MESSAGES: { readonly [T in DirectoryMessage["type"]]: fc.Arbitra
   members: fc.record({ type: literal("members"), index: term, members: fc.array(entry, { maxLength: 5 }) }),
 };
 
-const DIRECTORY_ANSWERS: { readonly [T in DirectoryAnswer["type"]]: fc.Arbitrary<DirectoryAnswer> } = {
+const DIRECTORY_RESPONSES: { readonly [T in DirectoryResponse["type"]]: fc.Arbitrary<DirectoryResponse> } = {
   done: fc.record({ type: literal("done") }),
   members: fc.record({ type: literal("members"), members: fc.array(entry, { maxLength: 3 }) }),
   leader: fc.record({ type: literal("leader"), view }),
@@ -239,9 +239,9 @@ function testCodec<T>(what: string, codec: Codec<T>, value: fc.Arbitrary<T>): vo
 }
 
 testCodec("messages to a node", nodeProtocol.message, anyOf(NODE_MESSAGES));
-testCodec("answers of a node", nodeProtocol.answer, anyOf(NODE_ANSWERS));
+testCodec("answers of a node", nodeProtocol.response, anyOf(NODE_RESPONSES));
 testCodec("messages to a directory", directoryProtocol.message, anyOf(DIRECTORY_MESSAGES));
-testCodec("answers of a directory", directoryProtocol.answer, anyOf(DIRECTORY_ANSWERS));
+testCodec("answers of a directory", directoryProtocol.response, anyOf(DIRECTORY_RESPONSES));
 testCodec(
   "messages to a client",
   clientProtocol.message,
@@ -301,6 +301,6 @@ test("a message type without a declared right does not compile", () => {
 });
 
 test("a client rejects every answer, because it answers no messages itself", () =>
-  assert.throws(() => clientProtocol.answer.decode(new Uint8Array(0)), /does not answer/));
+  assert.throws(() => clientProtocol.response.decode(new Uint8Array(0)), /does not answer/));
 
 test.run();

@@ -2,7 +2,6 @@
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
-import { decodePage } from "../../../src/features/key-value/answers.ts";
 import {
   decodeCommand,
   encodeCommand,
@@ -13,6 +12,7 @@ import {
   type TransactionCommand,
 } from "../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../src/features/key-value/machine.ts";
+import { decodePage } from "../../../src/features/key-value/responses.ts";
 import { defineMachine, Machines } from "../../../src/machine/index.ts";
 import { NO_NAME, Tables } from "../../../src/machine/typed/tables.ts";
 import { ByteReader, ByteWriter } from "../../../src/platform/codec/bytes.ts";

@@ -17,7 +17,7 @@ import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
-import { ANSWERS } from "../../../transport/protocol/topics.ts";
+import { RESPONSES } from "../../../transport/protocol/topics.ts";
 import type { ActorExecutor } from "../executor/executor.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import type { actors } from "../machine/machine.ts";
@@ -25,17 +25,17 @@ import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
   type ActorCall,
-  type AnswerMessage,
   type CallMessage,
   DEFAULT_TIMEOUT_MS,
-  errorOfAnswer,
+  errorOfResponse,
   FROM_THIS_PROCESS,
   idOf,
-  isAnswerMessage,
+  isResponseMessage,
   KEEP_ALIVE_MS,
   type KeepAlive,
   MAX_KEEP_ALIVE_MS,
   type Messenger,
+  type ResponseMessage,
   type Sending,
 } from "../messages.ts";
 import type { Placement } from "../placement.ts";
@@ -256,7 +256,7 @@ export class ActorCalls implements CallOwner {
       return;
     }
     if (!isLocal && !this.#isSubscribed) {
-      void this.#prepare("answers", call, (signal) => this.#subscribe(signal));
+      void this.#prepare("responses", call, (signal) => this.#subscribe(signal));
       return;
     }
     const nowMs = environment.clock.nowMs();
@@ -278,7 +278,7 @@ export class ActorCalls implements CallOwner {
       this.#markReceived(call, token);
       this.#keepAliveLater(call, attempt, 1);
       const request = { ...message, name, caller: environment.security?.caller ?? null, ...FROM_THIS_PROCESS };
-      void executor.handle(request).then((answer) => this.#receive({ call: id, attempt, answer }));
+      void executor.handle(request).then((response) => this.#receive({ call: id, attempt, response }));
     } else void this.#sendToExecutor(call, owner, message);
   }
 
@@ -308,7 +308,7 @@ export class ActorCalls implements CallOwner {
   /** Subscribes to the answers of executors. The signal only cancels the setup, and does not end the subscription. */
   async #subscribe(signal: AbortSignal): Promise<void> {
     const receive = (message: unknown): void => {
-      if (isAnswerMessage(message)) this.#receive(message);
+      if (isResponseMessage(message)) this.#receive(message);
       else if (isStreamItems(message)) this.#readers.get(message.stream)?.receive(message);
     };
     const onGap = (): void => {
@@ -318,7 +318,9 @@ export class ActorCalls implements CallOwner {
     const pending = new AbortController();
     const removeListener = onAbort(signal, () => pending.abort());
     const options = { onGap, signal: pending.signal };
-    await this.#options.messenger.listen({ kind: "answer", topic: ANSWERS }, receive, options).finally(removeListener);
+    await this.#options.messenger
+      .listen({ kind: "response", topic: RESPONSES }, receive, options)
+      .finally(removeListener);
     if (!pending.signal.aborted) this.#isSubscribed = true;
   }
 
@@ -383,23 +385,23 @@ export class ActorCalls implements CallOwner {
     this.#setDue(call, this.#options.environment.clock.nowMs() + MAX_KEEP_ALIVE_MS);
   }
 
-  #receive({ call: id, attempt, answer }: AnswerMessage): void {
+  #receive({ call: id, attempt, response }: ResponseMessage): void {
     const call = this.#open.get(id);
     if (call === undefined) return;
-    if (answer.type === "moved" && answer.isLost !== true) call.receivedBy = null;
+    if (response.type === "moved" && response.isLost !== true) call.receivedBy = null;
     // Ignores the answer to an earlier attempt, because the latest attempt might still take effect. A saved result is
     // final, because every attempt gets the same result.
-    const isSaved = answer.type === "done" && answer.isSaved;
+    const isSaved = response.type === "done" && response.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
     const { name, conversation } = call.fields;
-    if (answer.type === "moved") {
+    if (response.type === "moved") {
       const present = this.#options.placement.find(name);
       if (call.isWaiting) return;
       if (present !== null && present.token !== call.token) this.#send(call);
       else this.#repeatSoon(call, call.attempt);
       return;
     }
-    if (answer.type === "interleaves") {
+    if (response.type === "interleaves") {
       this.#interleaving.add(methodOf(call));
       this.removeFromSequence(call);
       this.#send(call);
@@ -409,13 +411,13 @@ export class ActorCalls implements CallOwner {
     if (call.fields.kind === "cancel") call.release();
     if (call.hasEnded) return;
     try {
-      if (answer.type === "done" && answer.isStream === true) this.#read(call);
+      if (response.type === "done" && response.isStream === true) this.#read(call);
       // See `OMITTED_RESULT`.
-      else if (isSaved && answer.result.byteLength === 0)
+      else if (isSaved && response.result.byteLength === 0)
         call.rejectAsUnknown("its answer was lost, and its user had no room to save the result");
-      else if (call.forPage !== null) call.resolve(answer);
-      else if (answer.type === "failed") call.reject(errorOfAnswer(answer.error));
-      else call.resolve(decodeValue(answer.result));
+      else if (call.forPage !== null) call.resolve(response);
+      else if (response.type === "failed") call.reject(errorOfResponse(response.error));
+      else call.resolve(decodeValue(response.result));
     } catch (error) {
       if (isSaved) call.rejectAsUnknown(`its result can't be read (${messageOf(error)})`);
       else call.reject(error as Error);

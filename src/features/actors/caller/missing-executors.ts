@@ -65,10 +65,10 @@ export class MissingExecutors {
     // Asks the leader, because a client that is cut off does not know of new executors. Also, an executor with a new
     // version waits for some seconds before it becomes an owner.
     const ask = () => machine().placement({ name: `${type}/` }, { signal });
-    const answer = this.#isWaiting(type) ? await ask().catch(() => null) : null;
+    const response = this.#isWaiting(type) ? await ask().catch(() => null) : null;
     if (signal.aborted) return;
     this.#checks.delete(type);
-    if (answer?.hasExecutor === false) {
+    if (response?.hasExecutor === false) {
       this.#reported.add(type);
       (environment.warn ?? warn)("actors-missing", `${describeMissingExecutor(type)} Calls wait until their timeout.`);
     } else if (this.#isWaiting(type)) this.check(`${type}/`);

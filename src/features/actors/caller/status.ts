@@ -9,11 +9,11 @@ import { decodeUntrusted } from "../../../platform/codec/value-codec.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { ANSWERS } from "../../../transport/protocol/topics.ts";
+import { RESPONSES } from "../../../transport/protocol/topics.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors, ExecutorRequest } from "../machine/machine.ts";
 import { SLOTS } from "../machine/state.ts";
-import { type AwakeActorStatus, isStatusAnswer, type Messenger, type StatusAnswer } from "../messages.ts";
+import { type AwakeActorStatus, isStatusResponse, type Messenger, type StatusResponse } from "../messages.ts";
 
 /** A process that runs actors, as `client.actors.status` returns it. */
 export interface ActorProcess {
@@ -80,7 +80,7 @@ export interface ActorsStatusOptions {
 }
 
 /** A process that has not answered within this time counts as unreachable. */
-const MAX_ANSWER_MS = 1_000;
+const MAX_RESPONSE_MS = 1_000;
 
 export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsStatusOptions): ActorsStatus => ({
   async abort(definition, id, options = {}) {
@@ -104,9 +104,9 @@ export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsS
   status: async (options = {}) => {
     checkOptions("actors.status", options, READ_OPTIONS);
     const executors = await machine().executors(undefined, options);
-    const answers = await askExecutors(environment, messenger, executors);
+    const responses = await askExecutors(environment, messenger, executors);
     return executors.map(({ executor: id, process: name = null, zone, types }) => {
-      const { awake = null, busiest = [] } = answers.get(id) ?? {};
+      const { awake = null, busiest = [] } = responses.get(id) ?? {};
       return { id, name, zone, types: types.map(({ name }) => name), awake, busiest };
     });
   },
@@ -149,21 +149,21 @@ async function askExecutors(
   { clock }: ClientEnvironment,
   messenger: Messenger,
   executors: readonly ExecutorRequest[],
-): Promise<ReadonlyMap<string, StatusAnswer>> {
-  const answers = new Map<string, StatusAnswer>();
-  if (executors.length === 0) return answers;
+): Promise<ReadonlyMap<string, StatusResponse>> {
+  const responses = new Map<string, StatusResponse>();
+  if (executors.length === 0) return responses;
   const ended = new AbortController();
   const { signal } = ended;
-  const receive = (answer: unknown): void => {
-    if (isStatusAnswer(answer)) answers.set(answer.executor, answer);
-    if (executors.every(({ executor }) => answers.has(executor))) ended.abort();
+  const receive = (response: unknown): void => {
+    if (isStatusResponse(response)) responses.set(response.executor, response);
+    if (executors.every(({ executor }) => responses.has(executor))) ended.abort();
   };
   try {
-    await messenger.listen({ kind: "answer", topic: ANSWERS }, receive, { signal });
+    await messenger.listen({ kind: "response", topic: RESPONSES }, receive, { signal });
     for (const { executor } of executors)
       messenger.send({ type: "ask-executor", topic: executor, id: executor }, null).catch(() => {});
-    await sleep(clock, MAX_ANSWER_MS, signal);
-    return answers;
+    await sleep(clock, MAX_RESPONSE_MS, signal);
+    return responses;
   } finally {
     ended.abort();
   }

@@ -8,7 +8,7 @@ import { ConclaveError } from "../../../platform/errors.ts";
 import { isRetryable } from "../../../platform/retry.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
-import { errorOfAnswer, KEEP_ALIVE_MS } from "../messages.ts";
+import { errorOfResponse, KEEP_ALIVE_MS } from "../messages.ts";
 import type { StreamItems, StreamRequest } from "../stream-messages.ts";
 
 export interface StreamSource {
@@ -65,7 +65,7 @@ export class StreamReceiver {
       this.#sink.onItem(item);
     }
     if (end?.type === "done") this.end(null);
-    else if (end !== null) this.end(end.type === "failed" ? errorOfAnswer(end.error) : this.#lostError());
+    else if (end !== null) this.end(end.type === "failed" ? errorOfResponse(end.error) : this.#lostError());
   }
 
   /** Records how many items are read. @param isUrgent false if the next probe can report that */

@@ -12,7 +12,7 @@
 import { ConclaveError } from "../../../platform/errors.ts";
 import { withResolvers } from "../../../platform/runtime/async/resolvers.ts";
 import { conversationOf } from "../machine/saved-calls.ts";
-import { type ActorAnswer, type CallingUser, type CallMessage, idOf } from "../messages.ts";
+import { type ActorResponse, type CallingUser, type CallMessage, idOf } from "../messages.ts";
 import type { ActorCalls } from "./calls.ts";
 import { Call, type PagePart } from "./open-call.ts";
 import { StreamReceiver, type StreamSink } from "./stream-receiver.ts";
@@ -37,7 +37,7 @@ export interface UserCall
 export interface UserCallListener extends StreamSink {
   onStream(): void;
   /** Gets the answer of the executor, or an error of this process. No attempt is sent afterwards. */
-  onAnswer(answer: ActorAnswer | Error): void;
+  onResponse(response: ActorResponse | Error): void;
 }
 
 /** A gateway never makes this many attempts of a call, or rounds of a stream. */
@@ -90,9 +90,9 @@ export class ForwardedCall {
     });
     void outcome
       .catch((error: unknown) => error)
-      .then(async (answer) => {
+      .then(async (response) => {
         if (this.#call?.isReleased === false) await released.promise;
-        if (!(answer instanceof StreamReceiver)) listener.onAnswer(answer as ActorAnswer | Error);
+        if (!(response instanceof StreamReceiver)) listener.onResponse(response as ActorResponse | Error);
       });
   }
 

@@ -24,8 +24,8 @@ import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
 import type { Receipt } from "../machine/sent-calls.ts";
 import { type ActorTimer, isSentCall, type SavedActor, type SentCall, toSaved } from "../machine/state.ts";
 import {
-  type ActorAnswer,
   type ActorCall,
+  type ActorResponse,
   attemptOf,
   failed,
   type GAP,
@@ -72,15 +72,15 @@ interface StoreOwner {
 type StorePhase = "loading" | "unreadable" | "ready" | "rejected";
 
 /** A call that has ended, and whose answer waits until its changes and those of all earlier calls are saved. */
-export interface PendingAnswer {
+export interface PendingResponse {
   /** Null if the save stores no result, which is the case for a scheduled call, a one-way call, and a stream. */
   readonly call: ActorCall | null;
-  readonly answer: ActorAnswer;
+  readonly response: ActorResponse;
   readonly broadcasts: readonly Uint8Array[];
-  readonly resolve: (answer: ActorAnswer) => void;
+  readonly resolve: (response: ActorResponse) => void;
 }
 
-type PositionedAnswer = PendingAnswer & { readonly sequence: number };
+type PositionedResponse = PendingResponse & { readonly sequence: number };
 
 /** The largest encoded result of a call that changes the state. */
 const MAX_RESULT_BYTES = 256 * 1024;
@@ -131,7 +131,7 @@ export class ActorStore {
   #hasChanged = false;
   /** True if the actor has no state, because no call has changed it yet, or the most recent change was `destroy`. */
   #isDestroyed = true;
-  #pendingAnswers: PositionedAnswer[] = [];
+  #pendingResponses: PositionedResponse[] = [];
   /** This list and the next three collect the content of the next save. See their fields in `SaveRequest`. */
   readonly #sent: SentCall[] = [];
   readonly #receipts: Receipt[] = [];
@@ -219,7 +219,7 @@ export class ActorStore {
     const hasEffects =
       effects.hasTimers || effects.isDestroyed || effects.rowChanges !== null || effects.sent.length > 0;
     const hasChanged = mustSave || hasEffects || !isSameBytes(bytes, this.#bytes);
-    if (hasChanged && call.isOvertaken) throw new InvalidCall("ANSWER_TOO_LARGE", OVERTAKEN_MESSAGE);
+    if (hasChanged && call.isOvertaken) throw new InvalidCall("RESPONSE_TOO_LARGE", OVERTAKEN_MESSAGE);
     if (hasChanged) checkSize("result of a call that changes the state", result.byteLength, MAX_RESULT_BYTES);
     this.#bytes = bytes;
     this.timers = effects.timers;
@@ -249,7 +249,7 @@ export class ActorStore {
   saveJoins(users: readonly string[]): Promise<void> | null {
     if (this.phase !== "ready") return null;
     for (const user of users) if (!this.isFull) this.addJoin(user, true);
-    if (this.#hasChanged) this.answer({ call: null, answer: MOVED, broadcasts: [], resolve: () => {} });
+    if (this.#hasChanged) this.respond({ call: null, response: MOVED, broadcasts: [], resolve: () => {} });
     return this.saving;
   }
 
@@ -291,37 +291,37 @@ export class ActorStore {
   }
 
   /** Deletes a scheduled or one-way call that has not run. */
-  discard(timer: ActorTimer, resolve: PendingAnswer["resolve"]): void {
+  discard(timer: ActorTimer, resolve: PendingResponse["resolve"]): void {
     if (isSentCall(timer.id)) this.addReceipt(timer, false);
     this.timers = this.timers.filter((other) => other !== timer);
     this.#hasChanged = true;
-    const answer = { type: "done", result: new Uint8Array(), isSaved: true } as const;
-    this.answer({ call: null, answer, broadcasts: [], resolve });
+    const response = { type: "done", result: new Uint8Array(), isSaved: true } as const;
+    this.respond({ call: null, response, broadcasts: [], resolve });
   }
 
   /**
    * Answers a call that has ended, as soon as everything before it is saved. @param accepted the sequence of calls to
    * which it belongs
    */
-  answer({ call, answer: given, broadcasts, resolve }: PendingAnswer, accepted?: AcceptedCalls): void {
+  respond({ call, response: given, broadcasts, resolve }: PendingResponse, accepted?: AcceptedCalls): void {
     if (this.phase === "rejected") {
       resolve(MOVED);
       return;
     }
     const sequence = this.#options.nextSequence();
-    const answer = this.addPosition(call, given, sequence);
-    for (const overtaken of accepted?.end(call, answer) ?? []) {
+    const response = this.addPosition(call, given, sequence);
+    for (const overtaken of accepted?.end(call, response) ?? []) {
       this.#overtaken.push(overtaken);
       this.#unsavedBytes += sizeOfAttempt(overtaken[0]) + overtaken[1].byteLength;
     }
-    this.#pendingAnswers.push({ call, answer, broadcasts, resolve, sequence });
+    this.#pendingResponses.push({ call, response, broadcasts, resolve, sequence });
     this.#saveSoon();
   }
 
   /** Returns the answer of a load with its position, and any other answer as it is. */
-  addPosition(call: ActorCall | null, answer: ActorAnswer, sequence: number): ActorAnswer {
-    if (call?.isLoad !== true || answer.type !== "done" || answer.isStream === true) return answer;
-    return { ...answer, result: encodeValue([this.#options.token, sequence, answer.result] satisfies Positioned) };
+  addPosition(call: ActorCall | null, response: ActorResponse, sequence: number): ActorResponse {
+    if (call?.isLoad !== true || response.type !== "done" || response.isStream === true) return response;
+    return { ...response, result: encodeValue([this.#options.token, sequence, response.result] satisfies Positioned) };
   }
 
   /** Sends encoded messages to the subscribers now. */
@@ -331,7 +331,7 @@ export class ActorStore {
 
   /** Answers `MOVED` to the calls whose save has not begun, so that their callers send them again. */
   stop(): void {
-    for (const { resolve } of this.#pendingAnswers.splice(0)) resolve(MOVED);
+    for (const { resolve } of this.#pendingResponses.splice(0)) resolve(MOVED);
   }
 
   /** Whether encoding `state` gives `bytes`. @throws ConclaveError `TOO_LARGE` */
@@ -341,9 +341,9 @@ export class ActorStore {
 
   /** Starts the loop that saves and answers the finished calls, unless it is already running. */
   #saveSoon(): void {
-    this.saving ??= this.#saveAndAnswer().finally(() => {
+    this.saving ??= this.#saveAndRespond().finally(() => {
       this.saving = null;
-      if (this.#pendingAnswers.length > 0) this.#saveSoon();
+      if (this.#pendingResponses.length > 0) this.#saveSoon();
     });
   }
 
@@ -351,9 +351,9 @@ export class ActorStore {
    * Saves the changes of all finished calls, and answers these calls. Repeats that for the calls that finish during the
    * save.
    */
-  async #saveAndAnswer(): Promise<void> {
-    while (this.#pendingAnswers.length > 0) {
-      const ended = this.#pendingAnswers.splice(0);
+  async #saveAndRespond(): Promise<void> {
+    while (this.#pendingResponses.length > 0) {
+      const ended = this.#pendingResponses.splice(0);
       if (this.#hasChanged) {
         this.#hasChanged = false;
         this.#unsavedBytes = 0;
@@ -378,23 +378,23 @@ export class ActorStore {
       // If this process has lost the actor, a call that has only read gets `MOVED` instead of its answer, because
       // another process may have changed the state.
       const isValid = !this.#owner.isLost();
-      for (const { answer, broadcasts, resolve, sequence } of ended) {
+      for (const { response, broadcasts, resolve, sequence } of ended) {
         this.savedSequence = sequence;
-        const isFinal = isValid || (answer.type === "done" && answer.isSaved);
+        const isFinal = isValid || (response.type === "done" && response.isSaved);
         if (isFinal) this.broadcast(broadcasts, sequence);
-        resolve(isFinal ? answer : MOVED);
+        resolve(isFinal ? response : MOVED);
       }
     }
   }
 
-  async #save(ended: readonly PositionedAnswer[]): Promise<void> {
+  async #save(ended: readonly PositionedResponse[]): Promise<void> {
     const { definition, name, token, environment, machine } = this.#options;
     const state = this.#bytes;
     const { rows } = this;
-    const results = ended.flatMap(({ call, answer }) => {
-      if (call === null || answer.type !== "done" || !answer.isSaved) return [];
-      const hasRoom = call.usage?.reserveResult(answer.result.byteLength) ?? true;
-      return [[attemptOf(call), hasRoom ? answer.result : OMITTED_RESULT] as const];
+    const results = ended.flatMap(({ call, response }) => {
+      if (call === null || response.type !== "done" || !response.isSaved) return [];
+      const hasRoom = call.usage?.reserveResult(response.result.byteLength) ?? true;
+      return [[attemptOf(call), hasRoom ? response.result : OMITTED_RESULT] as const];
     });
     const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);
     const actor = saved && { ...saved, timers: this.timers, rowCount: rows.size };

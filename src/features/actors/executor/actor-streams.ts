@@ -4,7 +4,7 @@
  */
 
 import { ConclaveError } from "../../../platform/errors.ts";
-import type { ActorAnswer } from "../messages.ts";
+import type { ActorResponse } from "../messages.ts";
 import { STREAM } from "../stream-messages.ts";
 import type { ActorStore } from "./actor-store.ts";
 import type { CallContext } from "./call-context.ts";
@@ -25,7 +25,7 @@ interface StreamingMethod {
   readonly from: MethodRun;
   readonly context: CallContext;
   /** Sends the answer to the method's call. */
-  resolve(answer: ActorAnswer): void;
+  resolve(response: ActorResponse): void;
 }
 
 export class ActorStreams {
@@ -50,14 +50,14 @@ export class ActorStreams {
     const { store } = this.#options;
     const { from, context, resolve } = method;
     const stream = this.#open(from, true);
-    store.answer({ call: from.call, answer: STREAM, broadcasts: [], resolve }, accepted);
+    store.respond({ call: from.call, response: STREAM, broadcasts: [], resolve }, accepted);
     return stream.produce(items, (result) => {
       this.#checkOwner();
       const effects = context.takeEffects();
       from.call.usage?.addBytes(store.byteLength);
       const isSaved = store.commit({ result: new Uint8Array(), state: context.state, effects }, false, from.call);
-      const answer = { type: "done", result, isSaved } as const;
-      store.answer({ call: null, answer, broadcasts: effects.broadcasts, resolve: stream.add }, accepted);
+      const response = { type: "done", result, isSaved } as const;
+      store.respond({ call: null, response, broadcasts: effects.broadcasts, resolve: stream.add }, accepted);
       return store.isFull ? store.saving : null;
     });
   }

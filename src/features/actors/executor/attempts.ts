@@ -12,15 +12,15 @@ import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import type { actors } from "../machine/machine.ts";
 import { type CallStatus, GENERATION_MS, isCausedByUser } from "../machine/saved-calls.ts";
-import { type ActorAnswer, type ActorCall, attemptOf, failed, idOf, MOVED } from "../messages.ts";
+import { type ActorCall, type ActorResponse, attemptOf, failed, idOf, MOVED } from "../messages.ts";
 import { givenUpError } from "./method-run.ts";
-import { RecentAnswers } from "./recent-answers.ts";
+import { RecentResponses } from "./recent-responses.ts";
 
 export interface AttemptsOptions {
   readonly clock: Clock;
   machine(): ClientOf<typeof actors>;
   /** Runs the method. Never rejects. */
-  run(call: ActorCall): Promise<ActorAnswer>;
+  run(call: ActorCall): Promise<ActorResponse>;
   /** Ends a call that waits or runs. */
   cancel(call: ActorCall): void;
 }
@@ -29,7 +29,7 @@ export interface AttemptsOptions {
 interface OpenAttempt {
   /** The attempt that has arrived most recently. Earlier attempts are answered with `MOVED`. */
   call: ActorCall;
-  resolve(answer: ActorAnswer): void;
+  resolve(response: ActorResponse): void;
   /** Resolves when the call has been passed to its actor. Null after that. */
   starting: Promise<void> | null;
   /** Whether the call was already open at the previous sweep. */
@@ -55,7 +55,7 @@ export class Attempts {
   readonly #running = new SeededMap<OpenAttempt>();
   #sweepTimer: Timer | null = null;
   #hasStopped = false;
-  readonly #recentAnswers: RecentAnswers;
+  readonly #recentResponses: RecentResponses;
   /**
    * The `sinceMs` of each call for which a repeated attempt has arrived, by id, oldest first. If the first attempt of
    * such a call arrives late, the call might already have run, so the executor asks the cluster for its status first.
@@ -69,17 +69,17 @@ export class Attempts {
 
   constructor(options: AttemptsOptions) {
     this.#options = options;
-    this.#recentAnswers = new RecentAnswers(options.clock);
+    this.#recentResponses = new RecentResponses(options.clock);
   }
 
   /** Never rejects. */
-  handle(call: ActorCall): Promise<ActorAnswer> {
-    if (call.attempt === 1) return this.#answer(call);
+  handle(call: ActorCall): Promise<ActorResponse> {
+    if (call.attempt === 1) return this.#respond(call);
     // `#repeated` makes the executor read the status of a late first attempt before it runs the method. Two kinds of
     // calls need no entry in it, because their status is always read: calls made by a scheduled or one-way method,
     // which start at attempt 2, and calls that a user with an access token has caused.
     if (call.timer === null && !isCausedByUser(call)) this.#rememberRepeated(call);
-    return this.#answer(call).then((answer) => (isUnsaved(answer) ? this.#close(call, answer) : answer));
+    return this.#respond(call).then((response) => (isUnsaved(response) ? this.#close(call, response) : response));
   }
 
   /** Notes that the caller of a call still waits. */
@@ -89,15 +89,15 @@ export class Attempts {
   }
 
   stop(): void {
-    this.#recentAnswers.stop();
+    this.#recentResponses.stop();
     this.#hasStopped = true;
     this.#sweepTimer?.cancel();
   }
 
-  #answer(call: ActorCall): Promise<ActorAnswer> {
+  #respond(call: ActorCall): Promise<ActorResponse> {
     const id = idOf(call);
     if (call.kind === "cancel") this.#options.cancel(call);
-    const recent = this.#recentAnswers.get(call);
+    const recent = this.#recentResponses.get(call);
     if (recent !== null) return Promise.resolve(recent);
     const present = this.#running.get(id);
     if (present !== undefined) return this.#join(present, call);
@@ -110,10 +110,10 @@ export class Attempts {
     const earlier = this.#running.get(call.place?.[2] ?? "")?.starting ?? null;
     return new Promise((resolve) => {
       const open: OpenAttempt = { call, resolve, starting: null, isOld: false, silentSweeps: 0 };
-      const end = (answer: ActorAnswer): void => {
+      const end = (response: ActorResponse): void => {
         this.#running.delete(id);
-        if (isUnsaved(answer)) this.#recentAnswers.add(call, answer);
-        open.resolve(answer);
+        if (isUnsaved(response)) this.#recentResponses.add(call, response);
+        open.resolve(response);
       };
       this.#running.set(id, open);
       this.#sweepLater();
@@ -122,7 +122,7 @@ export class Attempts {
     });
   }
 
-  #join(open: OpenAttempt, call: ActorCall): Promise<ActorAnswer> {
+  #join(open: OpenAttempt, call: ActorCall): Promise<ActorResponse> {
     open.resolve(MOVED);
     open.call = call;
     open.silentSweeps = 0;
@@ -136,14 +136,14 @@ export class Attempts {
     open: OpenAttempt,
     mayHaveRun: boolean,
     earlier: Promise<void> | null,
-    end: (answer: ActorAnswer) => void,
+    end: (response: ActorResponse) => void,
   ): Promise<void> {
     const { machine, run } = this.#options;
     const { call } = open;
     const status = mayHaveRun ? await orNull(machine().status({ name: call.name, call: attemptOf(call) })) : NEW;
     await earlier;
     open.starting = null;
-    const known = answerOf(call, status) ?? (open.call.kind === "cancel" ? failed(givenUpError(call)) : null);
+    const known = responseOf(call, status) ?? (open.call.kind === "cancel" ? failed(givenUpError(call)) : null);
     if (known !== null) end(known);
     else void run(status?.type === "overtaken" ? { ...call, place: null, isOvertaken: true } : call).then(end);
   }
@@ -169,9 +169,9 @@ export class Attempts {
    * Sends `closeCall` for a repeated call that has changed nothing, before the caller gets that answer. Otherwise an
    * earlier attempt could still be saved afterwards.
    */
-  async #close(call: ActorCall, answer: ActorAnswer): Promise<ActorAnswer> {
+  async #close(call: ActorCall, response: ActorResponse): Promise<ActorResponse> {
     const status = this.#options.machine().closeCall({ name: call.name, call: attemptOf(call) });
-    return answerOf(call, await orNull(status)) ?? answer;
+    return responseOf(call, await orNull(status)) ?? response;
   }
 
   #rememberRepeated(call: ActorCall): void {
@@ -188,14 +188,14 @@ const NEW: CallStatus = { type: "new" };
 
 const orNull = <T>(request: Promise<T>): Promise<T | null> => request.catch(() => null);
 
-export const isUnsaved = (answer: ActorAnswer): boolean =>
-  answer.type === "failed" || (answer.type === "done" && !answer.isSaved);
+export const isUnsaved = (response: ActorResponse): boolean =>
+  response.type === "failed" || (response.type === "done" && !response.isSaved);
 
 /** Returns the answer that follows from the status of a call; null if its method has to run. */
-function answerOf({ name, method }: ActorCall, status: CallStatus | null): ActorAnswer | null {
+function responseOf({ name, method }: ActorCall, status: CallStatus | null): ActorResponse | null {
   if (status === null || status.type === "closed") return MOVED;
   if (status.type === "new") return null;
-  if (status.type === "overtaken") return decodeValue(status.answer) as ActorAnswer | null;
+  if (status.type === "overtaken") return decodeValue(status.response) as ActorResponse | null;
   if (status.type === "saved") return { type: "done", result: status.result, isSaved: true };
   const why = "it is so old that the cluster no longer knows whether it has taken effect";
   return failed(new ConclaveError("UNKNOWN_OUTCOME", `${name}.${method} was rejected, because ${why}.`));

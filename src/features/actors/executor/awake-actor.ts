@@ -15,8 +15,8 @@ import type { Turns } from "../../shared/turns.ts";
 import type { ActorClient, AnyActor } from "../definition.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "../machine/state.ts";
 import {
-  type ActorAnswer,
   type ActorCall,
+  type ActorResponse,
   type AwakeActorStatus,
   FROM_THIS_PROCESS,
   failed,
@@ -25,7 +25,7 @@ import {
   isCrashError,
   MOVED,
 } from "../messages.ts";
-import { ActorStore, type ActorStoreOptions, type PendingAnswer } from "./actor-store.ts";
+import { ActorStore, type ActorStoreOptions, type PendingResponse } from "./actor-store.ts";
 import { ActorStreams } from "./actor-streams.ts";
 import { CallContext, type CallContextOptions } from "./call-context.ts";
 import { callMethod, warnOfFailure } from "./call-method.ts";
@@ -68,7 +68,7 @@ interface QueuedMessage {
 }
 
 type QueuedCall = (QueuedMessage | QueuedDue) & {
-  readonly resolve: (answer: ActorAnswer) => void;
+  readonly resolve: (response: ActorResponse) => void;
 };
 
 const MAX_WAITING = 10_000;
@@ -201,7 +201,7 @@ export class AwakeActor {
   }
 
   /** Runs a method. Never rejects. */
-  async handle(call: ActorCall): Promise<ActorAnswer> {
+  async handle(call: ActorCall): Promise<ActorResponse> {
     const { definition, name, environment } = this.#options;
     if (this.#isLost) return MOVED;
     this.#idleTimer.restart();
@@ -217,12 +217,12 @@ export class AwakeActor {
     const accepted = this.#options.sequencer.accept(this.#identity, call);
     if (accepted === null) return MOVED;
     const mayDeadlock = call.chain.length > 0 && this.#working !== null;
-    const answer = new Promise<ActorAnswer>((resolve) => {
+    const response = new Promise<ActorResponse>((resolve) => {
       this.#waiting.push({ call, deadlineMs, accepted, resolve: accepted.watch(call, resolve) });
       this.#work();
     });
-    if (mayDeadlock) this.deadlocks.add(call, answer);
-    return answer;
+    if (mayDeadlock) this.deadlocks.add(call, response);
+    return response;
   }
 
   /**
@@ -231,13 +231,13 @@ export class AwakeActor {
   async handleDue(due: QueuedDue["due"]): Promise<boolean> {
     this.#idleTimer.restart();
     const identity = this.#identity;
-    const answer = await new Promise((resolve) => {
+    const response = await new Promise((resolve) => {
       this.#waiting.push({ due, resolve });
       this.#work();
     });
     // Waits for the save, so that this process does not fetch the finished calls from the cluster as due calls again.
-    if (answer === MOVED) await this.#store.saving;
-    return answer !== MOVED && !this.#isLost && identity === this.#identity;
+    if (response === MOVED) await this.#store.saving;
+    return response !== MOVED && !this.#isLost && identity === this.#identity;
   }
 
   /** Called when a user has come or gone. */
@@ -375,8 +375,8 @@ export class AwakeActor {
       this.#history.lastError = messageOf(error);
       if (this.#hooks?.hasDue === true && !this.#isLost) warnOfUnloaded(this.#options, error);
       // A later call tries again to load the state.
-      const answer = this.#isLost ? MOVED : failed(error, this.#options.name);
-      for (const { resolve } of this.#waiting.splice(0)) resolve(answer);
+      const response = this.#isLost ? MOVED : failed(error, this.#options.name);
+      for (const { resolve } of this.#waiting.splice(0)) resolve(response);
       this.stop();
       return;
     }
@@ -428,7 +428,7 @@ export class AwakeActor {
     if (hook === null) return;
     const conversation = this.#options.environment.random.id();
     const call = { ...ownCall(this.#options, hook), conversation, hookUser: user };
-    return this.#run(call, Number.POSITIVE_INFINITY, null, (answer) => hooks.end(user, answer.type === "done"));
+    return this.#run(call, Number.POSITIVE_INFINITY, null, (response) => hooks.end(user, response.type === "done"));
   }
 
   /**
@@ -453,7 +453,7 @@ export class AwakeActor {
     call: ActorCall,
     deadlineMs: number,
     timer: ActorTimer | null,
-    resolve: (answer: ActorAnswer) => void,
+    resolve: (response: ActorResponse) => void,
     accepted?: AcceptedCalls,
   ): Promise<void> {
     const { hookUser } = call;
@@ -463,8 +463,8 @@ export class AwakeActor {
     this.#deadlocks?.delete(call);
     const from = new MethodRun(this.#runOwner, call, deadlineMs, sent?.sinceMs ?? null);
     this.#runs.add(from);
-    let answer: ActorAnswer;
-    let broadcasts: PendingAnswer["broadcasts"] = [];
+    let response: ActorResponse;
+    let broadcasts: PendingResponse["broadcasts"] = [];
     try {
       const timers = this.#store.timers.filter((other) => other !== timer);
       const { rows } = this.#store;
@@ -483,7 +483,7 @@ export class AwakeActor {
       if (hookUser !== undefined && (!isJoin || isSaved || from.hasCalled)) {
         isSaved = this.#store.addJoin(hookUser, isJoin) || isSaved;
       }
-      answer = { type: "done", result: outcome.result, isSaved };
+      response = { type: "done", result: outcome.result, isSaved };
       broadcasts = outcome.effects.broadcasts;
     } catch (error) {
       if (this.#isStale) return (from.stream?.end ?? resolve)(MOVED);
@@ -495,15 +495,15 @@ export class AwakeActor {
       // them.
       if (timer !== null && timer.failures > 0 && isCrashError(error)) this.#store.setAside(timer);
       if (hookUser !== undefined) return resolve(MOVED);
-      answer = failed(error, `${this.#options.name}.${call.method}`);
+      response = failed(error, `${this.#options.name}.${call.method}`);
     } finally {
       this.#running = null;
       this.#runs.delete(from);
     }
-    if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, answer.type === "failed");
+    if (timer !== null && isSentCall(timer.id)) this.#store.addReceipt(timer, response.type === "failed");
     const { stream } = from;
-    const ended = { call: stream === null ? sent : null, answer, broadcasts, resolve: stream?.end ?? resolve };
-    this.#store.answer(ended, accepted);
+    const ended = { call: stream === null ? sent : null, response, broadcasts, resolve: stream?.end ?? resolve };
+    this.#store.respond(ended, accepted);
   }
 
   #contextOf(
@@ -528,14 +528,14 @@ export class AwakeActor {
   }
 
   /** Runs a method that interleaves: it starts without waiting for other calls, and can't change the state. */
-  #interleave(call: ActorCall, deadlineMs: number): Promise<ActorAnswer> {
+  #interleave(call: ActorCall, deadlineMs: number): Promise<ActorResponse> {
     const from = new MethodRun(this.#runOwner, call, deadlineMs, call.sinceMs);
     return new Promise((resolve) => {
-      void this.#runBeside(from, resolve).then((answer) => (from.stream?.end ?? resolve)(answer));
+      void this.#runBeside(from, resolve).then((response) => (from.stream?.end ?? resolve)(response));
     });
   }
 
-  async #runBeside(from: MethodRun, resolve: (answer: ActorAnswer) => void): Promise<ActorAnswer> {
+  async #runBeside(from: MethodRun, resolve: (response: ActorResponse) => void): Promise<ActorResponse> {
     const { call } = from;
     this.#runs.add(from);
     try {
@@ -577,7 +577,7 @@ export class AwakeActor {
    * Runs the first of a batch of scheduled and one-way calls, unless it was cancelled. The rest of the batch goes to
    * the end of the queue, so that the calls of clients get their turn.
    */
-  async #runDue({ due: [first, ...due] }: QueuedDue, resolve: PendingAnswer["resolve"]): Promise<void> {
+  async #runDue({ due: [first, ...due] }: QueuedDue, resolve: PendingResponse["resolve"]): Promise<void> {
     if (first === undefined) return resolve(MOVED);
     const { id, failures, sent, isDiscarded } = first;
     const find = (): ActorTimer | undefined =>

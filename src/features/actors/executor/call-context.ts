@@ -7,7 +7,7 @@ import { isSameBytes, textBytes } from "../../../platform/codec/bytes.ts";
 import type { DateObject } from "../../../platform/codec/plain-value.ts";
 import { checkDecodable } from "../../../platform/codec/program-values.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../../platform/errors.ts";
-import { MAX_ANSWER_BYTES, MAX_TIME_MS } from "../../../platform/limits.ts";
+import { MAX_RESPONSE_BYTES, MAX_TIME_MS } from "../../../platform/limits.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
@@ -87,7 +87,7 @@ export class CallContext implements ActorContext<object> {
   readonly #options: CallContextOptions;
   readonly #broadcasts: Uint8Array[] = [];
   /** The bytes that this call may still broadcast. */
-  #bytesLeft = MAX_ANSWER_BYTES;
+  #bytesLeft = MAX_RESPONSE_BYTES;
   readonly #sent: SentCall[] = [];
   #sentBytes = 0;
   #timers: readonly ActorTimer[];
@@ -155,7 +155,7 @@ export class CallContext implements ActorContext<object> {
     const [hasTimers, sentBytes] = [this.#hasTimers, this.#sentBytes];
     this.#hasTimers = false;
     this.#sentBytes = 0;
-    this.#bytesLeft = MAX_ANSWER_BYTES;
+    this.#bytesLeft = MAX_RESPONSE_BYTES;
     const [broadcasts, sent] = [this.#broadcasts.splice(0), this.#sent.splice(0)];
     const rowChanges = this.#rows?.takeChanges() ?? null;
     return { timers: this.#timers, hasTimers, rowChanges, isDestroyed: false, broadcasts, sent, sentBytes };

@@ -1,7 +1,7 @@
 /** Calls the function of a method, with checked arguments. */
 
 import { ConclaveError } from "../../../platform/errors.ts";
-import { MAX_ANSWER_BYTES } from "../../../platform/limits.ts";
+import { MAX_RESPONSE_BYTES } from "../../../platform/limits.ts";
 import { withoutContext } from "../../../platform/runtime/async/async-context.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
@@ -60,7 +60,7 @@ export async function callMethod(
   try {
     const runTraced = () => withoutContext(() => tracing.actor.trace(trace, () => trace.around?.(run) ?? run()));
     const value = await (environment.wrapHandler?.(runTraced) ?? runTraced)();
-    const result = encode("result", value, MAX_ANSWER_BYTES);
+    const result = encode("result", value, MAX_RESPONSE_BYTES);
     usage?.addBytes(result.byteLength);
     return { result, state: context.state, effects: context.takeFinalEffects() };
   } catch (error) {

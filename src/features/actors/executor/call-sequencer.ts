@@ -14,13 +14,13 @@ import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { CallAttempt, OvertakenCall } from "../machine/saved-calls.ts";
-import { type ActorAnswer, type ActorCall, attemptOf, idOf, SEQUENCE_WINDOW } from "../messages.ts";
+import { type ActorCall, type ActorResponse, attemptOf, idOf, SEQUENCE_WINDOW } from "../messages.ts";
 
-interface UnsavedAnswer {
+interface UnsavedResponse {
   readonly position: number;
   readonly call: CallAttempt;
   /** Null if the result is larger than `MAX_OVERTAKEN_BYTES`. */
-  readonly answer: ActorAnswer | null;
+  readonly response: ActorResponse | null;
 }
 
 /**
@@ -47,7 +47,7 @@ export class AcceptedCalls {
   isBroken = false;
   /** The number of sweeps since a call was answered. */
   idleSweeps = 0;
-  readonly #unsaved: UnsavedAnswer[] = [];
+  readonly #unsaved: UnsavedResponse[] = [];
   /** The calls up to this position have run. */
   #ranPosition = 0;
 
@@ -61,14 +61,14 @@ export class AcceptedCalls {
   }
 
   /** Returns the function that answers a call, whether or not it has run. */
-  watch(call: ActorCall, resolve: (answer: ActorAnswer) => void): (answer: ActorAnswer) => void {
+  watch(call: ActorCall, resolve: (response: ActorResponse) => void): (response: ActorResponse) => void {
     this.open++;
-    return (answer) => {
+    return (response) => {
       this.open--;
       this.idleSweeps = 0;
-      if (answer.type === "moved") this.isBroken = true;
-      else if ((call.place?.[0] ?? 0) > this.#ranPosition) this.#addUnsaved(call, answer);
-      resolve(answer);
+      if (response.type === "moved") this.isBroken = true;
+      else if ((call.place?.[0] ?? 0) > this.#ranPosition) this.#addUnsaved(call, response);
+      resolve(response);
     };
   }
 
@@ -77,30 +77,30 @@ export class AcceptedCalls {
    *
    * @param call null for an item or the end of a stream
    */
-  end(call: ActorCall | null, answer: ActorAnswer): readonly OvertakenCall[] {
-    if (call === null) return answer.type === "done" && answer.isSaved ? this.#takeUnsaved() : NONE;
+  end(call: ActorCall | null, response: ActorResponse): readonly OvertakenCall[] {
+    if (call === null) return response.type === "done" && response.isSaved ? this.#takeUnsaved() : NONE;
     const [position = 0, first = 0] = call.place ?? [];
     this.#ranPosition = position;
     while ((this.#unsaved[0]?.position ?? first) < first) this.#unsaved.shift();
-    if (answer.type === "done" && answer.isSaved) return this.#takeUnsaved();
-    this.#addUnsaved(call, answer);
+    if (response.type === "done" && response.isSaved) return this.#takeUnsaved();
+    this.#addUnsaved(call, response);
     return NONE;
   }
 
-  #addUnsaved(call: ActorCall, answer: ActorAnswer): void {
-    const isLarge = answer.type === "done" && answer.result.byteLength > MAX_OVERTAKEN_BYTES;
+  #addUnsaved(call: ActorCall, response: ActorResponse): void {
+    const isLarge = response.type === "done" && response.result.byteLength > MAX_OVERTAKEN_BYTES;
     const position = call.place?.[0] ?? 0;
     const count = this.#unsaved.push({
       position,
       call: attemptOf(call),
-      answer: isLarge ? null : withSmallError(answer),
+      response: isLarge ? null : withSmallError(response),
     });
     if (count > 2 * SEQUENCE_WINDOW) this.isBroken = true;
   }
 
   #takeUnsaved(): readonly OvertakenCall[] {
     if (this.#unsaved.length === 0) return NONE;
-    return this.#unsaved.splice(0).map(({ call, answer }) => [call, encodeValue(answer)]);
+    return this.#unsaved.splice(0).map(({ call, response }) => [call, encodeValue(response)]);
   }
 }
 
@@ -137,7 +137,7 @@ export class CallSequencer {
     if (nowMs - this.#sweptMs < SWEEP_MS) return;
     this.#sweptMs = nowMs;
     // A malicious user might never acknowledge an answer.
-    const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedAnswers);
+    const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedResponses);
     for (const [id, accepted] of this.#accepted) {
       const maxSweeps = this.#accepted.size > MAX_KEPT_SEQUENCES ? 1 : MAX_IDLE_SWEEPS;
       const isIdle = accepted.idleSweeps++ >= maxSweeps && accepted.open === 0;
@@ -147,10 +147,10 @@ export class CallSequencer {
   }
 }
 
-function withSmallError(answer: ActorAnswer): ActorAnswer {
-  if (answer.type !== "failed" || encodeValue(answer).byteLength <= MAX_OVERTAKEN_BYTES) return answer;
-  const [code = "", message = ""] = [answer.error.code, answer.error.message].map((text) =>
+function withSmallError(response: ActorResponse): ActorResponse {
+  if (response.type !== "failed" || encodeValue(response).byteLength <= MAX_OVERTAKEN_BYTES) return response;
+  const [code = "", message = ""] = [response.error.code, response.error.message].map((text) =>
     shorten(text, MAX_MESSAGE_LENGTH),
   );
-  return { type: "failed", error: { ...answer.error, code, message, details: null } };
+  return { type: "failed", error: { ...response.error, code, message, details: null } };
 }

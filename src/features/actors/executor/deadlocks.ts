@@ -72,8 +72,8 @@ export class DeadlockDetector {
   }
 
   /** Adds a call from another method that has to wait at this actor. Only such a call can complete a cycle. */
-  add(call: ActorCall, answer: Promise<unknown>): void {
-    void answer.then(() => this.delete(call));
+  add(call: ActorCall, response: Promise<unknown>): void {
+    void response.then(() => this.delete(call));
     this.#waiting.set(idOf(call), call);
     this.#probeSoon();
   }

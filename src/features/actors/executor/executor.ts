@@ -22,9 +22,8 @@ import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
 import { splitName } from "../machine/state.ts";
 import {
-  type ActorAnswer,
   type ActorCall,
-  type AnswerMessage,
+  type ActorResponse,
   GAP,
   idOf,
   KEEP_ALIVE_MS,
@@ -33,7 +32,8 @@ import {
   type Messenger,
   MOVED,
   type Positioned,
-  type StatusAnswer,
+  type ResponseMessage,
+  type StatusResponse,
   sortByWork,
 } from "../messages.ts";
 import type { Placement } from "../placement.ts";
@@ -94,7 +94,7 @@ export class ActorExecutor {
   }
 
   /** Runs a method of an actor. Never rejects. */
-  handle(call: ActorCall): Promise<ActorAnswer> {
+  handle(call: ActorCall): Promise<ActorResponse> {
     return this.#registration?.handle(call) ?? Promise.resolve(MOVED);
   }
 
@@ -218,7 +218,7 @@ class ExecutorRegistration {
     this.#userWaker = new UserWaker({ environment, machine, wake, types: withHooks, signal: this.#lease.signal });
   }
 
-  get #status(): StatusAnswer {
+  get #status(): StatusResponse {
     const all = this.#slots.actors.map(({ status }) => status);
     return { executor: this.id, awake: all.length, busiest: sortByWork(all).slice(0, MAX_BUSIEST) };
   }
@@ -289,14 +289,14 @@ class ExecutorRegistration {
     for (const { presentUsers } of this.#types.values()) presentUsers.stop();
   }
 
-  handle(call: ActorCall): Promise<ActorAnswer> {
+  handle(call: ActorCall): Promise<ActorResponse> {
     return withoutContext(() => this.#slots.keepUntil(call.name, this.#attempts.handle(call).then(this.#markLost)));
   }
 
-  readonly #markLost = (answer: ActorAnswer): ActorAnswer =>
-    answer.type === "moved" && !this.#lease.isHeld ? { type: "moved", isLost: true } : answer;
+  readonly #markLost = (response: ActorResponse): ActorResponse =>
+    response.type === "moved" && !this.#lease.isHeld ? { type: "moved", isLost: true } : response;
 
-  async #run(call: ActorCall): Promise<ActorAnswer> {
+  async #run(call: ActorCall): Promise<ActorResponse> {
     if (call.kind === "abort") return this.#abort(call);
     if (this.streams.has(call)) return STREAM;
     const slot = this.#slots.findOpen(call.name, call.chain);
@@ -305,7 +305,7 @@ class ExecutorRegistration {
   }
 
   /** Aborts the running methods of an actor, even while the actor moves. Answers with the number of aborted methods. */
-  #abort({ name, token }: ActorCall): ActorAnswer {
+  #abort({ name, token }: ActorCall): ActorResponse {
     if (this.#slots.find(name)?.token !== token) return MOVED;
     return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
   }
@@ -325,8 +325,8 @@ class ExecutorRegistration {
 
   async #receive(forwarded: Forwarded): Promise<void> {
     const { name, replyTo } = forwarded;
-    const send = (message: AnswerMessage | StatusAnswer | StreamItems): Promise<number> =>
-      this.#options.messenger.send({ type: "answer", topic: replyTo }, message, OWN_REQUEST);
+    const send = (message: ResponseMessage | StatusResponse | StreamItems): Promise<number> =>
+      this.#options.messenger.send({ type: "response", topic: replyTo }, message, OWN_REQUEST);
     if (name === null) return void send(this.#status).catch(() => {});
     const message = readCall(forwarded);
     const request = message === null ? readStreamRequest(forwarded) : null;
@@ -334,7 +334,7 @@ class ExecutorRegistration {
     const keepAlive = message === null ? readKeepAlive(forwarded) : null;
     if (keepAlive !== null) {
       this.keepAlive(keepAlive.call);
-      if (!this.#unanswered.has(keyOf(replyTo, keepAlive))) send({ ...keepAlive, answer: MOVED }).catch(() => {});
+      if (!this.#unanswered.has(keyOf(replyTo, keepAlive))) send({ ...keepAlive, response: MOVED }).catch(() => {});
       return;
     }
     if (message === null) return this.receiveProbe(name, readProbe(forwarded));
@@ -344,21 +344,25 @@ class ExecutorRegistration {
     const call = { ...message, name, caller: user ?? forwarded.caller, user, secretIds, receivedAtMs, usage: null };
     // Starts the query for revoked secrets now, so that it overlaps the query for the call's status.
     void this.#revocations.refresh(call);
-    const reply = (answer: ActorAnswer) => send({ call: idOf(call), attempt: call.attempt, answer });
-    await this.#slots.keepUntil(name, this.#answer(call, forwarded, reply));
+    const reply = (response: ActorResponse) => send({ call: idOf(call), attempt: call.attempt, response });
+    await this.#slots.keepUntil(name, this.#respond(call, forwarded, reply));
   }
 
-  async #answer(call: ActorCall, forwarded: Forwarded, reply: (answer: ActorAnswer) => Promise<number>): Promise<void> {
+  async #respond(
+    call: ActorCall,
+    forwarded: Forwarded,
+    reply: (response: ActorResponse) => Promise<number>,
+  ): Promise<void> {
     const key = keyOf(forwarded.replyTo, { call: idOf(call), attempt: call.attempt });
     this.#unanswered.set(key, true);
-    const answer = await this.#remoteCalls.handle(call, forwarded);
+    const response = await this.#remoteCalls.handle(call, forwarded);
     this.#unanswered.delete(key);
     try {
-      if ((await reply(answer)) === 0) await this.#waitForRepetition(answer);
+      if ((await reply(response)) === 0) await this.#waitForRepetition(response);
     } catch (error) {
-      if (!hasCode(error, "TOO_LARGE")) return this.#waitForRepetition(answer);
+      if (!hasCode(error, "TOO_LARGE")) return this.#waitForRepetition(response);
       // If the call was saved, any code but `UNKNOWN_OUTCOME` would wrongly tell the caller that nothing has changed.
-      const code = answer.type === "done" && answer.isSaved ? "UNKNOWN_OUTCOME" : error.code;
+      const code = response.type === "done" && response.isSaved ? "UNKNOWN_OUTCOME" : error.code;
       const failure = { isRejection: false, isPublic: true, code, message: messageOf(error), details: {} };
       await reply({ type: "failed", error: failure }).catch(() => {});
     }
@@ -368,8 +372,8 @@ class ExecutorRegistration {
    * Delays the move of an actor after an answer could not be delivered. The caller will repeat the call, and only this
    * process knows an answer that was not saved.
    */
-  async #waitForRepetition(answer: ActorAnswer): Promise<void> {
-    if (isUnsaved(answer)) await sleep(this.#options.environment.clock, KEEP_ALIVE_MS, this.#lease.signal);
+  async #waitForRepetition(response: ActorResponse): Promise<void> {
+    if (isUnsaved(response)) await sleep(this.#options.environment.clock, KEEP_ALIVE_MS, this.#lease.signal);
   }
 
   /** Returns an actor, and loads it first if it is not in memory. */

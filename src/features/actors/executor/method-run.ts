@@ -7,7 +7,7 @@ import { ConclaveError } from "../../../platform/errors.ts";
 import { exposeSignal } from "../../../platform/runtime/async/abort.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
 import type { AnyActor } from "../definition.ts";
-import { type ActorAnswer, type ActorCall, DEFAULT_TIMEOUT_MS, InvalidCall } from "../messages.ts";
+import { type ActorCall, type ActorResponse, DEFAULT_TIMEOUT_MS, InvalidCall } from "../messages.ts";
 import { CallingMethod } from "./calling-method.ts";
 
 /** The parts of the actor that a run needs. */
@@ -44,7 +44,7 @@ export class MethodRun extends CallingMethod {
   #abandon: ((reason: ConclaveError) => void) | null = null;
   #hasEnded = false;
   /** Null unless the method streams to a caller. */
-  stream: { readonly hasLeft: boolean; readonly end: (answer: ActorAnswer) => void } | null = null;
+  stream: { readonly hasLeft: boolean; readonly end: (response: ActorResponse) => void } | null = null;
 
   /** @param expiresAtMs when the caller no longer waits; infinite if there is no caller */
   constructor(owner: RunOwner, call: ActorCall, expiresAtMs: number, sinceMs: number | null) {

@@ -17,8 +17,8 @@ import { CALLING_TIMER, MAX_CONVERSATION_LENGTH } from "../machine/arguments.ts"
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";
 import {
-  type ActorAnswer,
   type ActorCall,
+  type ActorResponse,
   type CallMessage,
   type CallUsage,
   failed,
@@ -101,9 +101,9 @@ class Period {
   /**
    * Counts every answer, because an answer that is not saved now can be saved with a later call (`call-sequencer.ts`).
    */
-  addAnswer(call: ActorCall, answer: ActorAnswer): void {
-    if (answer.type === "done") this.#addResult(call, Math.min(answer.result.byteLength, MAX_OVERTAKEN_BYTES));
-    if (answer.type === "failed") this.#addResult(call, MAX_OVERTAKEN_BYTES);
+  addResponse(call: ActorCall, response: ActorResponse): void {
+    if (response.type === "done") this.#addResult(call, Math.min(response.result.byteLength, MAX_OVERTAKEN_BYTES));
+    if (response.type === "failed") this.#addResult(call, MAX_OVERTAKEN_BYTES);
   }
 
   #addResult({ user, name, conversation }: ActorCall, resultBytes: number): void {
@@ -125,7 +125,7 @@ interface OpenAttempts {
 
 export class RemoteCalls {
   readonly #environment: ClientEnvironment;
-  readonly #run: (call: ActorCall) => Promise<ActorAnswer>;
+  readonly #run: (call: ActorCall) => Promise<ActorResponse>;
   readonly #calls = new TokenLimit(TOKEN_LIMITS.calls);
   readonly #callBytes = new TokenLimit(TOKEN_LIMITS.callBytes);
   readonly #methodBytes = new TokenLimit(TOKEN_LIMITS.methodBytes);
@@ -138,14 +138,14 @@ export class RemoteCalls {
   #period = new Period(Number.NEGATIVE_INFINITY, 0);
 
   /** @param run never rejects */
-  constructor(environment: ClientEnvironment, run: (call: ActorCall) => Promise<ActorAnswer>) {
+  constructor(environment: ClientEnvironment, run: (call: ActorCall) => Promise<ActorResponse>) {
     this.#environment = environment;
     this.#run = run;
     this.#rate = new TokenRate(environment.clock);
   }
 
   /** Never rejects. */
-  async handle(call: ActorCall, { body, quotaBytes, caller }: Forwarded): Promise<ActorAnswer> {
+  async handle(call: ActorCall, { body, quotaBytes, caller }: Forwarded): Promise<ActorResponse> {
     const { user } = call;
     if (user === null) return this.#run(call);
     // A secret with a subject can issue tokens only for that subject.
@@ -157,10 +157,10 @@ export class RemoteCalls {
     if (!this.#hasRoom(user, call.kind === "cancel" ? 2 : 1)) return MOVED;
     this.#period.addActor(call);
     const attempts = this.#addAttempt(call, body.byteLength);
-    const answer = await this.#run({ ...call, usage: this.#usageOf(call, user, attempts) });
+    const response = await this.#run({ ...call, usage: this.#usageOf(call, user, attempts) });
     this.#removeAttempt(call, attempts);
-    this.#period.addAnswer(call, answer);
-    return withoutInternals(answer, call);
+    this.#period.addResponse(call, response);
+    return withoutInternals(response, call);
   }
 
   #hasRoom(user: string, factor: number): boolean {
@@ -219,12 +219,12 @@ export class RemoteCalls {
 }
 
 /** Returns the answer for a user, who gets only the code of an error that might reveal details of the program. */
-export function withoutInternals(answer: ActorAnswer, { name, method }: ActorCall): ActorAnswer {
-  if (answer.type !== "failed" || answer.error.isPublic) return answer;
-  const code = isErrorCode(answer.error.code) ? answer.error.code : "ACTOR_FAILED";
+export function withoutInternals(response: ActorResponse, { name, method }: ActorCall): ActorResponse {
+  if (response.type !== "failed" || response.error.isPublic) return response;
+  const code = isErrorCode(response.error.code) ? response.error.code : "ACTOR_FAILED";
   // Only the program can correct such a mistake of its method, and no other process learns the reason.
   if (code === "INVALID_ARGUMENT")
-    warn("actor-invalid-argument", `${name}.${method} has failed: ${answer.error.message}`);
+    warn("actor-invalid-argument", `${name}.${method} has failed: ${response.error.message}`);
   const message = `${name}.${method}: ${ERROR_CODES[code]}`;
-  return { type: "failed", error: { ...answer.error, code, message, details: {} } };
+  return { type: "failed", error: { ...response.error, code, message, details: {} } };
 }

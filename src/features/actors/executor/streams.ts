@@ -10,7 +10,7 @@ import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock } from "../../../platform/runtime/environment.ts";
 import { TOKEN_LIMITS, TokenLimit } from "../../../platform/security/token-limits.ts";
 import type { Turns } from "../../shared/turns.ts";
-import { type ActorAnswer, type ActorCall, failed, InvalidCall, idOf, KEEP_ALIVE_MS, MOVED } from "../messages.ts";
+import { type ActorCall, type ActorResponse, failed, InvalidCall, idOf, KEEP_ALIVE_MS, MOVED } from "../messages.ts";
 import { type StreamItems, type StreamRequest, WINDOW_BYTES, WINDOW_ITEMS } from "../stream-messages.ts";
 import { encode } from "./encode.ts";
 import type { MethodRun } from "./method-run.ts";
@@ -124,7 +124,7 @@ export class Stream {
   #received = 0;
   #sent = 0;
   #round = 0;
-  #end: ActorAnswer | null = null;
+  #end: ActorResponse | null = null;
   #willSend = false;
   #onRead: (() => void) | null = null;
   #heardAtMs: number;
@@ -212,17 +212,17 @@ export class Stream {
   }
 
   /** Queues an item for the caller. It is called in order, after the changes before the item are saved. */
-  readonly add = (answer: ActorAnswer): void => {
+  readonly add = (response: ActorResponse): void => {
     if (this.#end !== null || this.hasLeft) return;
-    if (answer.type === "done") this.#items.push(answer.result);
-    else this.end(answer);
+    if (response.type === "done") this.#items.push(response.result);
+    else this.end(response);
     this.#sendSoon();
   };
 
   /** Queues the end of the stream, with the method's result or error. */
-  readonly end = (answer: ActorAnswer): void => {
+  readonly end = (response: ActorResponse): void => {
     const { call } = this.run;
-    this.#end ??= call.user === null ? answer : withoutInternals(answer, call);
+    this.#end ??= call.user === null ? response : withoutInternals(response, call);
     this.#sendSoon();
   };
 
@@ -317,7 +317,7 @@ export class Stream {
    * Ends the stream with an error. If that message is lost, the caller learns at its next request that the stream is
    * gone.
    */
-  #fail(end: ActorAnswer, items = this.#items.slice(this.#received - this.#consumed)): void {
+  #fail(end: ActorResponse, items = this.#items.slice(this.#received - this.#consumed)): void {
     const { name } = this.run.call;
     this.#reader
       ?.send({ stream: this.#reader.id, name, round: this.#round, start: this.#received, items, end })

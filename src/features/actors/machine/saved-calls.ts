@@ -51,14 +51,14 @@ export interface CallAttempt {
  * A call that has changed nothing, and after which a later call from the same caller is saved. Its encoded answer is
  * saved too, because the caller might not have received it. See `call-sequencer.ts`.
  */
-export type OvertakenCall = readonly [call: CallAttempt, answer: Uint8Array];
+export type OvertakenCall = readonly [call: CallAttempt, response: Uint8Array];
 
 export type CallStatus =
   /** The call has not taken effect, so this attempt may run. */
   | { readonly type: "new" }
   | { readonly type: "saved"; readonly result: Uint8Array }
   /** The call has changed nothing, and a later call from the same caller has taken effect. */
-  | { readonly type: "overtaken"; readonly answer: Uint8Array }
+  | { readonly type: "overtaken"; readonly response: Uint8Array }
   /**
    * This attempt can no longer be saved, because of `closeCall`, or because its conversation already has a later call.
    */
@@ -145,11 +145,11 @@ function findLast(state: State, name: string, { conversation, timer }: CallAttem
  * Saves the answer of an overtaken call, unless its conversation already has a result for that call, or has a later
  * call.
  */
-export function saveOvertaken(state: State, name: string, [call, answer]: OvertakenCall): void {
+export function saveOvertaken(state: State, name: string, [call, response]: OvertakenCall): void {
   const last = findLast(state, name, call);
   if (last !== undefined && last.number > call.number) return;
   if (last?.number === call.number && (last.result !== null || last.failures > (call.timer?.failures ?? 0))) return;
-  saveCall(state, name, call, null, answer);
+  saveCall(state, name, call, null, response);
 }
 
 /** @param name the actor that is called */
@@ -159,7 +159,7 @@ export function statusOf(state: State, name: string, call: CallAttempt): CallSta
   if (last?.number === call.number) {
     if (last.result !== null) return { type: "saved", result: last.result };
     const failures = (call.timer?.failures ?? 0) - last.failures;
-    if (last.answer !== undefined && failures === 0) return { type: "overtaken", answer: last.answer };
+    if (last.response !== undefined && failures === 0) return { type: "overtaken", response: last.response };
     if ((failures || call.attempt - last.attempt) <= 0) return { type: "closed" };
   }
   const isKnown = call.sinceMs >= state.generations.oldMs || isKept(state, call) || isScheduled(state, call.timer);
@@ -176,11 +176,17 @@ export function saveCall(
   name: string,
   call: CallAttempt,
   result: Uint8Array | null,
-  answer?: Uint8Array,
+  response?: Uint8Array,
 ): void {
   const { conversation, number, attempt, timer } = call;
   const [type] = splitName(name);
-  const saved = { number, failures: timer?.failures ?? 0, attempt, result, ...(answer !== undefined && { answer }) };
+  const saved = {
+    number,
+    failures: timer?.failures ?? 0,
+    attempt,
+    result,
+    ...(response !== undefined && { response }),
+  };
   const key = `${type}/${conversation}`;
   if (timer !== null && isScheduled(state, timer)) state.timerCalls.put(timer.id, { id: key, call: saved });
   else {

@@ -129,7 +129,7 @@ export interface SavedCall {
    * Set only if this call has changed nothing, and a later call from its caller was saved. It is the encoded answer, or
    * an encoded null if the answer was too large.
    */
-  readonly answer?: Uint8Array;
+  readonly response?: Uint8Array;
 }
 
 type WithId<T = unknown> = T & { readonly id: string };

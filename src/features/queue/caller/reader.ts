@@ -12,7 +12,7 @@ import { damagedError, decodeData, readData, resultNotStored } from "../data.ts"
 import { readJournal } from "../journal.ts";
 import { isJobId } from "../machine/arguments.ts";
 import type { Cursor } from "../machine/job-list.ts";
-import type { GroupInfo, JobAnswer, JobRequest, JobView } from "../machine/queries.ts";
+import type { GroupInfo, JobRequest, JobResponse, JobView } from "../machine/queries.ts";
 import { type GetFlowOptions, type GetGroupsOptions, type GetJobsOptions, toSelectedGroup } from "../options.ts";
 import type { Child, FailureCause, JobState, OfJob, WaitingFor } from "../records.ts";
 import type { Transition } from "../transitions.ts";
@@ -168,10 +168,10 @@ export class JobReader<T> {
     const children: FlowNode[] = [];
     while (children.length < (job.children?.count ?? 0)) {
       const request = { queue, id, serial, first: children.length, limit: MAX_PAGE_SIZE, withResults: false };
-      const answer = await translateRejections(this.#client.machine().children(request, options));
-      if (answer === null) break;
-      const jobs = await Promise.all(answer.page.map((link) => this.#readInFlow(link, options)));
-      for (const [i, link] of answer.page.entries()) {
+      const response = await translateRejections(this.#client.machine().children(request, options));
+      if (response === null) break;
+      const jobs = await Promise.all(response.page.map((link) => this.#readInFlow(link, options)));
+      for (const [i, link] of response.page.entries()) {
         const child = jobs[i];
         if (!child || child.parent?.key !== job.children?.key) children.push(toMissingNode(link, state));
         else children.push(await this.#toFlowNode(link.queue, child, link.onFailure !== "fail", options));
@@ -229,13 +229,13 @@ export class JobReader<T> {
     return { job, revision };
   }
 
-  #read(request: JobRequest, options: ReadOptions): Promise<JobAnswer> {
+  #read(request: JobRequest, options: ReadOptions): Promise<JobResponse> {
     const { environment, machine } = this.#client;
     return translateRejections(waitForPayloads(environment, () => machine().job(request, options), options));
   }
 }
 
-type ExistingJob = JobAnswer & { readonly job: JobView };
+type ExistingJob = JobResponse & { readonly job: JobView };
 
 /** Returns the node for a child that is no longer kept. */
 function toMissingNode({ queue, id, name = "", onFailure, outcome }: Child, parentState: JobState): FlowNode {

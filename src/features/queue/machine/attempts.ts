@@ -113,7 +113,7 @@ export const consumerCommands = {
    */
   ack(state: State, { queue: name, acks }: AckRequest, context: Context): boolean[] {
     const claims = new ResultClaims();
-    const answers = acks.map((ack) => {
+    const responses = acks.map((ack) => {
       const { id, serial, token, result, resultError, at, workerKeep } = ack;
       checkBytes("result", result);
       state.batch.checkOutput();
@@ -130,7 +130,7 @@ export const consumerCommands = {
       return true;
     });
     claims.check(openQueue(state, name), context);
-    return answers;
+    return responses;
   },
 
   /** Reports a failed attempt. Returns the new state of the job, or null if the consumer has lost the job. */

@@ -1,5 +1,5 @@
 /**
- * Bounds the work of one command, so that it neither blocks the node nor exceeds `MAX_ANSWER_BYTES`. Long work checks
+ * Bounds the work of one command, so that it neither blocks the node nor exceeds `MAX_RESPONSE_BYTES`. Long work checks
  * its batch after each job, and leaves the rest to a later command. Work that has to be atomic is rejected instead.
  */
 

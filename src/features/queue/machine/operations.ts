@@ -74,13 +74,13 @@ export const operationCommands = {
     const [states, lastSerial] = [SWEPT_STATES.filter((one) => given.includes(one)), context.fencingToken()];
     const sweep = { filter, lastSerial, states, index: 0, cursor: null, limit, mustRepeat: false };
     const operation = { id: `${lastSerial}`, action, resume, isSelective, count: 0, walk: null, sweep };
-    return answer(state, queue, operation, context);
+    return respond(state, queue, operation, context);
   },
 
   /** Returns null if the operation has expired. */
   continueOperation(state: State, { queue, id }: OfJob, context: Context): OperationStatus | null {
     const operation = state.operations.get(queue, id);
-    return operation === undefined ? null : answer(state, queue, operation, context);
+    return operation === undefined ? null : respond(state, queue, operation, context);
   },
 
   /** Runs when the timer that continues an operation has fired. */
@@ -102,11 +102,11 @@ function beginAt(state: State, of: OfJob, action: Action, context: Context): Ope
   const job = state.findJob(of);
   if (job === undefined) return UNCHANGED;
   const start = { id: `${context.fencingToken()}`, count: 0, walk: newWalk(of.queue, job), sweep: null };
-  return answer(state, of.queue, { ...action, ...start }, context);
+  return respond(state, of.queue, { ...action, ...start }, context);
 }
 
 /** Runs a batch for the client of an operation. */
-function answer(state: State, queue: string, before: Operation, context: Context): OperationStatus {
+function respond(state: State, queue: string, before: Operation, context: Context): OperationStatus {
   const ids: string[] = [];
   const operation = runBatch(state, queue, before, ids, context);
   const { id, count, refusal } = operation;

@@ -97,7 +97,7 @@ export const producerCommands = {
 class Adder {
   readonly #isFromBullmq: boolean;
   readonly #context: Context;
-  readonly #answers: Pushed[] = [];
+  readonly #responses: Pushed[] = [];
   /** The added jobs that await children, by `joinNames` of their queue and id. */
   readonly #parents = new Map<string, readonly [QueueState, id: string]>();
 
@@ -115,9 +115,9 @@ class Adder {
     }
     const options = toOptions(queue, entry, this.#context);
     for (const job of [entry, ...similar.map(([id, data, delayMs]) => ({ id, data, delayMs }))]) {
-      const answer = this.#addOne(queue, job, options);
-      this.#answers.push(answer);
-      batch.countOutput(answer.id);
+      const response = this.#addOne(queue, job, options);
+      this.#responses.push(response);
+      batch.countOutput(response.id);
       batch.checkOutput();
     }
   }
@@ -127,7 +127,7 @@ class Adder {
       closeChildren(queue, id, this.#context);
       queue.state.batch.checkOutput();
     }
-    return this.#answers;
+    return this.#responses;
   }
 
   #addOne(queue: QueueState, entry: Entry, options: StoredOptions): Pushed {
@@ -145,9 +145,9 @@ class Adder {
     }
     const identified = { ...job, deduplicationId: deduplication.id };
     const decide = this.#isFromBullmq ? deduplicateAsBullmq : deduplicate;
-    const { isAdded, ...answer } = decide(queue, identified, deduplication, this.#context);
+    const { isAdded, ...response } = decide(queue, identified, deduplication, this.#context);
     if (isAdded) this.#addNew(queue, identified, entry);
-    return answer;
+    return response;
   }
 
   #addNew(queue: QueueState, job: AddedJob, { descendants, parent, awaitsChildren, delayMs }: Entry): void {

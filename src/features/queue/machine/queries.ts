@@ -78,7 +78,7 @@ export interface JobRequest extends OfSerial {
   readonly isForFlow?: boolean | undefined;
 }
 
-export interface JobAnswer {
+export interface JobResponse {
   /** Null if the job is unknown. A recently removed job is returned without its data. */
   readonly job: JobView | null;
   readonly revision: number;
@@ -213,7 +213,7 @@ export const queueQueries = {
   },
 };
 
-function findJob(state: State, request: JobRequest, { revision }: QueryContext): JobAnswer {
+function findJob(state: State, request: JobRequest, { revision }: QueryContext): JobResponse {
   const { queue, id, serial, isBrief } = request;
   const open = state.jobs.get(queue, id);
   const isOpen = open !== undefined && (serial === undefined || serial === open.serial);

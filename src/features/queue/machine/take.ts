@@ -24,7 +24,7 @@ import type { Context, QueueState, State } from "./state.ts";
  * The maximum of `bytesOf` for the jobs of one answer. A larger job is sent in an answer of its own. This also bounds
  * the events, which have only ids and names.
  */
-const MAX_ANSWER_BYTES = 256 * 1024;
+const MAX_RESPONSE_BYTES = 256 * 1024;
 
 /** About the memory that a job needs in addition while it is active, including its timer. */
 const ACTIVE_JOB_BYTES = 1_000;
@@ -48,13 +48,13 @@ export interface TakeRequest extends OfConsumer, Omit<Start, "label">, Throttled
   readonly first: number;
 }
 
-export interface AnsweredJob extends AssignedJob {
+export interface JobInResponse extends AssignedJob {
   /** All that is stored about the job. It does not repeat `data`. */
   readonly record?: JobRecordView;
 }
 
-export interface TakeAnswer {
-  readonly jobs: readonly AnsweredJob[];
+export interface TakeResponse {
+  readonly jobs: readonly JobInResponse[];
   /** The time for which the request's throttle lets no further job start; 0 if it has room. */
   readonly throttledMs: number;
   /** True if a further request would get jobs. */
@@ -64,7 +64,7 @@ export interface TakeAnswer {
 }
 
 /** Takes the next jobs, in the order that `groups.ts` decides. */
-export function take(state: State, request: TakeRequest, context: Context): TakeAnswer {
+export function take(state: State, request: TakeRequest, context: Context): TakeResponse {
   const { queue: name, consumer, first } = request;
   const queue = openQueue(state, name);
   context.idleWorkers?.handleTake(consumer);
@@ -78,13 +78,13 @@ export function take(state: State, request: TakeRequest, context: Context): Take
 }
 
 /** Assigns jobs to a consumer, as many as fit into one answer. */
-function takeJobs(queue: QueueState, request: TakeRequest, context: Context): AnsweredJob[] {
+function takeJobs(queue: QueueState, request: TakeRequest, context: Context): JobInResponse[] {
   const { consumer: requester, first, count } = request;
   // A client repeats these numbers only if it never received their jobs. If such a job has stalled in the meantime, it
   // never started, so it gets its attempt back.
   for (let i = 0; i < count && queue.stalled.size > 0; i++)
     cancelStalledAttempt(queue, consumerOf(requester, first + i));
-  const jobs: AnsweredJob[] = [];
+  const jobs: JobInResponse[] = [];
   for (let bytes = 0; jobs.length < count; ) {
     const consumer = consumerOf(requester, first + jobs.length);
     // Ending a cancelled job can end all its ancestors, which is much work.
@@ -97,7 +97,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : bytesOf(job, start);
-    if (jobs.length > 0 && bytes > MAX_ANSWER_BYTES) break;
+    if (jobs.length > 0 && bytes > MAX_RESPONSE_BYTES) break;
     if (held === undefined) endGivenTurn(queue, job, context);
     const active = held === undefined ? assign(queue, job, consumer, start, context) : job;
     // A parent that a dependency has aborted is taken only to fail, so the throttle does not count it.
@@ -105,7 +105,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): An
     // Restarts the timeout also for a job that the consumer already holds, because the client counts from this request.
     const assigned = restartDeadline(queue, active, context);
     jobs.push(request.needsRecords ? { ...assigned, record: { ...recordOf(active), data: "" } } : assigned);
-    if (bytes > MAX_ANSWER_BYTES) break;
+    if (bytes > MAX_RESPONSE_BYTES) break;
   }
   return jobs;
 }

@@ -36,10 +36,10 @@ export async function fetchChildren(
     machine().children({ ...parent, first: children.length, withResults: true }, { ...OWN_REQUEST, signal });
   try {
     for (;;) {
-      const answer = await readWhenAvailable(environment, query, signal);
-      if (answer === null || answer.isFinished || answer.counts.pending > 0) return null;
-      for (const { outcome, ...link } of answer.page) children.push({ ...(outcome as ChildOutcome), ...link });
-      if (children.length === answer.count) return children;
+      const response = await readWhenAvailable(environment, query, signal);
+      if (response === null || response.isFinished || response.counts.pending > 0) return null;
+      for (const { outcome, ...link } of response.page) children.push({ ...(outcome as ChildOutcome), ...link });
+      if (children.length === response.count) return children;
     }
   } catch (error) {
     throw hasCode(error, "ABORTED") ? signal.reason : error;

@@ -55,8 +55,8 @@ export class Completions {
 
   #send(all: readonly OpenAck[]): void {
     const acks = all.map(({ ack: { queue: _, ...ack } }) => ack);
-    const resolveAll = (answers: readonly boolean[]): void => {
-      for (const [i, { resolve }] of all.entries()) resolve(answers[i] === true);
+    const resolveAll = (responses: readonly boolean[]): void => {
+      for (const [i, { resolve }] of all.entries()) resolve(responses[i] === true);
     };
     // If a batch fails, sends each acknowledgement again by itself, so that each job gets its own result or error.
     // An acknowledgement is idempotent.

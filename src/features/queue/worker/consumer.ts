@@ -15,7 +15,7 @@ import { joinNames } from "../../shared/checks.ts";
 import type { Pusher } from "../caller/push.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
 import { MAX_TAKE_COUNT } from "../machine/arguments.ts";
-import type { TakeAnswer } from "../machine/take.ts";
+import type { TakeResponse } from "../machine/take.ts";
 import { type AssignedJob, needsConfirmation, type OfConsumer, type TakeOptions } from "../records.ts";
 import { type Supply, TakeRequests } from "./take-requests.ts";
 import { TakenJob } from "./taken-job.ts";
@@ -126,14 +126,14 @@ class Consumer {
       signal.throwIfAborted();
       this.#setOpen(false);
       const askedMs = environment.clock.nowMs();
-      const answer = await this.#requests.ask(Math.min(this.#calls.size, share), this.#options, { signal });
+      const response = await this.#requests.ask(Math.min(this.#calls.size, share), this.#options, { signal });
       signal.throwIfAborted();
-      const { jobs, hasMore, revision } = answer;
-      const answeredMs = environment.clock.nowMs();
-      const isLate = answeredMs - askedMs >= visibilityTimeoutMs / 2;
+      const { jobs, hasMore, revision } = response;
+      const respondedMs = environment.clock.nowMs();
+      const isLate = respondedMs - askedMs >= visibilityTimeoutMs / 2;
       const mustConfirm = jobs.some((job) => isLate || needsConfirmation(job));
-      if (mustConfirm && !(await this.#confirm(answer))) continue;
-      const [first] = this.#deliver(jobs, mustConfirm ? answeredMs : askedMs, revision);
+      if (mustConfirm && !(await this.#confirm(response))) continue;
+      const [first] = this.#deliver(jobs, mustConfirm ? respondedMs : askedMs, revision);
       mustWait = !hasMore || jobs.length >= share;
       if (this.#calls.size === 0) this.#leave();
       else if (jobs.some(runsAlone)) {
@@ -153,14 +153,14 @@ class Consumer {
    * Confirms the start of jobs by extending them, see `needsConfirmation`. If that does not succeed in time, gives the
    * jobs back, and returns false. A cancelled job is delivered with its signal aborted, and `takeNext` gives it back.
    */
-  async #confirm(answer: TakeAnswer): Promise<boolean> {
+  async #confirm(response: TakeResponse): Promise<boolean> {
     const { environment, openJobs } = this.#client;
     const { queue, visibilityTimeoutMs } = this.#options;
     const options = { timeoutMs: visibilityTimeoutMs * CONFIRMATION_SHARE, signal: this.#ended.signal };
     const deadlineMs = environment.clock.nowMs() + options.timeoutMs;
-    const outcomes = await this.#requests.confirm(answer, options);
-    for (const [i, { token }] of answer.jobs.entries()) {
-      if (outcomes[i] === "cancelled") openJobs.cancellations.cancel(token, answer.revision);
+    const outcomes = await this.#requests.confirm(response, options);
+    for (const [i, { token }] of response.jobs.entries()) {
+      if (outcomes[i] === "cancelled") openJobs.cancellations.cancel(token, response.revision);
     }
     this.#ended.signal.throwIfAborted();
     if (!outcomes.includes("lost") && environment.clock.nowMs() <= deadlineMs) return true;

@@ -91,9 +91,9 @@ export class Reservation {
   async extend(options: CallOptions): Promise<void> {
     if (this.end !== null) return;
     const requestedMs = this.#client.environment.clock.nowMs();
-    const answer = await this.#client.machine().extend(this.job, options);
-    if (answer === "extended") this.#expiry.extend(requestedMs + safeTtlMs(this.delivery.visibilityTimeoutMs));
-    else if (answer === "cancelled") this.cancel();
+    const response = await this.#client.machine().extend(this.job, options);
+    if (response === "extended") this.#expiry.extend(requestedMs + safeTtlMs(this.delivery.visibilityTimeoutMs));
+    else if (response === "cancelled") this.cancel();
     else this.stop("lost");
   }
 

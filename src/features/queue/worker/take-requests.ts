@@ -5,7 +5,7 @@ import type { CallOptions } from "../../../client/options.ts";
 import { ConclaveError, hasCode } from "../../../platform/errors.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { type QueueClientOptions, warnOfQueue } from "../context.ts";
-import type { TakeAnswer, TakeRequest } from "../machine/take.ts";
+import type { TakeRequest, TakeResponse } from "../machine/take.ts";
 import { consumerOf, type OfConsumer } from "../records.ts";
 
 const LAST_ATTEMPT =
@@ -21,7 +21,7 @@ type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "proce
  */
 export interface Supply {
   /** The most recent answer, if it has left no job. */
-  drained: Pick<TakeAnswer, "throttledMs"> | null;
+  drained: Pick<TakeResponse, "throttledMs"> | null;
 }
 
 export class TakeRequests {
@@ -58,17 +58,17 @@ export class TakeRequests {
    *
    * @throws ConclaveError `BUSY` if no job can start because of the quota; the errors of a command
    */
-  async ask(wanted: number, terms: Terms, options: CallOptions = {}): Promise<TakeAnswer> {
+  async ask(wanted: number, terms: Terms, options: CallOptions = {}): Promise<TakeResponse> {
     const before = this.#unanswered;
     const count = Math.max(wanted, before);
     const process = this.#client.environment.processName;
     const request = { ...terms, queue: this.#queue, consumer: this.id, first: this.#received, count, process };
     this.#unanswered = count;
     try {
-      const answer = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));
-      this.#unanswered = answer.jobs.length;
-      this.#supply.drained = answer.hasMore ? null : { throttledMs: answer.throttledMs };
-      return answer;
+      const response = await translateRejections(this.#client.machine().take(request, { ...OWN_REQUEST, ...options }));
+      this.#unanswered = response.jobs.length;
+      this.#supply.drained = response.hasMore ? null : { throttledMs: response.throttledMs };
+      return response;
     } catch (error) {
       if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
       this.#unanswered = before;
@@ -79,7 +79,7 @@ export class TakeRequests {
   }
 
   /** Confirms the start of jobs by extending them, see `needsConfirmation`. A job without an answer counts as lost. */
-  confirm({ jobs }: TakeAnswer, options: CallOptions = {}): Promise<("extended" | "cancelled" | "lost")[]> {
+  confirm({ jobs }: TakeResponse, options: CallOptions = {}): Promise<("extended" | "cancelled" | "lost")[]> {
     const { environment, machine } = this.#client;
     const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
       // Warns before the job starts, because no worker can report the failure if the job crashes this process too.

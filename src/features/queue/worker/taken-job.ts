@@ -532,12 +532,12 @@ export class TakenJob<T> implements Job<T>, Origin {
     const send = () => machine().waitForChildren({ ...this.#toReport(), descendants, mayWait }, options);
     this.#signal.suspend();
     try {
-      const answer = await translateRejections(retryUntilAvailable(environment, send, this.ended));
-      if (answer === "aborted") throw new ConclaveError("JOB_FAILED", `Job "${this.id}" ${CHILD_HAS_FAILED}`);
-      if (answer === "cancelled") this.#reservation.cancel();
-      this.#reservation.stop(answer === "waiting" ? "finished" : "lost");
-      if (answer !== "lost") this.#setReturned();
-      if (answer !== "waiting") throw this.#error(this.isCancelled ? "ABORTED" : "LOST");
+      const response = await translateRejections(retryUntilAvailable(environment, send, this.ended));
+      if (response === "aborted") throw new ConclaveError("JOB_FAILED", `Job "${this.id}" ${CHILD_HAS_FAILED}`);
+      if (response === "cancelled") this.#reservation.cancel();
+      this.#reservation.stop(response === "waiting" ? "finished" : "lost");
+      if (response !== "lost") this.#setReturned();
+      if (response !== "waiting") throw this.#error(this.isCancelled ? "ABORTED" : "LOST");
     } catch (error) {
       this.#signal.resume();
       throw error;

@@ -171,8 +171,8 @@ export async function ownerState(folder: string, owner: Owner, isCopy = false): 
   const { socket, scope, pidScope, bootId } = owner;
   const isInScope = scope !== "" && scope === (await scopeOf(folder, socket !== null));
   if (socket === null) return isInScope ? processState(owner) : "unknown";
-  const answer = await withSocketAddress(folder, socket, connect).catch((): State => "unknown");
-  if (answer !== "refused") return answer;
+  const response = await withSocketAddress(folder, socket, connect).catch((): State => "unknown");
+  if (response !== "refused") return response;
   if (await hasOriginalSocket(path.join(folder, socket), owner)) {
     if (await mayBeOverloaded(owner)) return "running";
   } else if (!isCopy) {

@@ -39,7 +39,7 @@ export interface HttpRequest {
   /**
    * The time limit for the head of the response, counted from when the request gets a connection. Default: unlimited.
    */
-  readonly answerTimeoutMs?: number;
+  readonly responseTimeoutMs?: number;
 }
 
 const MAX_CONNECTIONS = 64;
@@ -71,7 +71,7 @@ export class HttpClient {
   /** Sends a POST request. Resolves with the head of the response. @throws HttpFailure */
   post(
     url: URL,
-    { headers, body, signal, isStream, isUrgent, answerTimeoutMs }: HttpRequest,
+    { headers, body, signal, isStream, isUrgent, responseTimeoutMs }: HttpRequest,
   ): Promise<IncomingMessage> {
     const isSecure = url.protocol === "https:";
     const options: RequestOptions = {
@@ -102,8 +102,8 @@ export class HttpClient {
       };
       request.once("socket", (socket) => {
         request.reusedSocket = false; // Otherwise Deno sends the request again if the connection closes.
-        if (answerTimeoutMs !== undefined) {
-          const timer = standardClock.setTimer(answerTimeoutMs, () => destroy("The server did not answer in time."));
+        if (responseTimeoutMs !== undefined) {
+          const timer = standardClock.setTimer(responseTimeoutMs, () => destroy("The server did not answer in time."));
           request.once("response", () => timer.cancel()).once("close", () => timer.cancel());
         }
         isConnected = socket.connecting !== true;

@@ -28,7 +28,7 @@ async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => 
   if (isShared) throw new ConclaveError("ADDRESS_IN_USE", PORTS_ARE_SHARED);
   const sockets = new Acceptor(options, accept);
   const router = new Router("/", guardPages(options, sockets.strangers));
-  const http = createHttpServer((request, response) => void router.answer(request, response));
+  const http = createHttpServer((request, response) => void router.respond(request, response));
   http.on("upgrade", (request, stream, head) => {
     if (request.url?.startsWith("/")) sockets.onUpgrade(request, stream, head);
     else stream.destroy(); // Otherwise nothing would handle its errors.

@@ -28,7 +28,7 @@ export function guardPages(options: ListenOptions, strangers: Strangers): Record
 }
 
 async function respond(page: Page, request: IncomingMessage, options: ListenOptions): Promise<PageContent> {
-  const { method = "GET", right, answer } = page;
+  const { method = "GET", right, respond } = page;
   const allowed = method === "GET" ? ["GET", "HEAD"] : [method];
   if (!allowed.includes(request.method ?? "")) {
     return { status: 405, headers: { allow: allowed.join(", ") }, body: `Use ${method}.\n` };
@@ -55,11 +55,11 @@ async function respond(page: Page, request: IncomingMessage, options: ListenOpti
       origin,
       body,
     });
-    if (method === "GET") return answer(withBody(""));
+    if (method === "GET") return respond(withBody(""));
     // Checking the header is enough, because the HTTP parser reads no more bytes than the header states.
     const isBounded = Number(headerOf(request, "content-length")) <= MAX_BODY_BYTES;
     if (!isBounded) return { status: 413, body: `Send at most ${MAX_BODY_BYTES} bytes.\n` };
-    return answer(withBody(await text(request)));
+    return respond(withBody(await text(request)));
   }
   const { status, reason } = denial;
   const headers = status === 401 ? { "www-authenticate": "Bearer" } : {};

@@ -23,7 +23,7 @@ export class Router {
   }
 
   /** Answers a request without an upgrade. Never rejects, because that would end the program. */
-  async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     try {
       if (admitRequest(request)) send(request, response, await this.#getContent(request));
     } catch (error) {

@@ -49,7 +49,7 @@ export function acceptOn(server: Server, path: string, onClose = async (): Promi
     handleRequest: (request, response) => {
       if (upgrades.has(request)) return true;
       if (!router?.hasRoute(request)) return false;
-      void router.answer(request, response);
+      void router.respond(request, response);
       return true;
     },
     listen: async (given, accept) => {

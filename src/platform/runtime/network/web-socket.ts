@@ -11,7 +11,7 @@ export const SOCKET_OPTIONS = {
   skipUTF8Validation: true,
   // Each fragment is kept as an object, even if it has one byte. Browsers send fragments of about 128 KiB.
   maxFragments: 256,
-  // See `answerPings`.
+  // See `respondToPings`.
   autoPong: false,
 } as const;
 
@@ -96,7 +96,7 @@ export function attach(
     terminate(socket);
   };
   socket.on("ping", countUndelivered).on("pong", countUndelivered);
-  answerPings(socket);
+  respondToPings(socket);
   socket.on("message", (data, isBinary) => {
     if (isBinary) return handlers.onMessage(bytesOf(data));
     handlers.onText();
@@ -113,7 +113,7 @@ export function attach(
  * Answers pings, with one pong at a time. While a pong waits for a peer that does not read, only the most recent ping is
  * kept (RFC 6455, section 5.5.3). `ws` would keep 60 pongs, each with the whole chunk in which its ping has arrived.
  */
-function answerPings(socket: WebSocket): void {
+function respondToPings(socket: WebSocket): void {
   /** The data of the ping whose pong is being sent, and of the most recent ping after it. */
   const pings: Uint8Array[] = [];
   const sendNext = (): void => {

@@ -62,7 +62,7 @@ export class Bridge<Remote extends Functions> {
         const { name, args, id } = message;
         const run = (): unknown => functions[name]?.(...(args as never[]));
         if (id === null) run();
-        else void this.#answer(id, run);
+        else void this.#respond(id, run);
         return;
       }
       const call = this.#calls.get(message.id);
@@ -72,7 +72,7 @@ export class Bridge<Remote extends Functions> {
     };
   }
 
-  async #answer(id: number, run: () => unknown): Promise<void> {
+  async #respond(id: number, run: () => unknown): Promise<void> {
     try {
       this.#post({ name: null, id, result: await run(), error: null });
     } catch (error) {

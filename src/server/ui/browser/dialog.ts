@@ -10,7 +10,7 @@ import type { Server } from "./server.ts";
 interface Question {
   readonly action: PageAction;
   /** Called with the answer of the server. */
-  onDone(answer: string): void;
+  onDone(response: string): void;
 }
 
 /**

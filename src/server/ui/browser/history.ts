@@ -76,7 +76,7 @@ export class NodeHistory {
   readonly id: string;
   /** The start of the node's process, by the node's own clock. */
   startedMs = 0;
-  answeredMs = 0;
+  respondedMs = 0;
   states: StateAt[] = [];
   durations: DurationsAt[] = [];
   outages: Outage[] = [];
@@ -148,22 +148,22 @@ export class History {
    *
    * @param aheadMs how far the node's clock is ahead of the time axis
    */
-  add(recording: Recording, aheadMs: number, answeredMs: number): void {
+  add(recording: Recording, aheadMs: number, respondedMs: number): void {
     const node = this.node(recording.id);
-    if (recording.startedMs !== node.startedMs) this.#beginProcess(node, recording.startedMs - aheadMs, answeredMs);
+    if (recording.startedMs !== node.startedMs) this.#beginProcess(node, recording.startedMs - aheadMs, respondedMs);
     node.startedMs = recording.startedMs;
     this.cluster = recording.cluster;
     this.sharedNode =
       recording.sharedNode === undefined ? null : { ...recording.sharedNode, sinceMs: recording.startedMs - aheadMs };
     this.version += 1;
     for (const record of recording.records) this.#addRecord(node, record, record.atMs - aheadMs);
-    this.#endOutage(node, recording, aheadMs, answeredMs);
-    node.answeredMs = answeredMs;
+    this.#endOutage(node, recording, aheadMs, respondedMs);
+    node.respondedMs = respondedMs;
     node.quotas = recording.quotas ?? null;
     node.linked = new Set(recording.members.flatMap(({ id, isLinked }) => (isLinked ? [id] : [])));
     const lastRecord = recording.records.at(-1);
-    this.#noteMembers(recording, lastRecord === undefined ? answeredMs : lastRecord.atMs - aheadMs);
-    if (recording.endMs === null) this.#prune(answeredMs - HISTORY_MS);
+    this.#noteMembers(recording, lastRecord === undefined ? respondedMs : lastRecord.atMs - aheadMs);
+    if (recording.endMs === null) this.#prune(respondedMs - HISTORY_MS);
   }
 
   /**
@@ -174,7 +174,7 @@ export class History {
   addSilence(id: string, isDown: boolean, noticedMs = 0): void {
     const node = this.node(id);
     if (node.outages.at(-1)?.toMs === null) return;
-    node.outages.push({ fromMs: node.answeredMs, toMs: null, isDown, noticedMs });
+    node.outages.push({ fromMs: node.respondedMs, toMs: null, isDown, noticedMs });
     this.version += 1;
   }
 
@@ -198,21 +198,21 @@ export class History {
   #beginProcess(node: NodeHistory, startedMs: number, noticedMs: number): void {
     const last = node.outages.at(-1);
     if (last?.toMs === null) node.outages.splice(-1, 1, { ...last, toMs: startedMs, isDown: true });
-    else node.outages.push({ fromMs: node.answeredMs, toMs: startedMs, isDown: true, noticedMs });
+    else node.outages.push({ fromMs: node.respondedMs, toMs: startedMs, isDown: true, noticedMs });
   }
 
   /**
    * Ends the open outage of a node that answers again. If the node has records from that time, it was running and only
    * the page could not reach it, so the outage is deleted.
    */
-  #endOutage(node: NodeHistory, { records }: Recording, aheadMs: number, answeredMs: number): void {
+  #endOutage(node: NodeHistory, { records }: Recording, aheadMs: number, respondedMs: number): void {
     const last = node.outages.at(-1);
     if (last?.toMs !== null) return;
     node.outages.pop();
     const resumedMs =
-      records.map(({ atMs }) => atMs - aheadMs).find((atMs) => atMs > last.fromMs + 1_000) ?? answeredMs;
-    const wasRunning = resumedMs < last.fromMs + 2_500 && resumedMs < answeredMs - 1_000;
-    if (!wasRunning) node.outages.push({ ...last, toMs: Math.min(resumedMs, answeredMs) });
+      records.map(({ atMs }) => atMs - aheadMs).find((atMs) => atMs > last.fromMs + 1_000) ?? respondedMs;
+    const wasRunning = resumedMs < last.fromMs + 2_500 && resumedMs < respondedMs - 1_000;
+    if (!wasRunning) node.outages.push({ ...last, toMs: Math.min(resumedMs, respondedMs) });
   }
 
   #addRecord(node: NodeHistory, record: TimedRecord, atMs: number): void {

@@ -34,8 +34,8 @@ export function connectListing(
   let timer: ReturnType<typeof setTimeout> | undefined;
 
   const press = (button: Button): void =>
-    void ask(button).then((answer) => {
-      setText("listing-result", answer);
+    void ask(button).then((response) => {
+      setText("listing-result", response);
       return load();
     });
   const draw = (listing: Listing): void => {
@@ -54,12 +54,12 @@ export function connectListing(
     const startMs = performance.now();
     clearTimeout(timer);
     if (isActive() && command !== null) {
-      const answer = await server.readListing(command).catch(({ message }: Error) => message);
+      const response = await server.readListing(command).catch(({ message }: Error) => message);
       if (request !== requests) return;
-      const hasFailed = typeof answer === "string";
-      setText("listing-failure", hasFailed ? answer : "");
+      const hasFailed = typeof response === "string";
+      setText("listing-failure", hasFailed ? response : "");
       element("tables").classList.toggle("stale", hasFailed);
-      if (!hasFailed) draw(answer);
+      if (!hasFailed) draw(response);
     }
     timer = setTimeout(load, pauseAfter(startMs));
   };

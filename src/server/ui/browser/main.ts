@@ -73,7 +73,7 @@ let chartMs = 0;
 
 /** Returns the newest moment that can be shown. That moment does not advance while no node answers. */
 const newest = (): number =>
-  recordings.endMs ?? Math.min(recordings.clocks.toAxis(Date.now()), recordings.answeredMs + 500) - DELAY_MS;
+  recordings.endMs ?? Math.min(recordings.clocks.toAxis(Date.now()), recordings.respondedMs + 500) - DELAY_MS;
 
 const isReplay = (): boolean => recordings.endMs !== null;
 const isDataOnly = (): boolean => server.access?.isAdmin === false;
@@ -92,7 +92,7 @@ function drawFrame(nowMs: number): void {
   const connection = recordings.connection(Date.now());
   document.body.classList.toggle("lost", connection !== "connected");
   const isConnecting = connection === "connected" && !recordings.isReady;
-  const verdict = connectionVerdict(isConnecting ? "connecting" : connection, recordings.answeredMs);
+  const verdict = connectionVerdict(isConnecting ? "connecting" : connection, recordings.respondedMs);
   if (verdict !== null && isTextDue) drawVerdict(verdict);
   if (recordings.localUrl !== null) location.replace(recordings.localUrl + location.hash);
   const isReady = recordings.isReady && server.isKnown;

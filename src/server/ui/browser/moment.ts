@@ -119,7 +119,7 @@ function contactOf(
 ): Contact {
   // A node that has never answered might still work, for example behind a firewall. The links of other nodes show
   // whether it does.
-  if ((history.nodes.get(id)?.answeredMs ?? 0) === 0) return hasLinks(history, id, atMs) ? "unknown" : "down";
+  if ((history.nodes.get(id)?.respondedMs ?? 0) === 0) return hasLinks(history, id, atMs) ? "unknown" : "down";
   if (outage !== undefined) return outage.isDown ? "down" : "silent";
   return state === null ? "unknown" : "up";
 }

@@ -33,15 +33,15 @@ export class Application {
   }
 
   readonly #press = (button: Button): void =>
-    void this.#ask(button).then((answer) => setText("overview-result", answer));
+    void this.#ask(button).then((response) => setText("overview-result", response));
 
   async #loadQueues(): Promise<void> {
-    const answer = await this.#server.readOverview().catch(({ message }: Error) => message);
-    const hasFailed = typeof answer === "string";
-    setText("overview-failure", hasFailed ? answer : "");
+    const response = await this.#server.readOverview().catch(({ message }: Error) => message);
+    const hasFailed = typeof response === "string";
+    setText("overview-failure", hasFailed ? response : "");
     element("overview-queues").classList.toggle("stale", hasFailed);
-    this.state = hasFailed ? (this.state ?? answer) : answer;
-    if (!hasFailed) render(drawQueues(answer, this.#press), element("overview-queues"));
+    this.state = hasFailed ? (this.state ?? response) : response;
+    if (!hasFailed) render(drawQueues(response, this.#press), element("overview-queues"));
   }
 
   async #loadListing(name: "locks" | "actors", none: string): Promise<void> {

@@ -29,7 +29,7 @@ interface Source {
   /** True once the page knows the state of the node: it has answered, has refused the connection, or is silent. */
   isTried: boolean;
   /** For each other source, the number of its answers since the most recent answer of this source. */
-  readonly answersOfOthers: Map<Source, number>;
+  readonly responsesOfOthers: Map<Source, number>;
   /** Whether everything of a replay was received. */
   hasEnded: boolean;
 }
@@ -40,7 +40,7 @@ const createSource = (url: string): Source => ({
   startedMs: 0,
   isBusy: false,
   isTried: false,
-  answersOfOthers: new Map(),
+  responsesOfOthers: new Map(),
   hasEnded: false,
 });
 
@@ -54,7 +54,7 @@ export class Recordings {
   #firstId: string | null = null;
   /** The URL that the list of members has for the node of `#first`. */
   #ownUrl: string | null = null;
-  #answeredMs = 0;
+  #respondedMs = 0;
   /** When the requests began again after a pause. */
   #resumedMs = 0;
   #isSecretRequired = false;
@@ -81,7 +81,7 @@ export class Recordings {
    * records as the present nor reports their age as a failure.
    */
   resume(): void {
-    if (this.endMs !== null || Date.now() - this.#answeredMs < RECORD_AGE_MS) return;
+    if (this.endMs !== null || Date.now() - this.#respondedMs < RECORD_AGE_MS) return;
     this.#resumedMs = Date.now();
     for (const [id, source] of this.#sources) {
       source.isTried = false;
@@ -96,10 +96,10 @@ export class Recordings {
 
   connection(nowMs: number): Connection {
     if (this.#isSecretRequired) return "secret-required";
-    if (this.#answeredMs === 0) return "connecting";
+    if (this.#respondedMs === 0) return "connecting";
     if (this.endMs !== null) return "connected";
-    if (this.#answeredMs < this.#resumedMs && nowMs - this.#resumedMs <= CONNECTION_LOST_MS) return "connecting";
-    return nowMs - this.#answeredMs > CONNECTION_LOST_MS ? "lost" : "connected";
+    if (this.#respondedMs < this.#resumedMs && nowMs - this.#resumedMs <= CONNECTION_LOST_MS) return "connecting";
+    return nowMs - this.#respondedMs > CONNECTION_LOST_MS ? "lost" : "connected";
   }
 
   /**
@@ -114,22 +114,22 @@ export class Recordings {
   }
 
   /** The time of the most recent answer of any node, on the time axis. */
-  get answeredMs(): number {
-    return this.clocks.toAxis(this.#answeredMs);
+  get respondedMs(): number {
+    return this.clocks.toAxis(this.#respondedMs);
   }
 
   async #poll(id: string | null, source: Source): Promise<void> {
     if (source.isBusy || source.hasEnded) return;
     source.isBusy = true;
     try {
-      while ((await this.#request(source))?.hasMore) source.answersOfOthers.clear();
+      while ((await this.#request(source))?.hasMore) source.responsesOfOthers.clear();
       source.isTried = true;
-      this.#countAnswer(source);
+      this.#countResponse(source);
     } catch (error) {
       const isTimeout = error instanceof DOMException;
       if (!isTimeout) this.#noteSilence(id, true);
       // A refused connection counts only once another node has answered. A timeout counts only if no node answers,
-      // because otherwise `#countAnswer` decides.
+      // because otherwise `#countResponse` decides.
       const connection = this.connection(Date.now());
       source.isTried ||= isTimeout ? connection === "lost" : connection !== "connecting";
     } finally {
@@ -138,13 +138,13 @@ export class Recordings {
   }
 
   /** Counts an answer against all other nodes, and notes the nodes that have become silent. */
-  #countAnswer(answering: Source): void {
-    answering.answersOfOthers.clear();
+  #countResponse(responding: Source): void {
+    responding.responsesOfOthers.clear();
     if (this.endMs !== null) return;
     for (const [id, source] of this.#sources) {
-      if (source === answering) continue;
-      const count = (source.answersOfOthers.get(answering) ?? 0) + 1;
-      source.answersOfOthers.set(answering, count);
+      if (source === responding) continue;
+      const count = (source.responsesOfOthers.get(responding) ?? 0) + 1;
+      source.responsesOfOthers.set(responding, count);
       if (count <= SILENT_POLLS) continue;
       this.#noteSilence(id, false);
       source.isTried = true;
@@ -176,7 +176,7 @@ export class Recordings {
   }
 
   #add(recording: Recording, sentMs: number, receivedMs: number, source: Source): void {
-    this.#answeredMs = receivedMs;
+    this.#respondedMs = receivedMs;
     const { id, endMs, records } = recording;
     if (endMs === null) {
       this.clocks.add(id, sentMs, receivedMs, recording.nowMs);

@@ -54,7 +54,7 @@ export const DATA_ONLY: Verdict = {
 };
 
 /** Returns the verdict while the page cannot see the cluster, or null if it can. */
-export function connectionVerdict(connection: Connection, answeredMs: number): Verdict | null {
+export function connectionVerdict(connection: Connection, respondedMs: number): Verdict | null {
   switch (connection) {
     case "connected":
       return null;
@@ -71,7 +71,7 @@ export function connectionVerdict(connection: Connection, answeredMs: number): V
       return {
         level: "bad",
         title: "No node answers this page.",
-        details: `The picture is from ${clock(answeredMs)}. The cluster may work, or not: it cannot be seen from here.`,
+        details: `The picture is from ${clock(respondedMs)}. The cluster may work, or not: it cannot be seen from here.`,
         advice: { text: "See from another host whether it works", command: "npx --no-install conclave client status" },
       };
   }

@@ -31,7 +31,7 @@ export async function servePage(
   hasStoredSecret = false,
 ): Promise<LocalServer> {
   const start = readSecrets().length === 0 && !hasStoredSecret ? "" : `/${standardRandom.id()}`;
-  const local = Object.entries({ "/ui": { answer: getDocument }, ...pages }).map(([path, page]) => [
+  const local = Object.entries({ "/ui": { respond: getDocument }, ...pages }).map(([path, page]) => [
     start + path,
     onlyLocal(page),
   ]);
@@ -66,11 +66,11 @@ export const withLocalUrls = (members: readonly RecordedMember[]): readonly Reco
  */
 const ONLY_THIS_SITE = { "cross-origin-resource-policy": "same-origin", "x-content-type-options": "nosniff" };
 
-const onlyLocal = ({ answer, ...page }: Omit<Page, "right">): Page => ({
+const onlyLocal = ({ respond, ...page }: Omit<Page, "right">): Page => ({
   ...page,
   right: "none",
-  answer: async (request) => {
-    const content = await answer(request);
+  respond: async (request) => {
+    const content = await respond(request);
     return { ...content, headers: { ...content.headers, ...ONLY_THIS_SITE } };
   },
 });

@@ -36,7 +36,7 @@ async function commandOf(proxy: DatabaseProxy, { hasDirectLinks, ...given }: Rep
   return ["unshare", [...ISOLATE, ...run({ ...given, url: await proxy.listenLocally() }).flat()]];
 }
 
-interface Answer {
+interface Responder {
   readonly result?: unknown;
   readonly error?: Pick<ConclaveError, "code" | "message">;
 }
@@ -45,7 +45,7 @@ export class Replica extends Running {
   readonly proxy: DatabaseProxy;
   /** Whether the test has ended it. */
   isEnded = false;
-  readonly #calls = new Map<number, (answer: Answer) => void>();
+  readonly #calls = new Map<number, (response: Responder) => void>();
   #lastId = 0;
 
   constructor(proxy: DatabaseProxy, program: Command) {
@@ -54,8 +54,8 @@ export class Replica extends Running {
     this.child.stdin?.on("error", () => {}); // It has ended.
     createInterface({ input: this.child.stdout as NodeJS.ReadableStream }).on("line", (line) => {
       if (!line.startsWith("[")) return;
-      const [id, answer] = JSON.parse(line) as [number, Answer];
-      this.#calls.get(id)?.(answer);
+      const [id, response] = JSON.parse(line) as [number, Responder];
+      this.#calls.get(id)?.(response);
     });
     void this.exited.then(() => {
       for (const end of this.#calls.values()) end({ error: { code: "UNKNOWN_OUTCOME", message: "It has ended." } });
@@ -67,7 +67,7 @@ export class Replica extends Running {
     if (this.isEnded || this.isOver) throw new ConclaveError("CLOSED", "It has ended.");
     const id = ++this.#lastId;
     this.child.stdin?.write(`${JSON.stringify([id, method, ...args])}\n`);
-    const { result, error } = await new Promise<Answer>((resolve) => this.#calls.set(id, resolve));
+    const { result, error } = await new Promise<Responder>((resolve) => this.#calls.set(id, resolve));
     this.#calls.delete(id);
     if (error !== undefined) throw new ConclaveError(error.code, error.message);
     return result as T;

@@ -110,9 +110,9 @@ export async function simulate(host: VirtualHost, prng: Prng): Promise<void> {
     start();
   };
   const faults: (() => void)[] = [
-    () => lose(members, 0.2, "request", "answer", "delay"),
+    () => lose(members, 0.2, "request", "response", "delay"),
     () => lose(members, 1, prng.pick(["request", "silence"])),
-    () => lose([pick()], 1, prng.pick(["request", "answer", "delay"])),
+    () => lose([pick()], 1, prng.pick(["request", "response", "delay"])),
     () => lose([pick()], 1, "silence"),
     () => pick().replica.freeze(prng.between(1_000, MAX_FREEZE_MS)),
     () => host.network.cut(pick().replica.name, pick().replica.name),

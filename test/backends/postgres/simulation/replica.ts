@@ -10,7 +10,7 @@ import { sleep, type VirtualHost } from "../../../support/virtual-time.ts";
 import { type Kind, kindOf, type MemoryDatabase } from "./database.ts";
 
 /** The fault of a statement. After "delay", the connection breaks, and the statement still arrives later. */
-export type Loss = "request" | "answer" | "delay" | "silence" | null;
+export type Loss = "request" | "response" | "delay" | "silence" | null;
 
 export type ReplicaOptions = Omit<StorageOptions, "storage">;
 
@@ -50,7 +50,7 @@ export class Replica {
       if (loss === "delay")
         void sleep(standardRandom.next() ** 3 * 4_000).then(() => database.execute(text, values, session));
       await sleep(1);
-      const rows = loss === null || loss === "answer" ? await database.execute(text, values, session) : [];
+      const rows = loss === null || loss === "response" ? await database.execute(text, values, session) : [];
       await wait(1);
       if (loss !== null) throw new Error("Connection terminated unexpectedly");
       return { rows };

@@ -1,10 +1,10 @@
 /** Short histories of the key-value store, and the results that the real store returns. */
 
 import * as assert from "uvu/assert";
-import { decodePage, decodeResult, decodeTransactionOutcome } from "../../../../src/features/key-value/answers.ts";
 import { Checks } from "../../../../src/features/key-value/checks.ts";
 import { encodeCommand, encodeQuery, type KeyValueCommand } from "../../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
+import { decodePage, decodeResult, decodeTransactionOutcome } from "../../../../src/features/key-value/responses.ts";
 import { toTransactionCommand } from "../../../../src/features/key-value/transactions.ts";
 import { CONTEXT } from "../../../machine/apply-context.ts";
 import { type Call, History } from "../history.ts";

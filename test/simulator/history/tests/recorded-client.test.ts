@@ -78,7 +78,7 @@ test("a failed command is removed if its error code excludes an effect, and has 
     if (history.calls.some(({ outcome }) => outcome === null)) unknown.push(code);
   }
   assert.ok(unknown.includes("UNKNOWN_OUTCOME") && unknown.includes("MACHINE_FAILED"));
-  for (const code of ["TIMEOUT", "NO_LEADER", "ABORTED", "BUSY", "TOO_LARGE", "ANSWER_TOO_LARGE", "NOT_A_NUMBER"]) {
+  for (const code of ["TIMEOUT", "NO_LEADER", "ABORTED", "BUSY", "TOO_LARGE", "RESPONSE_TOO_LARGE", "NOT_A_NUMBER"]) {
     assert.not(unknown.includes(code), code);
   }
 });

@@ -51,23 +51,23 @@ const swap: Transaction = {
 };
 
 test("each operation has its own result, and each change its own revision", () => {
-  const answers = [{ revision: 6 }, { existed: true, revision: 7 }, { value: "2", revision: 6 }];
+  const responses = [{ revision: 6 }, { existed: true, revision: 7 }, { value: "2", revision: 6 }];
   const more = [
     { value: 3, revision: 8 },
     { bytes: 2, revision: 9 },
   ];
   const before = [put("x", "1", 3), put("y", "1", 4)];
-  const valid = transaction(swap, true, [...answers, ...more], 9);
+  const valid = transaction(swap, true, [...responses, ...more], 9);
   accepts(...before, valid, get("x", "2", 6), getNothing("y"), get("n", "3", 8), get("t", "ü", 9), put("x", "3", 10));
   rejects(...before, valid, get("x", "1", 3));
   rejects(...before, valid, get("y", "1", 4));
   rejects(...before, valid, put("y", "1", 9));
-  rejects(...before, transaction(swap, true, [...answers, ...more], 10));
-  rejects(...before, transaction(swap, true, answers, 7));
-  rejects(...before, transaction(swap, true, [...answers, ...more.toReversed()], 9));
-  rejects(...before, transaction(swap, true, [{ revision: 5 }, ...answers.slice(1), ...more], 9));
-  rejects(put("x", "1", 3), transaction(swap, true, [...answers, ...more], 9));
-  rejects(...before, put("n", "x", 5), transaction(swap, true, [...answers, ...more], 9));
+  rejects(...before, transaction(swap, true, [...responses, ...more], 10));
+  rejects(...before, transaction(swap, true, responses, 7));
+  rejects(...before, transaction(swap, true, [...responses, ...more.toReversed()], 9));
+  rejects(...before, transaction(swap, true, [{ revision: 5 }, ...responses.slice(1), ...more], 9));
+  rejects(put("x", "1", 3), transaction(swap, true, [...responses, ...more], 9));
+  rejects(...before, put("n", "x", 5), transaction(swap, true, [...responses, ...more], 9));
 });
 
 test("the comparisons determine whether `then` or `else` is performed", () => {

@@ -12,8 +12,8 @@ import { ActorSystem, type Protocol } from "../../../../src/transport/mailbox/in
 import { encodeBatch, withPrincipal } from "../../../../src/transport/protocol/entry.ts";
 import {
   NODE_ACTOR,
-  type NodeAnswer,
   type NodeMessage,
+  type NodeResponse,
   nodeProtocol,
 } from "../../../../src/transport/protocol/node.ts";
 import {
@@ -82,7 +82,7 @@ export class Adversary {
     });
     this.#system.spawn(TOPICS_ACTOR, subscriberProtocol, () => (batch) => {
       for (const delivery of batch) {
-        if (delivery.type !== "message" || delivery.message.type !== "answer") continue;
+        if (delivery.type !== "message" || delivery.message.type !== "response") continue;
         // The calls of victims return `SECRET` and their subject.
         const isOfVictim = textOf(delivery.message.value).includes(`${SECRET} `);
         if (isOfVictim) report("secrets-kept", `${role.name} gets the answer to a victim's call`);
@@ -106,7 +106,7 @@ export class Adversary {
     await Promise.all(Array.from({ length: 1 + prng.below(MAX_MESSAGES) }, send));
   }
 
-  ask(message: NodeMessage, options: SendOptions = {}): Promise<NodeAnswer | ErrorCode> {
+  ask(message: NodeMessage, options: SendOptions = {}): Promise<NodeResponse | ErrorCode> {
     return this.#send(NODE_ACTOR, nodeProtocol, this.role.allowsMessage, message, options);
   }
 
@@ -115,8 +115,8 @@ export class Adversary {
   }
 
   async openSession(): Promise<number | undefined> {
-    const answer = await this.ask({ type: "open-session", secret: "" });
-    return typeof answer === "object" && answer.type === "session" ? answer.session : undefined;
+    const response = await this.ask({ type: "open-session", secret: "" });
+    return typeof response === "object" && response.type === "session" ? response.session : undefined;
   }
 
   /**
@@ -159,9 +159,9 @@ export class Adversary {
     const isAllowed = (): boolean => allows(protocol.message.decode(bytes));
     try {
       if (isTell) return ref.tell(message) ? "TIMEOUT" : "UNREACHABLE";
-      const answer = await ref.ask(message, { timeoutMs });
+      const response = await ref.ask(message, { timeoutMs });
       this.#checkReply("an answer", bytes, isAllowed);
-      return answer;
+      return response;
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
       if (!UNDELIVERED.includes(error.code)) this.#checkReply(error.code, bytes, isAllowed);

@@ -374,8 +374,8 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
  */
 export function createTopicRequest(prng: Prng, type: TopicRequest["type"], { term, find }: Knowledge): TopicRequest {
   const executor = find(prng.pick(VICTIMS))?.owner ?? "";
-  const aimed = { "subscribe-calls": executor, answer: `${term}.${prng.below(10)}` }[type as string];
-  const id = prng.pick([executor, executor, "message", "call", "answer", "broadcast", "members", "", LONGEST_ID]);
+  const aimed = { "subscribe-calls": executor, response: `${term}.${prng.below(10)}` }[type as string];
+  const id = prng.pick([executor, executor, "message", "call", "response", "broadcast", "members", "", LONGEST_ID]);
   return {
     type,
     topic: aimed ?? pickName(prng),

@@ -58,7 +58,7 @@ const WRITING: readonly NodeMessage["type"][] = [
   "end-wait",
 ];
 const LISTENING: readonly TopicRequest["type"][] = [
-  ...(["subscribe", "subscribe-answers", "subscribe-broadcasts", "unsubscribe"] as const),
+  ...(["subscribe", "subscribe-responses", "subscribe-broadcasts", "unsubscribe"] as const),
   ...(["watch-members", "list-members", "unwatch-members", "ask-executor"] as const),
 ];
 

@@ -194,7 +194,7 @@ export class Wallets {
     };
     for (const outcome of await Promise.allSettled(IDS.map(prng.chance(0.6) ? transfer : visit))) {
       this.#context.count("actorCalls");
-      if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") this.#context.count("actorAnswers");
+      if (outcome.status === "fulfilled" || outcome.reason?.code === "REFUSED") this.#context.count("actorResponses");
       else if (!isRejectedSave(outcome.reason) && !isExpected(outcome.reason)) throw outcome.reason;
     }
   }

@@ -239,7 +239,8 @@ class ActorWorkload implements FeatureWorkload {
     else if (choice < 0.16 && hasSecrets(worker)) await this.#revoke(worker, member, count);
     else if (choice < 0.3) await this.#addInOrder(worker, member, count);
     else if (choice < 0.5) await Promise.all(Array.from({ length: count }, () => this.#call(worker, member)));
-    else for (let i = 0, isAnswered = true; i < count && isAnswered; i++) isAnswered = await this.#call(worker, member);
+    else
+      for (let i = 0, hasResponse = true; i < count && hasResponse; i++) hasResponse = await this.#call(worker, member);
   }
 
   #join(worker: Worker, isExecutor: boolean, version = this.#hasVersions ? 1 + worker.prng.below(2) : 1): Member {
@@ -315,7 +316,7 @@ class ActorWorkload implements FeatureWorkload {
         this.#order.made(member, call);
         this.#log.checkEntry(call, await get(addTo).add(call, 0));
       }
-      this.#context.count("actorAnswers");
+      this.#context.count("actorResponses");
       return true;
     } catch (error) {
       // A failed call must have no effect, unless `forward` has run before: the nested call of that earlier run might
@@ -324,7 +325,7 @@ class ActorWorkload implements FeatureWorkload {
       const earlierRuns = (this.#runs.get(`forward ${call}`) ?? 0) - (hasCode(error, "MACHINE_MISSING") ? 0 : 1);
       if (!hasCode(error, "UNKNOWN_OUTCOME") && earlierRuns <= 0) this.#failed.add(call);
       if (error instanceof Rejection && error.code === "REFUSED") {
-        this.#context.count("actorAnswers");
+        this.#context.count("actorResponses");
         return true;
       }
       if (isUnavailable(error) || hasCode(error, "CLOSED", "ABORTED")) return false;

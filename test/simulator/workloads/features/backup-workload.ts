@@ -4,9 +4,9 @@
  */
 
 import { saveBackup } from "../../../../src/backup.ts";
-import { decodePage } from "../../../../src/features/key-value/answers.ts";
 import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../../../src/features/key-value/machine.ts";
+import { decodePage } from "../../../../src/features/key-value/responses.ts";
 import { ReplicatedState } from "../../../../src/machine/replicated-state.ts";
 import { defineMachine } from "../../../../src/machine/typed/definition.ts";
 import { NO_NAME, Tables } from "../../../../src/machine/typed/tables.ts";
@@ -132,7 +132,7 @@ export const createBackupWorkload: CreateFeatureWorkload = ({ nowMs, report }) =
     await record(worker, { type: "backup", values: [] }, save).catch((error: unknown) => {
       // Simulated nodes have a smaller message limit than a real configuration allows, so a chunk of a snapshot might
       // not fit.
-      if (!hasCode(error, "ANSWER_TOO_LARGE")) throw error;
+      if (!hasCode(error, "RESPONSE_TOO_LARGE")) throw error;
     });
   };
 

@@ -4,8 +4,8 @@
  */
 
 import type { Emission } from "../../../../src/client/machine-client.ts";
-import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/answers.ts";
 import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
+import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/responses.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
 import type { ApplyContext, MachineWarning, RawMachine } from "../../../../src/machine/index.ts";
 import { OverQuota } from "../../../../src/machine/quota.ts";
@@ -229,8 +229,8 @@ export class LogObserver {
       query: (name, args) => {
         const holes: Hole[] = [];
         const call = encodeCall(findDefinition(machine), { type: "query", name, args });
-        const answer = machines.query(call, { elapsedMs: 0, nowMs: this.elapsedMs, holes });
-        const result = decodeCallResult(this.#payloads.fill(answer, holes));
+        const response = machines.query(call, { elapsedMs: 0, nowMs: this.elapsedMs, holes });
+        const result = decodeCallResult(this.#payloads.fill(response, holes));
         if (result.type !== "done") throw new RangeError(`${machine}.${name} returns ${JSON.stringify(result)}`);
         return result.value;
       },

@@ -14,8 +14,8 @@ export class PayloadContents {
   }
 
   /** Returns an answer as a client has to get it. */
-  fill(answer: Uint8Array, holes: readonly Hole[] = []): Uint8Array {
-    return holes.length === 0 ? answer : fillHoles(answer, holes, (payload) => this.#get(payload));
+  fill(response: Uint8Array, holes: readonly Hole[] = []): Uint8Array {
+    return holes.length === 0 ? response : fillHoles(response, holes, (payload) => this.#get(payload));
   }
 
   /** Returns the pieces of a machine's snapshot, followed by its payloads. */

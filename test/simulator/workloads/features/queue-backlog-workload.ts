@@ -272,7 +272,7 @@ class BacklogWorkload implements FeatureWorkload {
     const options = { disk: new MemoryDisk([BACKUP_FOLDER]), timeoutMs: 4 * WAIT_MS };
     await saveBackup(client, `${BACKUP_FOLDER}/1`, options).catch((error: unknown) => {
       // A fault can hit the node that writes the snapshot, and a chunk might not fit into a simulated message.
-      if (!hasCode(error, "DISK_FULL", "DISK_FAILED", "ANSWER_TOO_LARGE")) throw error;
+      if (!hasCode(error, "DISK_FULL", "DISK_FAILED", "RESPONSE_TOO_LARGE")) throw error;
     });
   }
 }

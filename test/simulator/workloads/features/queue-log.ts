@@ -1,8 +1,8 @@
 /** The jobs of a queue, and the clients that have taken them, according to the log. */
 
 import type { Pushed } from "../../../../src/features/queue/machine/deduplication.ts";
-import type { JobAnswer, JobCounts } from "../../../../src/features/queue/machine/queries.ts";
-import type { TakeAnswer } from "../../../../src/features/queue/machine/take.ts";
+import type { JobCounts, JobResponse } from "../../../../src/features/queue/machine/queries.ts";
+import type { TakeResponse } from "../../../../src/features/queue/machine/take.ts";
 import { type AssignedJob, consumerOf } from "../../../../src/features/queue/records.ts";
 import { joinNames } from "../../../../src/features/shared/checks.ts";
 import type { FeatureContext } from "./feature.ts";
@@ -65,7 +65,7 @@ export class QueueLog implements GrantLog {
       if (event.id.startsWith(start)) {
         const id = event.id.slice(start.length);
         this.#endGrant(id);
-        const { job } = machine.query("job", { queue: this.#queue, id }) as JobAnswer;
+        const { job } = machine.query("job", { queue: this.#queue, id }) as JobResponse;
         if (job?.state === "failed") this.#complete(id, "failed");
       }
     }
@@ -75,7 +75,7 @@ export class QueueLog implements GrantLog {
   }
 
   #commandApplied(command: string, { id = "", consumer = "", first = 0, acks = [] }: JobArgs, result: unknown): void {
-    for (const [i, job] of (command === "take" ? (result as TakeAnswer).jobs : []).entries()) {
+    for (const [i, job] of (command === "take" ? (result as TakeResponse).jobs : []).entries()) {
       this.#consumers.set(consumerOf(consumer, first + i), job.id);
       this.#taken(job);
     }

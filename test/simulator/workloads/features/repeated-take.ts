@@ -25,9 +25,9 @@ export async function repeatTake(context: FeatureContext, worker: Worker, queue:
     const session = await sender.openSession();
     for (let left = REPETITIONS, isRemoved = false; session !== undefined && left > 0; left--) {
       const batch = encodeBatch({ type: "commands", session, floor: 1, first: 1, commands });
-      const answer = await sender.ask({ type: "commands", batch }, { timeoutMs: INTERVAL_MS });
-      if (answer === "SESSION_EXPIRED") return;
-      const text = typeof answer === "object" && answer.type === "outcomes" ? textOf(answer.outcomes) : "";
+      const response = await sender.ask({ type: "commands", batch }, { timeoutMs: INTERVAL_MS });
+      if (response === "SESSION_EXPIRED") return;
+      const text = typeof response === "object" && response.type === "outcomes" ? textOf(response.outcomes) : "";
       if (text.includes(id)) {
         context.count("payloadsRead");
         if (text.includes("isLost")) context.checkDamaged(`the data of job ${id}`, [encodeData("data", data)], false);

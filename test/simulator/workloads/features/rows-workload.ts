@@ -122,7 +122,7 @@ class RowsWorkload implements FeatureWorkload {
     this.#context.count("actorCalls");
     try {
       const [, seen] = await client.actor(this.#ledger, id, OPTIONS)[interleaves ? "peek" : "run"](call, steps);
-      this.#context.count("actorAnswers");
+      this.#context.count("actorResponses");
       const hasOnlyRead = (rows: ModelRows): boolean => {
         const after = runOnModel(rows, steps);
         return after?.seen === seen && describeRows(sortRows(after.rows)) === describeRows(sortRows(rows));
@@ -135,7 +135,7 @@ class RowsWorkload implements FeatureWorkload {
       if (!hasCode(error, "UNKNOWN_OUTCOME")) this.#failed.add(call);
       this.#checkUnsaved(call);
       if (hasCode(error, "QUOTA_EXCEEDED")) this.#context.count("quotaRejections");
-      else if (error instanceof Rejection && error.code === "REFUSED") this.#context.count("actorAnswers");
+      else if (error instanceof Rejection && error.code === "REFUSED") this.#context.count("actorResponses");
       else if (!isExpected(error)) throw error;
     }
   }

@@ -10,7 +10,7 @@ const DELAY_MS = 150;
 const WORK_MS = 1_500;
 
 /** Returns a network on which each received message is delayed. */
-export function delayAnswers({ network, clock }: Environment, getDelayMs: () => number): Network {
+export function delayResponses({ network, clock }: Environment, getDelayMs: () => number): Network {
   return {
     ...network,
     connect(url, options, handlers) {
@@ -33,7 +33,7 @@ export async function checkSlowWorker({ report }: FeatureContext, worker: Worker
   const name = "slow";
   const queue = worker.client.queue(name);
   const id = await queue.push(null);
-  const network = delayAnswers(worker.process.environment, () => DELAY_MS);
+  const network = delayResponses(worker.process.environment, () => DELAY_MS);
   const client = connectWith(worker, { ...CLIENT_GRANT, id: name }, undefined, network);
   const options = { visibilityTimeoutMs: VISIBILITY_TIMEOUT_MS, maxAttempts: 1 + worker.prng.below(2) };
   const taken = await client

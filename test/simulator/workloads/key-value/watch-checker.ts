@@ -3,7 +3,6 @@
  * does not trust the changes that the store remembers.
  */
 
-import { type Change, decodeResult, decodeTransactionOutcome } from "../../../../src/features/key-value/answers.ts";
 import {
   type Command,
   decodeCommand,
@@ -11,6 +10,7 @@ import {
   type Operation,
   type Value,
 } from "../../../../src/features/key-value/commands.ts";
+import { type Change, decodeResult, decodeTransactionOutcome } from "../../../../src/features/key-value/responses.ts";
 import type { ApplyContext, RawMachine } from "../../../../src/machine/index.ts";
 import { observeCommands, overrideMachine } from "../../checkers/observed-machine.ts";
 import type { Worker } from "../../workload.ts";

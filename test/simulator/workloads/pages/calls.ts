@@ -116,7 +116,7 @@ export class PageCalls {
       this.#checkFailed(call);
       if (!(error instanceof Rejection && error.code === "REFUSED")) throw error;
     }
-    count("actorAnswers");
+    count("actorResponses");
   }
 
   /** The later items of a stream are named like its call, with a dot and a number. */

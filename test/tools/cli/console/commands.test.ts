@@ -114,7 +114,7 @@ interface Run {
   readonly result: Promise<unknown>;
 }
 
-function start(line: string, answer?: unknown, stub = new Stub(answer)): Run {
+function start(line: string, response?: unknown, stub = new Stub(response)): Run {
   const printed: string[] = [];
   const emitted: unknown[] = [];
   const abort = new AbortController();
@@ -306,9 +306,9 @@ const LINES: readonly (readonly [string, unknown, readonly unknown[], string, un
   ],
 ];
 
-for (const [line, answer, called, printed, returned] of LINES) {
+for (const [line, response, called, printed, returned] of LINES) {
   test(`${line}: ${printed}`, async () => {
-    const run = start(line, answer);
+    const run = start(line, response);
     assert.equal(await run.result, returned);
     assert.equal(run.stub.calls, [called]);
     assert.equal(run.printed, [printed]);

@@ -121,7 +121,7 @@ test("send-message sends a value once, completes its name, and says if the job d
     const reader = await connect({ secret: secretFor({ right: "read" }) });
     assert.ok((await reader.run("job orders 7")).includes("Steps"));
     assert.match((await reader.run("send-message orders 7 approval true"))[0] ?? "", /^FORBIDDEN /);
-    for (const [rest, answer] of [
+    for (const [rest, response] of [
       ['7 approval {"by":"ann"}', /^INVALID_ARGUMENT VALUE has to be JSON in single quotes/],
       ["7 approval null", /^INVALID_ARGUMENT /],
       ["8 approval true", /^JOB_NOT_FOUND /],
@@ -131,7 +131,7 @@ test("send-message sends a value once, completes its name, and says if the job d
       ["7 go true", /^sent "go" to job 7 of orders$/],
       ["7 go true", /^JOB_FINISHED /],
     ] as const) {
-      assert.match((await run(`send-message orders ${rest}`)).join("\n"), answer);
+      assert.match((await run(`send-message orders ${rest}`)).join("\n"), response);
       await sleep(1_000);
     }
     assert.equal(await orders.result("7"), [{ by: "ann" }, true]);

@@ -52,7 +52,7 @@ export interface JournalOwner {
 interface Write {
   readonly step: SentStep | null;
   readonly resetsAttempts: boolean | undefined;
-  readonly answer: Resolvers<Awaited<ReturnType<JournalAccess["write"]>>>;
+  readonly response: Resolvers<Awaited<ReturnType<JournalAccess["write"]>>>;
 }
 
 interface RunningStep {
@@ -167,12 +167,12 @@ export class JournalClient implements JournalAccess {
     else span?.reject(new Error(failure));
   }
 
-  #add(step: SentStep | null, resetsAttempts?: boolean): Write["answer"]["promise"] {
-    const write: Write = { step: step && withoutUndefined(step), resetsAttempts, answer: withResolvers() };
+  #add(step: SentStep | null, resetsAttempts?: boolean): Write["response"]["promise"] {
+    const write: Write = { step: step && withoutUndefined(step), resetsAttempts, response: withResolvers() };
     this.#writes.push(write);
     this.#written = this.#written.then(() => this.#sendBatch());
-    this.#written.catch(write.answer.reject);
-    return write.answer.promise;
+    this.#written.catch(write.response.reject);
+    return write.response.promise;
   }
 
   /** Sends the oldest writes in one command. A large write is sent alone. */
@@ -193,6 +193,7 @@ export class JournalClient implements JournalAccess {
       );
     });
     [this.#status, this.#statusMs] = [status, this.#clock.nowMs()];
-    for (const { step, answer } of batch) answer.resolve({ ...status, dueMs: dueMs[steps.indexOf(step as SentStep)] });
+    for (const { step, response } of batch)
+      response.resolve({ ...status, dueMs: dueMs[steps.indexOf(step as SentStep)] });
   }
 }

@@ -161,9 +161,9 @@ class JobThread {
     this.#ending.abort(new ConclaveError("JOB_FAILED", `The thread ${reason}.`, { cause }));
   }
 
-  #untilEnd<T>(answer: Promise<T>): Promise<T> {
+  #untilEnd<T>(response: Promise<T>): Promise<T> {
     if (this.ending.aborted) return Promise.reject(this.ending.reason);
-    return rejectOnAbort(answer, this.ending).catch((error) => Promise.reject(this.ending.reason ?? error));
+    return rejectOnAbort(response, this.ending).catch((error) => Promise.reject(this.ending.reason ?? error));
   }
 }
 

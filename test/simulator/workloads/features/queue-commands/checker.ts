@@ -19,8 +19,8 @@ const recordOf = (job: OfJob, machine: MachineReader) => machine.query("record",
 
 /** Returns the dependencies of a job that have no outcome. */
 function pendingOf({ queue, id }: OfJob, machine: MachineReader): Child[] {
-  const answer = machine.query("children", { queue, id, first: 0, withResults: false }) as { page: Child[] } | null;
-  return answer?.page.filter((child) => isDependency(child) && child.outcome === undefined) ?? [];
+  const response = machine.query("children", { queue, id, first: 0, withResults: false }) as { page: Child[] } | null;
+  return response?.page.filter((child) => isDependency(child) && child.outcome === undefined) ?? [];
 }
 
 export class CommandChecker {
@@ -43,7 +43,7 @@ export class CommandChecker {
         this.#check(event.name, own, machine);
         const { name, args, result } = event;
         if (name === "push") this.#checkAdded(args as ArgsOf<"push">, result.value as Pushed[], own, machine);
-        else this.#checkAnswer(name, args, result.value, machine);
+        else this.#checkResponse(name, args, result.value, machine);
       }
     });
   }
@@ -61,11 +61,11 @@ export class CommandChecker {
     for (const [invariant, detail] of broken) this.#report(invariant, `after ${command}: ${detail}`);
   }
 
-  #checkAnswer(name: string, args: unknown, answer: unknown, machine: MachineReader): void {
-    if (name === "obliterate" && answer === "done") this.#checkObliterated(args as OfJob, machine);
+  #checkResponse(name: string, args: unknown, response: unknown, machine: MachineReader): void {
+    if (name === "obliterate" && response === "done") this.#checkObliterated(args as OfJob, machine);
     if (name !== "ack") return;
     const { acks } = args as ArgsOf<"ack">;
-    for (const { id, serial = 0, token } of acks.filter((_, i) => (answer as boolean[])[i])) {
+    for (const { id, serial = 0, token } of acks.filter((_, i) => (response as boolean[])[i])) {
       const first = this.#completedBy.get(serial) ?? token;
       if (first !== token) this.#report("queue-exact", `the attempts ${first} and ${token} have completed job ${id}`);
       this.#completedBy.set(serial, token);
@@ -74,12 +74,12 @@ export class CommandChecker {
 
   #checkAdded(
     request: ArgsOf<"push">,
-    answers: readonly Pushed[],
+    responses: readonly Pushed[],
     emitted: readonly LoggedTransition[],
     machine: MachineReader,
   ): void {
     for (const [i, { queue = request.queue, id: given, deduplication }] of request.jobs.entries()) {
-      const { id, problem } = answers[i] as Pushed;
+      const { id, problem } = responses[i] as Pushed;
       // The answer to a duplicate is the id of another job.
       if (problem !== undefined || deduplication !== undefined) continue;
       // In the same command, the history can drop a finished job, and a later entry can replace a job.

@@ -8,7 +8,7 @@ import { type SentStep, STEP_TYPES } from "../../../../../src/features/queue/jou
 import type { Pushed } from "../../../../../src/features/queue/machine/deduplication.ts";
 import type { queues } from "../../../../../src/features/queue/machine/machine.ts";
 import type { OperationStatus } from "../../../../../src/features/queue/machine/operation-records.ts";
-import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
+import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import { DEFAULT_RETENTION } from "../../../../../src/features/queue/options.ts";
 import {
   consumerOf,
@@ -115,7 +115,7 @@ export class RandomCommands {
     }
     if (name === "take") {
       const { queue, consumer } = args as ArgsOf<"take">;
-      const attempts = (result as TakeAnswer).jobs.map(({ id, serial, token }, i) => ({
+      const attempts = (result as TakeResponse).jobs.map(({ id, serial, token }, i) => ({
         queue,
         id,
         serial,

@@ -47,7 +47,7 @@ export class LongWork {
   }
 
   /** Follows one command of a drain. @param answer undefined if a timer has continued the drain */
-  drain(id: string, emitted: readonly LoggedTransition[], answer?: OperationStatus): void {
+  drain(id: string, emitted: readonly LoggedTransition[], response?: OperationStatus): void {
     const { report, count } = this.#context;
     const drain = this.#drains.get(id);
     if (drain === undefined) return;
@@ -67,8 +67,8 @@ export class LongWork {
       if (left !== undefined) report("order-kept", `a drain ends, and leaves the ${left.state} job ${left.id}`);
       if (!drain.isDone) count("drainsContinued");
     }
-    if (answer === undefined || (answer.count === drain.removed && answer.isDone === drain.isDone)) return;
-    report("flows-exact", `a drain answers ${JSON.stringify(answer)} instead of ${JSON.stringify(drain)}`);
+    if (response === undefined || (response.count === drain.removed && response.isDone === drain.isDone)) return;
+    report("flows-exact", `a drain answers ${JSON.stringify(response)} instead of ${JSON.stringify(drain)}`);
   }
 
   /** Called when the default limits of the groups have changed. */

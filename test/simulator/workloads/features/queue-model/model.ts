@@ -9,8 +9,8 @@ import type { Pushed } from "../../../../../src/features/queue/machine/deduplica
 import type { Logged } from "../../../../../src/features/queue/machine/logs.ts";
 import type { OperationStatus, SweepRequest } from "../../../../../src/features/queue/machine/operation-records.ts";
 import type { Entry, NewJob } from "../../../../../src/features/queue/machine/producers.ts";
-import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
-import type { TakeAnswer, TakeRequest } from "../../../../../src/features/queue/machine/take.ts";
+import type { JobCounts, JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
+import type { TakeRequest, TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import type { Ack, AssignedJob, Failure, JobLimits, JobLog, OfJob } from "../../../../../src/features/queue/records.ts";
 import type { Invariant } from "../../../invariants.ts";
 import type { FeatureContext } from "../feature.ts";
@@ -42,8 +42,8 @@ const rootsOf = (args: Args): NewJob[] =>
   ]);
 
 /** Returns the result that a client makes of the answer to an operation, or the code of its error. */
-function toResult(answer: unknown): boolean | "JOB_NOT_FOUND" {
-  const { count, refusal } = answer as OperationStatus;
+function toResult(response: unknown): boolean | "JOB_NOT_FOUND" {
+  const { count, refusal } = response as OperationStatus;
   return refusal !== undefined && "job" in refusal ? "JOB_NOT_FOUND" : count > 0;
 }
 
@@ -115,7 +115,7 @@ export class QueueModel {
     const longWork = this.#longWork.get(queue) as LongWork;
     if (name === "push") {
       for (const [i, root] of rootsOf(args).entries()) this.#push(args.queue, root, (result as Pushed[])[i] as Pushed);
-    } else if (name === "take") this.#take(queue, args, result as TakeAnswer);
+    } else if (name === "take") this.#take(queue, args, result as TakeResponse);
     else if (name === "ack") for (const ack of args.acks) this.#ack(ack);
     else if (name === "giveBack") this.#giveBack(queue, args);
     else if (name === "pause") queue.pause(args.group ?? null, args.durationMs);
@@ -130,16 +130,16 @@ export class QueueModel {
       this.#sweep(longWork, args, result as OperationStatus | null);
   }
 
-  #sweep(longWork: LongWork, args: Args, answer: OperationStatus | null): void {
-    const id = answer?.id ?? args.id;
-    if (answer?.isDone === false) this.#unanswered.set(id, args.queue);
+  #sweep(longWork: LongWork, args: Args, response: OperationStatus | null): void {
+    const id = response?.id ?? args.id;
+    if (response?.isDone === false) this.#unanswered.set(id, args.queue);
     else this.#unanswered.delete(id);
-    if (answer === null) return;
+    if (response === null) return;
     if (args.action === "drain") longWork.beginDrain(id, args);
     if (args.action === "retry") this.#retries.beginRetryAll(id, args);
-    const retried = this.#retries.retryAll(answer, this.#emitted);
-    if (retried === undefined) longWork.drain(id, this.#emitted, answer);
-    else this.#expect("order-kept", "retryAll", answer.count, retried);
+    const retried = this.#retries.retryAll(response, this.#emitted);
+    if (retried === undefined) longWork.drain(id, this.#emitted, response);
+    else this.#expect("order-kept", "retryAll", response.count, retried);
   }
 
   #changeJob(job: ModelJob, name: string, args: Args, result: unknown): void {
@@ -199,16 +199,16 @@ export class QueueModel {
     else if (isReplaced) this.#steps.replace(similar, job);
   }
 
-  #take(queue: StartChecker, { consumer: requester, first = 0, count = 1 }: TakeRequest, answer: TakeAnswer): void {
-    for (let i = 0; i < Math.min(count, answer.jobs.length + 1); i++) {
-      const [consumer, assigned] = [`${requester} ${first + i}`, answer.jobs[i]];
+  #take(queue: StartChecker, { consumer: requester, first = 0, count = 1 }: TakeRequest, response: TakeResponse): void {
+    for (let i = 0; i < Math.min(count, response.jobs.length + 1); i++) {
+      const [consumer, assigned] = [`${requester} ${first + i}`, response.jobs[i]];
       // A client repeats its request if the answer was lost. The job of that answer might have been cancelled since.
       const held = [...queue.jobs].find((job) => job.state === "active" && job.consumer === consumer);
       const isEnded = held?.isCancelled && (assigned !== undefined || this.#hasEmitted(held, "failed"));
       if (isEnded) this.#steps.finishCancelled(held);
       if (assigned !== undefined && (isEnded || assigned.token !== held?.token)) this.#start(queue, consumer, assigned);
     }
-    queue.answer(answer);
+    queue.respond(response);
   }
 
   #start(queue: StartChecker, consumer: string, { id, token, attempt, data }: AssignedJob): void {
@@ -279,7 +279,7 @@ export class QueueModel {
     const expected = this.#steps.expected.splice(0);
     const changed = new Set([...expected, ...this.#emitted].map(({ id }) => id));
     for (const { id, queue, state, isCancelled, log } of [...changed].flatMap((one) => this.jobs.get(one) ?? [])) {
-      const { job } = machine.query("job", { queue, id }) as JobAnswer;
+      const { job } = machine.query("job", { queue, id }) as JobResponse;
       // `Retention` checks whether a finished job is kept.
       if (job?.data === undefined && (state === "completed" || state === "failed")) continue;
       const what = `after ${cause}, the state of job ${id}`;

@@ -1,6 +1,6 @@
 /** Checks that finished jobs are kept as their own options say, whatever other jobs and the memory do. */
 
-import type { JobAnswer, JobCounts } from "../../../../../src/features/queue/machine/queries.ts";
+import type { JobCounts, JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
 import type { KeepJobs } from "../../../../../src/features/queue/records.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { MachineReader } from "../log-observer.ts";
@@ -48,7 +48,7 @@ export class Retention {
     for (const state of ["completed", "failed"] as const) {
       const kept = [...this.jobs].filter((job) => job.queue === queue && job.state === state);
       if (kept.length === counts[state]) continue;
-      const isGone = ({ id }: ModelJob) => (machine.query("job", { queue, id }) as JobAnswer).job?.data === undefined;
+      const isGone = ({ id }: ModelJob) => (machine.query("job", { queue, id }) as JobResponse).job?.data === undefined;
       const gone = kept.filter(isGone);
       const extra = counts[state] - kept.length + gone.length;
       if (extra !== 0) report("jobs-kept", `${queue} keeps ${extra} ${state} jobs beyond their limits`);

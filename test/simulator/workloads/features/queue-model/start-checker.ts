@@ -3,7 +3,7 @@
  * job is forgotten.
  */
 
-import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
+import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import type { JobLimits, QueueLimits } from "../../../../../src/features/queue/records.ts";
 import type { FeatureContext } from "../feature.ts";
 import { groupOf, identityOf, isInFlow, type ModelJob } from "./model-job.ts";
@@ -131,7 +131,7 @@ export class StartChecker {
   }
 
   /** Called when a request for jobs has got its answer. */
-  answer({ jobs }: TakeAnswer): void {
+  respond({ jobs }: TakeResponse): void {
     const job = jobs.length === 0 ? this.#findStartable() : undefined;
     if (job !== undefined)
       this.#context.report("jobs-start", `a worker gets nothing, although job ${job.id} may start`);

@@ -150,13 +150,13 @@ export class WorkflowChecker implements RunListener {
   }
 
   /** Follows a command `send`. @param isKept false if the history has deleted the job, and so the ids of its messages */
-  send(message: SentMessage, answer: unknown, isKept: boolean): void {
+  send(message: SentMessage, response: unknown, isKept: boolean): void {
     const { messageId } = message;
     const isDuplicate = messageId !== undefined && this.messages.some((one) => one.messageId === messageId);
     const expected = isDuplicate ? "duplicate" : this.isOpen ? "sent" : "finished";
-    if (isKept || this.isOpen ? answer !== expected : answer !== "finished" && answer !== "not-found")
-      this.#report("messages-exact", `is ${this.state}, and answers "${answer}" to "${message.value}"`);
-    if (answer === "sent") this.messages.push({ ...message, sentMs: this.#context.log.elapsedMs });
+    if (isKept || this.isOpen ? response !== expected : response !== "finished" && response !== "not-found")
+      this.#report("messages-exact", `is ${this.state}, and answers "${response}" to "${message.value}"`);
+    if (response === "sent") this.messages.push({ ...message, sentMs: this.#context.log.elapsedMs });
     this.#checkAwake();
   }
 

@@ -2,8 +2,8 @@
 
 import type { Job, Queue, QueueWorker } from "../../../../../src/client.ts";
 import { decodeData } from "../../../../../src/features/queue/data.ts";
-import type { JobAnswer } from "../../../../../src/features/queue/machine/queries.ts";
-import type { TakeAnswer } from "../../../../../src/features/queue/machine/take.ts";
+import type { JobResponse } from "../../../../../src/features/queue/machine/queries.ts";
+import type { TakeResponse } from "../../../../../src/features/queue/machine/take.ts";
 import { consumerOf } from "../../../../../src/features/queue/records.ts";
 import { hasCode } from "../../../../../src/platform/errors.ts";
 import type { Worker } from "../../../workload.ts";
@@ -155,32 +155,32 @@ export class WorkflowWorkload implements FeatureWorkload {
       const { id, type } = transition;
       this.#jobs.get(id)?.follow(transition);
       if (type !== "retried") continue;
-      this.#jobs.get(id)?.retry((machine.query("job", { queue: QUEUE, id }) as JobAnswer).job?.serial ?? 0);
+      this.#jobs.get(id)?.retry((machine.query("job", { queue: QUEUE, id }) as JobResponse).job?.serial ?? 0);
     }
     if (event.type !== "command" || event.result.type !== "done") return;
     if ((event.args as { queue?: string } | undefined)?.queue === QUEUE)
       this.#followCommand(event.name, event.args, event.result.value, machine);
   }
 
-  #followCommand(command: string, args: unknown, answer: unknown, machine: MachineReader): void {
+  #followCommand(command: string, args: unknown, response: unknown, machine: MachineReader): void {
     if (command === "take") {
       const { consumer, first } = args as ArgsOf<"take">;
-      for (const [i, { id, token }] of (answer as TakeAnswer).jobs.entries()) {
+      for (const [i, { id, token }] of (response as TakeResponse).jobs.entries()) {
         const job = this.#jobs.get(id) as WorkflowChecker;
         job.token = token;
         this.#consumers.set(consumerOf(consumer, first + i), job);
       }
-    } else if (command === "recordSteps" && answer !== null) {
+    } else if (command === "recordSteps" && response !== null) {
       const { id, token, steps } = args as ArgsOf<"recordSteps">;
       this.#jobs.get(id)?.record(token, steps);
-    } else if (command === "giveBack" && answer === true) {
+    } else if (command === "giveBack" && response === true) {
       const { consumer, suspension } = args as ArgsOf<"giveBack">;
       if (suspension !== undefined) this.#consumers.get(consumer)?.suspend();
     } else if (command === "send") {
       const { id, name, value, messageId } = args as ArgsOf<"send">;
       const message: SentMessage = { name, messageId, value: String(decodeData("message", value)).trimEnd() };
       const page = machine.query("journal", { queue: QUEUE, id, firstStep: 0, firstMessage: 0, withValues: false });
-      this.#jobs.get(id)?.send(message, answer, page !== null);
+      this.#jobs.get(id)?.send(message, response, page !== null);
     }
   }
 }

@@ -289,7 +289,7 @@ class UserWorkload implements FeatureWorkload {
   async #say(actor: { say(line: string): Promise<unknown> }): Promise<void> {
     this.#context.count("actorCalls");
     await actor.say(`line ${++this.#created}`);
-    this.#context.count("actorAnswers");
+    this.#context.count("actorResponses");
   }
 
   /** Fills the share of the quota that the type with hooks has, so that the saves of hooks are rejected. */

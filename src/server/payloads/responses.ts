@@ -19,7 +19,7 @@ const NOT_AVAILABLE =
 const isInMemory = ({ payload }: Hole): boolean => payload.home instanceof Uint8Array;
 const fromMemory: ContentOf = ({ home }) => home as Uint8Array;
 
-export class PayloadAnswers {
+export class PayloadResponses {
   readonly #context: Pick<NodeContext, "store" | "fail">;
   readonly #repair: Pick<PayloadRepair, "isLost" | "run">;
   readonly #delay: JobDelay;

@@ -17,9 +17,9 @@ const test = virtualSuite("actors: lost answers");
 /** Starts an executor whose first answer reaches no caller. */
 async function startExecutor(cluster: TestCluster, definition: AnyActor): Promise<Actors> {
   const client = await cluster.connect();
-  let answers = 0;
+  let responses = 0;
   const send: Messenger["send"] = async (route, ...rest) =>
-    route.type === "answer" && answers++ === 0 ? 0 : client.messenger.send(route, ...rest);
+    route.type === "response" && responses++ === 0 ? 0 : client.messenger.send(route, ...rest);
   return new Actors({
     environment: await createClientEnvironment({}),
     messenger: messengerOf(client, { send }),

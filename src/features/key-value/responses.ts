@@ -86,13 +86,13 @@ export function encodeRejected({ code, message }: Rejected<string>): Uint8Array 
  * @returns the result, or why the command was rejected
  * @throws RangeError, TypeError if the bytes are not a valid answer
  */
-function decodeAnswer<Result>(bytes: Uint8Array, read: (reader: ByteReader) => Result): Result | Rejected<string> {
+function decodeResponse<Result>(bytes: Uint8Array, read: (reader: ByteReader) => Result): Result | Rejected<string> {
   const reader = new ByteReader(bytes);
   const status = reader.u8();
   if (status > Status.rejected) throw new RangeError(`unknown status of a result: ${status}`);
-  const answer = status === Status.rejected ? { code: reader.text(), message: reader.text() } : read(reader);
+  const response = status === Status.rejected ? { code: reader.text(), message: reader.text() } : read(reader);
   reader.end();
-  return answer;
+  return response;
 }
 
 /** The size of each result in bytes, without a time to live. */
@@ -112,11 +112,11 @@ export function encodeResult<Op extends KeyValueOp>(op: Op, result: KeyValueResu
   return writer.finish();
 }
 
-/** @throws like `decodeAnswer` */
+/** @throws like `decodeResponse` */
 export const decodeResult = <Op extends KeyValueOp>(
   op: Op,
   bytes: Uint8Array,
-): KeyValueResults[Op] | Rejected<string> => decodeAnswer(bytes, READ_RESULT[op]);
+): KeyValueResults[Op] | Rejected<string> => decodeResponse(bytes, READ_RESULT[op]);
 
 function writeResult(writer: ByteWriter, result: KeyValueResults[KeyValueOp]): void {
   writer.u53(result.revision);
@@ -147,9 +147,9 @@ const READ_RESULT: { readonly [Op in KeyValueOp]: (reader: ByteReader) => KeyVal
 export const encodeUpdateResult = (result: Uint8Array): Uint8Array =>
   new ByteWriter(1 + result.byteLength).u8(Status.done).raw(result).finish();
 
-/** @throws like `decodeAnswer` */
+/** @throws like `decodeResponse` */
 export const decodeUpdateResult = (bytes: Uint8Array): Uint8Array | Rejected<string> =>
-  decodeAnswer(bytes, (reader) => reader.raw(reader.remaining));
+  decodeResponse(bytes, (reader) => reader.raw(reader.remaining));
 
 type Branches = Pick<TransactionCommand, "success" | "failure">;
 
@@ -169,12 +169,12 @@ export function encodeTransactionOutcome({ succeeded, revision, results }: Trans
   return writer.finish();
 }
 
-/** @throws like `decodeAnswer` */
+/** @throws like `decodeResponse` */
 export const decodeTransactionOutcome = (
   { success, failure }: Branches,
   bytes: Uint8Array,
 ): TransactionOutcome | Rejected<string> =>
-  decodeAnswer(bytes, (reader) => {
+  decodeResponse(bytes, (reader) => {
     const succeeded = reader.u8() === 1;
     const revision = reader.u53();
     const results = (succeeded ? success : failure).map(({ op }) => readOperationOutcome(reader, op));

@@ -3,7 +3,7 @@
 import type { ConclaveError } from "../../platform/errors.ts";
 
 /** Answers an `ask`. Only the first call has an effect. */
-export interface Answer<A> {
-  ok(answer: A): void;
+export interface Responder<A> {
+  ok(response: A): void;
   fail(error: ConclaveError): void;
 }

@@ -7,10 +7,10 @@
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { Clock, Timer } from "../../../platform/runtime/environment.ts";
-import { type ActorAnswer, type ActorCall, MAX_KEEP_ALIVE_MS } from "../messages.ts";
+import { type ActorCall, type ActorResponse, MAX_KEEP_ALIVE_MS } from "../messages.ts";
 
-interface RecentAnswer {
-  readonly answer: ActorAnswer;
+interface RecentResponse {
+  readonly response: ActorResponse;
   readonly number: number;
   readonly attempt: number;
   readonly bytes: number;
@@ -24,10 +24,10 @@ interface RecentAnswer {
 const KEPT_MS = 4 * MAX_KEEP_ALIVE_MS;
 const MAX_BYTES = 16 * 1024 * 1024;
 /** About the memory that an answer takes without its result. */
-const ANSWER_BYTES = 500;
+const RESPONSE_BYTES = 500;
 
-const sizeOf = (answer: ActorAnswer): number =>
-  ANSWER_BYTES + (answer.type === "done" ? answer.result : encodeValue(answer)).byteLength;
+const sizeOf = (response: ActorResponse): number =>
+  RESPONSE_BYTES + (response.type === "done" ? response.result : encodeValue(response)).byteLength;
 
 /**
  * If a scheduled or one-way method has made the call, the key includes how often that method has failed. Its next run
@@ -36,13 +36,13 @@ const sizeOf = (answer: ActorAnswer): number =>
 const keyOf = ({ conversation, timer }: ActorCall): string =>
   timer === null ? conversation : `${conversation}.${timer.failures}`;
 
-export class RecentAnswers {
+export class RecentResponses {
   readonly #clock: Clock;
   /**
    * The most recent answer of each conversation (see `saved-calls.ts`), oldest first. Older answers are never requested
    * again, because a caller reuses a conversation only after it has the answer.
    */
-  readonly #answers = new SeededMap<RecentAnswer>();
+  readonly #responses = new SeededMap<RecentResponse>();
   #bytes = 0;
   #timer: Timer | null = null;
   #hasStopped = false;
@@ -55,18 +55,18 @@ export class RecentAnswers {
    * Returns the answer to an earlier attempt of this call, or null. An attempt whose number is not higher than the
    * answered one comes from a second run of the calling method, and needs a new answer.
    */
-  get(call: ActorCall): ActorAnswer | null {
-    const recent = this.#answers.get(keyOf(call));
-    return recent?.number === call.number && call.attempt > recent.attempt ? recent.answer : null;
+  get(call: ActorCall): ActorResponse | null {
+    const recent = this.#responses.get(keyOf(call));
+    return recent?.number === call.number && call.attempt > recent.attempt ? recent.response : null;
   }
 
-  add(call: ActorCall, answer: ActorAnswer): void {
+  add(call: ActorCall, response: ActorResponse): void {
     const id = keyOf(call);
-    if (this.#hasStopped || (this.#answers.get(id)?.number ?? 0) > call.number) return;
+    if (this.#hasStopped || (this.#responses.get(id)?.number ?? 0) > call.number) return;
     this.#remove(id);
-    const bytes = sizeOf(answer);
-    this.#answers.set(id, {
-      answer,
+    const bytes = sizeOf(response);
+    this.#responses.set(id, {
+      response,
       bytes,
       number: call.number,
       attempt: call.attempt,
@@ -84,19 +84,19 @@ export class RecentAnswers {
 
   #expire(): void {
     this.#removeOld();
-    this.#timer = this.#answers.size === 0 ? null : this.#clock.setTimer(KEPT_MS, () => this.#expire());
+    this.#timer = this.#responses.size === 0 ? null : this.#clock.setTimer(KEPT_MS, () => this.#expire());
   }
 
   #removeOld(): void {
     const nowMs = this.#clock.nowMs();
-    for (const [id, { endMs }] of this.#answers) {
+    for (const [id, { endMs }] of this.#responses) {
       if (endMs > nowMs && this.#bytes <= MAX_BYTES) return;
       this.#remove(id);
     }
   }
 
   #remove(id: string): void {
-    this.#bytes -= this.#answers.get(id)?.bytes ?? 0;
-    this.#answers.delete(id);
+    this.#bytes -= this.#responses.get(id)?.bytes ?? 0;
+    this.#responses.delete(id);
   }
 }
