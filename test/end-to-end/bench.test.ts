@@ -235,7 +235,7 @@ for (const [child, args] of [
 }
 
 test.slow(
-  "bench exits with 1 and WRONG_ANSWER if another client writes to its cluster",
+  "bench exits with 1 and WRONG_RESULT if another client writes to its cluster",
   () =>
     withBench(["--only", "latency", "--seconds", "5", "--warm-up", "0", "--json"], async (bench, folder) => {
       const client = await connectToCluster(await readConfig(await untilRunning(folder)));
@@ -245,7 +245,7 @@ test.slow(
       }
       await client.close();
       assert.equal(await bench.exited, { code: 1, signal: null }, bench.errors);
-      assert.match(bench.errors, /^WRONG_ANSWER Applied twice: .*\n$/m, bench.errors);
+      assert.match(bench.errors, /^WRONG_RESULT Applied twice: .*\n$/m, bench.errors);
       assert.is(bench.output, "");
     }),
   SLOW,

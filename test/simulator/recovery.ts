@@ -57,12 +57,12 @@ export class ClusterRecovery {
       count("unrecoverable");
       return;
     }
-    await this.#allCallsAnswered();
+    await this.#allCallsSettled();
     await this.#converged();
     if (!hasViolation() && faultSchedule.injectLast()) await this.#converged();
     if (hasViolation()) return;
     workers.finish();
-    await this.#allCallsAnswered();
+    await this.#allCallsSettled();
     await this.#converged();
     if (cluster.hasLostCorrectMajority) {
       count("unrecoverable");
@@ -97,7 +97,7 @@ export class ClusterRecovery {
     cluster.startAll();
   }
 
-  #allCallsAnswered(): Promise<void> {
+  #allCallsSettled(): Promise<void> {
     const { workers } = this.#options;
     return this.#waitUntil(
       () => workers.busyClients.length === 0,

@@ -28,7 +28,7 @@ async function fill(client: QueueClient, { jobs, bytes }: BacklogSize): Promise<
   }
 }
 
-/** Resolves when each job has run. @throws Failure `WRONG_ANSWER` */
+/** Resolves when each job has run. @throws Failure `WRONG_RESULT` */
 export function drain(client: Pick<QueueClient, "work">, { jobs, bytes }: BacklogSize): Promise<void> {
   const runs = new Uint8Array(jobs);
   let left = jobs;

@@ -308,8 +308,8 @@ export class KeyValueMachine implements NamedMachine {
     this.#replace(this.#state.usage.measure(entry.key, entry, undefined), undefined, context);
   }
 
-  #evict(roomBytes: number, context: ApplyContext): void {
-    for (let count = 0; this.cacheBytes > roomBytes; count++) {
+  #evict(maxBytes: number, context: ApplyContext): void {
+    for (let count = 0; this.cacheBytes > maxBytes; count++) {
       const entry = this.#state.usage.oldestCached;
       if (entry === undefined || (count >= MAX_EVICTED && this.cacheBytes <= this.#cacheBytesBefore)) return;
       this.#delete(entry, context);

@@ -203,7 +203,7 @@ const tooLarge = (code: "TOO_LARGE" | "RESPONSE_TOO_LARGE", verb: "read" | "writ
 /** The size of a text with at least this length is cached, because measuring it is slow. */
 const MIN_MEASURED_LENGTH = 1_024;
 const textSizes = new WeakMap<StoredEntry, number>();
-const twoByteTexts = new WeakMap<StoredEntry, boolean>();
+const twoByteStrings = new WeakMap<StoredEntry, boolean>();
 
 /**
  * Returns the size of an entry's value in bytes. Caches the size of a long text, which takes milliseconds to measure.
@@ -222,7 +222,7 @@ export function entryValueBytes(entry: StoredEntry): number {
  */
 export function hasTwoByteText(entry: StoredEntry): boolean {
   const { value } = entry;
-  const known = value.length < MIN_MEASURED_LENGTH ? undefined : twoByteTexts.get(entry);
+  const known = value.length < MIN_MEASURED_LENGTH ? undefined : twoByteStrings.get(entry);
   return known ?? (typeof value === "string" && isTwoByteText(value));
 }
 
@@ -230,7 +230,7 @@ export function hasTwoByteText(entry: StoredEntry): boolean {
 export function rememberValueBytes(entry: StoredEntry, bytes: number, isTwoByte?: boolean): void {
   if (entry.value.length < MIN_MEASURED_LENGTH) return;
   textSizes.set(entry, bytes);
-  if (isTwoByte !== undefined) twoByteTexts.set(entry, isTwoByte);
+  if (isTwoByte !== undefined) twoByteStrings.set(entry, isTwoByte);
 }
 
 /** Quotes a key for an error message, and truncates it if it is long. */

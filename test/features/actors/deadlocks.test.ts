@@ -33,10 +33,14 @@ const account = defineActor({
       await pay(context, [to]).catch(() => Object.assign(context.state, { cents: 0, failures: 1 }));
     },
     /** Passes a call on through other actors. */
-    async relay({ actor }, method: "relay" | "relayBeside", [next = "", ...rest]: readonly string[]): Promise<void> {
+    async forward(
+      { actor },
+      method: "forward" | "forwardBeside",
+      [next = "", ...rest]: readonly string[],
+    ): Promise<void> {
       await (rest.length === 0 ? actor(account, next).add(0) : actor(account, next)[method](method, rest));
     },
-    relayBeside: ({ actor }, _: string, [next = ""]: readonly string[]): Promise<void> => actor(account, next).add(0),
+    forwardBeside: ({ actor }, _: string, [next = ""]: readonly string[]): Promise<void> => actor(account, next).add(0),
     addWithoutWaiting: ({ actor, id }): void => void actor(account, id).add(0),
     async failAfterCall({ actor }, to: string): Promise<void> {
       void actor(account, to).add(0);
@@ -46,7 +50,7 @@ const account = defineActor({
     },
     read: ({ state }) => state,
   },
-  interleave: ["relayBeside"],
+  interleave: ["forwardBeside"],
 });
 
 /** Starts a cluster in which three processes run the accounts. */
@@ -94,9 +98,9 @@ test("a cycle is found among parallel calls, and through methods that wait for t
   const of = (id: string) => accountOf(cluster.client, id);
   const codesOf = async (...calls: Promise<unknown>[]) => (await errorsOf(calls)).map(({ code }) => code);
   assert.equal(await codesOf(of("a").pay(["x", "b", "y"]), of("b").pay(["z", "a"])), ["CALL_CYCLE"]);
-  assert.equal(await codesOf(of("a").relay("relay", ["b", "c", "a"])), ["CALL_CYCLE"]);
-  assert.equal(await codesOf(of("a").relay("relayBeside", ["b", "a"])), ["CALL_CYCLE"]);
-  assert.equal(await codesOf(of("a").pay(["b"]), of("b").relay("relay", ["c", "a"])), ["CALL_CYCLE"]);
+  assert.equal(await codesOf(of("a").forward("forward", ["b", "c", "a"])), ["CALL_CYCLE"]);
+  assert.equal(await codesOf(of("a").forward("forwardBeside", ["b", "a"])), ["CALL_CYCLE"]);
+  assert.equal(await codesOf(of("a").pay(["b"]), of("b").forward("forward", ["c", "a"])), ["CALL_CYCLE"]);
 });
 
 test.virtual.slow(

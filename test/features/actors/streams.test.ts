@@ -39,7 +39,7 @@ function createAgent(options: { maxRunMs?: number } = {}) {
         state.items = 100;
         throw isPublic ? new Rejection("REFUSED") : new Error("password");
       },
-      async *relay(context, id: string): AsyncGenerator<number> {
+      async *forward(context, id: string): AsyncGenerator<number> {
         yield* context.actor(agent, id).count(3, 0);
       },
       async *buy(context): AsyncGenerator<number> {
@@ -81,8 +81,8 @@ test("items arrive as they are produced, and the changes before each one are sav
     seen.produced = 0;
     for await (const item of one.count(3, 100)) assert.is(seen.produced, (item satisfies number) + 1);
     assert.equal([await collect(one.fail(true)), await one.items()], [[4, "REFUSED"], 4]);
-    assert.equal(await collect(one.relay("other")), range(3));
-    assert.equal(await collect(one.relay(`${id}`)), ["CALL_CYCLE"]);
+    assert.equal(await collect(one.forward("other")), range(3));
+    assert.equal(await collect(one.forward(`${id}`)), ["CALL_CYCLE"]);
     assert.equal(await collect(one.items() as never), ["INVALID_ARGUMENT"]);
     const late = client.actor(agent, "1", { signal: AbortSignal.abort() }).count(1, 0);
     await sleep(10);

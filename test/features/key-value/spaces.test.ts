@@ -21,9 +21,9 @@ test("no entry makes a cache outgrow its room, and one that is too large shrinks
     cache.trim({ historyBytes: 0, historyPayloadBytes: 0, cacheBytes }, () => CONTEXT);
   const [cache, restored] = [create(), create()];
   for (let i = 0; i < 22_000; i++) put(cache, `pages\0${i}`);
-  const roomBytes = cache.cacheBytes / 2;
-  trim(cache, roomBytes);
-  assert.ok(cache.cacheBytes <= roomBytes);
+  const maxBytes = cache.cacheBytes / 2;
+  trim(cache, maxBytes);
+  assert.ok(cache.cacheBytes <= maxBytes);
   await restored.restore(fromDisk(cache.snapshot()));
   for (const one of [cache, restored]) trim(one, 0);
   assert.ok(cache.cacheBytes > 0);

@@ -24,8 +24,8 @@ test.slow("the backlog fails if a job runs twice, or has the data of another job
     );
   const [first, second] = [dataOf(0, 100), dataOf(1, 100)];
   assert.is(await run([second, first]), "passed");
-  assert.is(await run([first, first]), "WRONG_ANSWER");
-  assert.is(await run([first, { ...first, number: 1 }]), "WRONG_ANSWER");
+  assert.is(await run([first, first]), "WRONG_RESULT");
+  assert.is(await run([first, { ...first, number: 1 }]), "WRONG_RESULT");
 });
 
 const NO_REDIS = spawnSync("redis-server", ["--version"]).status === 0 ? null : "this host has no redis-server";

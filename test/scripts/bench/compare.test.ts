@@ -182,7 +182,7 @@ for (const [name, work, fault] of [
       return "passed";
     };
     assert.is(await measure(createSystem(null)), "passed");
-    assert.is(await measure(createSystem(fault)).catch(({ code }) => code), "WRONG_ANSWER");
+    assert.is(await measure(createSystem(fault)).catch(({ code }) => code), "WRONG_RESULT");
   });
 }
 

@@ -25,7 +25,7 @@ function createLedger(puts: readonly (readonly [client: number, key: number, rev
 const detects = (check: () => void, message: RegExp): void =>
   assert.throws(
     check,
-    (error: unknown) => error instanceof Failure && error.code === "WRONG_ANSWER" && message.test(error.message),
+    (error: unknown) => error instanceof Failure && error.code === "WRONG_RESULT" && message.test(error.message),
   );
 
 test("puts of several clients may take effect in any order, if those of each client stay in order", () => {

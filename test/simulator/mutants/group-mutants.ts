@@ -102,8 +102,8 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/groups.ts",
-        find: "roomOf(limits, active, starts));",
-        replace: "roomOf(limits, 0, starts));",
+        find: "capacityOf(limits, active, starts));",
+        replace: "capacityOf(limits, 0, starts));",
       },
     ],
   },
@@ -115,8 +115,8 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/groups.ts",
-        find: "roomOf(limits, queue.lists.active.size,",
-        replace: "roomOf(limits, 0,",
+        find: "capacityOf(limits, queue.lists.active.size,",
+        replace: "capacityOf(limits, 0,",
       },
     ],
   },
@@ -212,7 +212,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: "features/queue/machine/groups.ts",
-        find: ": nextRoomMs(limits, starts);",
+        find: ": rateLimitEndMs(limits, starts);",
         replace: ": Number.POSITIVE_INFINITY;",
       },
     ],
@@ -222,7 +222,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     rule: "Workers that wait are notified when the rate limit of the queue has room again.",
     ...GROUPS,
     caughtBy: ["jobs-start", "resources-released"],
-    edits: [{ file: "features/queue/machine/settle.ts", find: "    roomMs,\n", replace: "" }],
+    edits: [{ file: "features/queue/machine/settle.ts", find: "    limitEndMs,\n", replace: "" }],
   },
   {
     name: "empty-group-stays",

@@ -45,7 +45,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["full-queues"],
     caughtBy: ["backlog-drains"],
-    rare: "The children of waiting parents have to use up all room. features/queue/room.test.ts detects it.",
+    rare: "The children of waiting parents have to use up all room. features/queue/capacity.test.ts detects it.",
     edits: [
       {
         file: "features/queue/machine/late-children.ts",

@@ -136,8 +136,8 @@ test("with a secret, a user has the rights and the subject of its access token, 
   await cluster.restart((await cluster.leader()).id);
   assert.is(await codeOf(ann.get("a")), "FORBIDDEN");
   await (await cluster.connect()).put("a", "1");
-  const stranger = await cluster.connect({ secret: createSecret() });
-  assert.is(await codeOf(stranger.get("a")), "WRONG_SECRET");
+  const unauthenticated = await cluster.connect({ secret: createSecret() });
+  assert.is(await codeOf(unauthenticated.get("a")), "WRONG_SECRET");
 });
 
 test("without a secret, connect() rejects a secret, and connectPage() an access token", async () => {

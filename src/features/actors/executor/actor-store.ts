@@ -393,8 +393,8 @@ export class ActorStore {
     const { rows } = this;
     const results = ended.flatMap(({ call, response }) => {
       if (call === null || response.type !== "done" || !response.isSaved) return [];
-      const hasRoom = call.usage?.reserveResult(response.result.byteLength) ?? true;
-      return [[attemptOf(call), hasRoom ? response.result : OMITTED_RESULT] as const];
+      const hasCapacity = call.usage?.reserveResult(response.result.byteLength) ?? true;
+      return [[attemptOf(call), hasCapacity ? response.result : OMITTED_RESULT] as const];
     });
     const saved = this.#isDestroyed ? null : writeState(definition, name, state, environment.warn);
     const actor = saved && { ...saved, timers: this.timers, rowCount: rows.size };

@@ -79,7 +79,7 @@ class Period {
     this.#resultBytes = new TokenLimit(TOKEN_LIMITS.resultBytes(quotaBytes));
   }
 
-  hasRoom(user: string, factor = 1): boolean {
+  hasCapacity(user: string, factor = 1): boolean {
     return this.#actors.hasRoom(user, factor) && this.#resultBytes.hasRoom(user, factor);
   }
 
@@ -154,7 +154,7 @@ export class RemoteCalls {
     if (nowMs >= this.#period.endMs) this.#period = new Period(nowMs + PERIOD_MS, quotaBytes);
     // A user above a limit gets `MOVED`, and tries again. An error would wrongly say that the call's earlier attempts
     // have changed nothing. Cancelling has twice the limits, so that it still works when they are reached.
-    if (!this.#hasRoom(user, call.kind === "cancel" ? 2 : 1)) return MOVED;
+    if (!this.#hasCapacity(user, call.kind === "cancel" ? 2 : 1)) return MOVED;
     this.#period.addActor(call);
     const attempts = this.#addAttempt(call, body.byteLength);
     const response = await this.#run({ ...call, usage: this.#usageOf(call, user, attempts) });
@@ -163,7 +163,7 @@ export class RemoteCalls {
     return withoutInternals(response, call);
   }
 
-  #hasRoom(user: string, factor: number): boolean {
+  #hasCapacity(user: string, factor: number): boolean {
     if (this.#period.hasRoom(user, factor))
       return this.#calls.hasRoom(user, factor) && this.#callBytes.hasRoom(user, factor);
     (this.#environment.warn ?? warn)(
@@ -196,10 +196,10 @@ export class RemoteCalls {
 
   #usageOf(call: ActorCall, user: string, attempts: OpenAttempts): CallUsage {
     const rate = this.#rate;
-    const hasRoom = (): boolean => this.#period.hasRoom(user) && this.#methodBytes.hasRoom(user);
+    const hasCapacity = (): boolean => this.#period.hasRoom(user) && this.#methodBytes.hasRoom(user);
     return {
       get canStart() {
-        return rate.waitMs(user) <= 0 && hasRoom();
+        return rate.waitMs(user) <= 0 && hasCapacity();
       },
       get waitMs() {
         return rate.waitMs(user);

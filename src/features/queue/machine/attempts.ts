@@ -30,8 +30,8 @@ import {
   type Suspension,
   stateOf,
 } from "../records.ts";
+import { canStoreProgress, dropErrorIfFull, ResultClaims, withFittingError } from "./capacity.ts";
 import { checkBytes, enqueued, finish, finishCancelled, newPosition, suspended } from "./lifecycle.ts";
-import { dropErrorWithoutRoom, hasRoomForProgress, ResultClaims, withFittingError } from "./room.ts";
 import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { jobTimer, transition } from "./transition.ts";
@@ -186,7 +186,7 @@ export function findReported(
 /** Stores the progress of a job, if it fits. Returns the job as it is afterwards. */
 function storeProgress(queue: QueueState, job: ActiveJob, progress: Report["progress"], context: Context): ActiveJob {
   checkBytes("progress", progress, MAX_PROGRESS_BYTES);
-  if (progress === undefined || !hasRoomForProgress(queue.name, progress, context)) return job;
+  if (progress === undefined || !canStoreProgress(queue.name, progress, context)) return job;
   transition(queue, "progress", { ...job, progress }, context);
   return queue.job(job.id) as ActiveJob;
 }
@@ -333,7 +333,7 @@ function failAttempt(
     const next = enqueued(isUncounted ? withoutAttempt(job) : job, delayMs, context, at);
     const position = isFirst ? newPosition(true, context) : next.position;
     transition(queue, isUncounted ? "returned" : "attempt-failed", { ...next, position }, context);
-    dropErrorWithoutRoom(queue, { ...next, position }, context);
+    dropErrorIfFull(queue, { ...next, position }, context);
     return stateOf(next);
   }
   const counted = { ...job, attempts: failure.attempts ?? job.attempts };

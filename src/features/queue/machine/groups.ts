@@ -7,7 +7,7 @@
 import { groupOf, isInFlow, type JobLimits, type OpenJob, stateOf, type WaitingFor } from "../records.ts";
 import { hasManyResults, nextOfOldestFlow } from "./flows.ts";
 import { positionOf } from "./job-list.ts";
-import { addStart, lastExpiryMs, NO_STARTS, nextRoomMs, reachedLimit, recentStarts, roomOf } from "./limits.ts";
+import { addStart, capacityOf, lastExpiryMs, NO_STARTS, rateLimitEndMs, reachedLimit, recentStarts } from "./limits.ts";
 import type { Context, GroupRow, QueueState } from "./state.ts";
 
 const NO_LIMITS: JobLimits = {};
@@ -48,11 +48,11 @@ export function updateGroup(queue: QueueState, group: GroupRow, context: Context
     queue.state.groups.delete(queue.name, id);
     return;
   }
-  const ready = pause !== null ? 0 : Math.min(waiting - behind, roomOf(limits, active, starts));
+  const ready = pause !== null ? 0 : Math.min(waiting - behind, capacityOf(limits, active, starts));
   const turn = ready === 0 ? null : (group.turn ?? context.fencingToken());
   const next = ready > 0 && inFlow > 0 ? queue.lists.waiting.firstOf(id) : undefined;
   const flowPosition = next !== undefined && isInFlow(next) ? positionOf(next) : null;
-  const expiryMs = all === 0 ? lastExpiryMs(limits, starts) : nextRoomMs(limits, starts);
+  const expiryMs = all === 0 ? lastExpiryMs(limits, starts) : rateLimitEndMs(limits, starts);
   const wakeMs = pause === null ? expiryMs : Math.min(expiryMs, pause.untilMs);
   queue.state.groups.put(queue.name, { id, limits: group.limits, pause, starts, ready, turn, flowPosition, wakeMs });
 }
@@ -66,8 +66,8 @@ export function updateGroup(queue: QueueState, group: GroupRow, context: Context
 export function availableJobs(queue: QueueState, context: Pick<Context, "elapsedMs">): number {
   const { pause, staleAfter, waking, limits, starts } = queue.row;
   if (queue.ready === 0 || queue.drains > 0 || (pause ?? staleAfter ?? waking) !== null) return 0;
-  const room = roomOf(limits, queue.lists.active.size, recentStarts(starts, limits, context.elapsedMs));
-  return Math.min(queue.ready, room);
+  const capacity = capacityOf(limits, queue.lists.active.size, recentStarts(starts, limits, context.elapsedMs));
+  return Math.min(queue.ready, capacity);
 }
 
 /**

@@ -32,7 +32,7 @@ import {
 } from "../records.ts";
 import { type Batch, MAX_PLAIN_EVENT_BYTES } from "./batch.ts";
 import type { ChildTables } from "./children.ts";
-import { compareTexts, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
+import { compareStrings, hasIdentity, type Identity, JobList, ORDERS } from "./job-list.ts";
 import { newJobFormat, payloadBytesOfJob, SharedOptions, sizeOfFinished, sizeOfOptions } from "./job-rows.ts";
 import type { JournalTables } from "./journal-tables.ts";
 
@@ -234,7 +234,7 @@ export class JobHistory {
    *
    * @param before the sizes before the running command. At least its growth is freed, even if all old jobs are small
    */
-  makeRoom(before: Pick<JobHistory, "bytes" | "payloadBytes">, context: Context): void {
+  trimToFit(before: Pick<JobHistory, "bytes" | "payloadBytes">, context: Context): void {
     if (this.bytes === 0) return;
     const maxBytes = Math.min(context.historyBytes, Math.max(historyBytesOnDisk(context), before.bytes));
     const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes);
@@ -367,7 +367,9 @@ class ListsBySize {
 
   constructor(size: "bytes" | "payloadBytes") {
     this.#size = size;
-    this.#sorted = emptyTree((a, b) => a[size] - b[size] || compareTexts(a.queue, b.queue) || compareTexts(a.id, b.id));
+    this.#sorted = emptyTree(
+      (a, b) => a[size] - b[size] || compareStrings(a.queue, b.queue) || compareStrings(a.id, b.id),
+    );
   }
 
   /** Returns the largest list if all lists together are larger than `maxBytes`. */

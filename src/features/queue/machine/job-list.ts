@@ -26,12 +26,12 @@ export interface Cursor {
   readonly position: number;
 }
 
-export const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
+export const compareStrings = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
 const compareGroups = (a: SortKey, b: SortKey): number =>
-  a.options === b.options ? 0 : compareTexts(groupOf(a), groupOf(b));
+  a.options === b.options ? 0 : compareStrings(groupOf(a), groupOf(b));
 const compareIdentities = (a: Identity, b: Identity): number =>
-  compareTexts(a.deduplicationId ?? "", b.deduplicationId ?? "") ||
-  compareTexts(a.options.schedule ?? "", b.options.schedule ?? "");
+  compareStrings(a.deduplicationId ?? "", b.deduplicationId ?? "") ||
+  compareStrings(a.options.schedule ?? "", b.options.schedule ?? "");
 
 export const positionOf = ({ position, serial }: SortKey): number => position ?? serial;
 

@@ -11,7 +11,7 @@ import type { State } from "./state.ts";
 
 /**
  * These commands move or remove jobs, so they have to work in a full queue. They add at most a small, fixed amount for
- * each job. `take.ts` and `room.ts` check the capacity before a further job starts, and before a worker's report or
+ * each job. `take.ts` and `capacity.ts` check the capacity before a further job starts, and before a worker's report or
  * children are stored.
  */
 // biome-ignore format: one line for each kind of command

@@ -3,11 +3,11 @@
 import { invalid } from "../../shared/checks.ts";
 import type { Children, OfJob, OpenJob, Report } from "../records.ts";
 import { findReported, returnJob, withUncountedStart } from "./attempts.ts";
+import { checkChildren } from "./capacity.ts";
 import { newChildren } from "./children.ts";
 import { keepsPosition, startsChildrenFirst } from "./flows.ts";
 import { deepenFlow, newPosition } from "./lifecycle.ts";
 import { type Descendant, FlowAdder } from "./new-jobs.ts";
-import { checkChildren } from "./room.ts";
 import type { Context, QueueState, State } from "./state.ts";
 
 export interface WaitRequest extends Report {

@@ -32,28 +32,28 @@ export function addStart(starts: Starts, limits: JobLimits, nowMs: number): Star
   return isSameStep ? recent.with(-1, [nowMs, count + 1]) : [...recent, [nowMs, 1]];
 }
 
-const concurrencyRoom = ({ concurrency }: JobLimits, active: number): number =>
+const concurrencyCapacity = ({ concurrency }: JobLimits, active: number): number =>
   (concurrency ?? Number.POSITIVE_INFINITY) - active;
 
-const rateRoom = ({ rateLimit }: JobLimits, starts: Starts): number =>
-  rateLimit ? starts.reduce((room, [, count]) => room - count, rateLimit.max) : Number.POSITIVE_INFINITY;
+const rateCapacity = ({ rateLimit }: JobLimits, starts: Starts): number =>
+  rateLimit ? starts.reduce((free, [, count]) => free - count, rateLimit.max) : Number.POSITIVE_INFINITY;
 
 /** Returns how many more jobs the limits allow to start now. @param starts the result of `recentStarts` */
-export const roomOf = (limits: JobLimits, active: number, starts: Starts): number =>
-  Math.max(0, Math.min(concurrencyRoom(limits, active), rateRoom(limits, starts)));
+export const capacityOf = (limits: JobLimits, active: number, starts: Starts): number =>
+  Math.max(0, Math.min(concurrencyCapacity(limits, active), rateCapacity(limits, starts)));
 
 /** Returns the limit that keeps the next job from starting. Returns null if no limit is reached. */
 export function reachedLimit(limits: JobLimits, active: number, starts: Starts): "concurrency" | "rate-limit" | null {
-  if (concurrencyRoom(limits, active) <= 0) return "concurrency";
-  return rateRoom(limits, starts) <= 0 ? "rate-limit" : null;
+  if (concurrencyCapacity(limits, active) <= 0) return "concurrency";
+  return rateCapacity(limits, starts) <= 0 ? "rate-limit" : null;
 }
 
 /**
  * If the rate limit is reached, returns the cluster's `elapsedMs` at which its oldest start expires. Otherwise
  * Infinity.
  */
-export const nextRoomMs = (limits: JobLimits, starts: Starts): number =>
-  limits.rateLimit && starts[0] !== undefined && rateRoom(limits, starts) <= 0
+export const rateLimitEndMs = (limits: JobLimits, starts: Starts): number =>
+  limits.rateLimit && starts[0] !== undefined && rateCapacity(limits, starts) <= 0
     ? expiryOf(starts[0], limits.rateLimit)
     : Number.POSITIVE_INFINITY;
 

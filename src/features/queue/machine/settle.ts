@@ -6,7 +6,7 @@
  */
 
 import type { Notice, Transition } from "../transitions.ts";
-import { NO_STARTS, nextRoomMs } from "./limits.ts";
+import { NO_STARTS, rateLimitEndMs } from "./limits.ts";
 import type { Context, QueueRow, QueueState, State } from "./state.ts";
 
 const NEVER = Number.POSITIVE_INFINITY;
@@ -51,7 +51,7 @@ export function settling<Commands extends Readonly<Record<string, Command>>>(
       try {
         const { bytes, payloadBytes } = state.history;
         const result = run(state, args, context);
-        state.history.makeRoom({ bytes, payloadBytes }, context);
+        state.history.trimToFit({ bytes, payloadBytes }, context);
         afterDeletions(state, context);
         if (state.garbage.hasNew) state.garbage.deleteBatch(context);
         for (const queue of state.opened) settle(queue, context);
@@ -136,11 +136,11 @@ function warnOfFailures({ name, transitions }: QueueState, context: Context): vo
  */
 function nextWakeMs({ row, lists, sleeping }: QueueState): number {
   if ((row.staleAfter ?? row.waking) !== null) return 0;
-  const roomMs = nextRoomMs(row.limits, row.starts);
+  const limitEndMs = rateLimitEndMs(row.limits, row.starts);
   return Math.min(
     lists.delayed.first?.dueMs ?? NEVER,
     sleeping.minKey()?.wakeMs ?? NEVER,
-    roomMs,
+    limitEndMs,
     row.pause?.untilMs ?? NEVER,
     row.throttle?.untilMs ?? NEVER,
   );

@@ -27,7 +27,7 @@ import { Batch, type BatchSizes } from "./batch.ts";
 import { ChildTables } from "./children.ts";
 import { Garbage } from "./garbage.ts";
 import { JobHistory } from "./history.ts";
-import { compareTexts, hasIdentity, JobList, ORDERS } from "./job-list.ts";
+import { compareStrings, hasIdentity, JobList, ORDERS } from "./job-list.ts";
 import {
   type JobSettings,
   newJobFormat,
@@ -286,7 +286,7 @@ export class QueueState {
   prioritized = 0;
   /** The job schedulers by their times, and the ids of their most recent jobs. */
   readonly schedulersByTime = emptyTree<JobSchedulerRow, undefined>(
-    (a, b) => a.timeMs - b.timeMs || compareTexts(a.id, b.id),
+    (a, b) => a.timeMs - b.timeMs || compareStrings(a.id, b.id),
   );
   readonly schedulerJobs = new Set<string>();
   /** The number of drains during which no job may start. */
@@ -303,7 +303,7 @@ export class QueueState {
   readonly groupIds = emptyTree<string, undefined>();
   readonly turns = emptyTree<number, string>();
   readonly flows = emptyTree<number, string>();
-  readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareTexts(a.id, b.id));
+  readonly sleeping = emptyTree<GroupRow, undefined>((a, b) => a.wakeMs - b.wakeMs || compareStrings(a.id, b.id));
   /** The sum of `GroupRow.ready`. */
   ready = 0;
   /** The counts of each group that has jobs. */

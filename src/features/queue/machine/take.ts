@@ -93,7 +93,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
     const next = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     const job = held ?? (next && admit(queue, next, jobs.length, context));
     if (job === undefined) break;
-    if (held === undefined && !hasRoomToStart(queue, jobs.length, context)) break;
+    if (held === undefined && !hasCapacityToStart(queue, jobs.length, context)) break;
     const start = request.labels === undefined ? request : { ...request, label: request.labels[jobs.length] };
     // A job that has stalled before is sent alone. It might crash the worker, and other jobs would lose an attempt too.
     bytes += job.hasStalled ? Number.POSITIVE_INFINITY : bytesOf(job, start);
@@ -117,7 +117,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
  * @param count the number of jobs that the running command has taken so far
  * @throws OverQuota instead of letting the command take no job
  */
-function hasRoomToStart({ name, consumers }: QueueState, count: number, context: Context): boolean {
+function hasCapacityToStart({ name, consumers }: QueueState, count: number, context: Context): boolean {
   if (consumers.size === 0) return true;
   const shortage = context.findShortage("accepted", name, { bytes: (count + 1) * ACTIVE_JOB_BYTES, payloadBytes: 0 });
   if (shortage !== null && count === 0) throw new OverQuota(shortage);

@@ -32,7 +32,7 @@ import {
   readQueue,
   STATES,
 } from "./queue-listings.ts";
-import { stepTable, waitTexts } from "./step-listings.ts";
+import { describeWaits, stepTable } from "./step-listings.ts";
 
 /** The number of jobs that a list of all states shows for each state. */
 const OVERVIEW_LIMIT = 10;
@@ -259,7 +259,7 @@ const job = listingCommand({
     const summary = await readQueue(queue, context);
     const logs = (await context.client.queue(queue).getJobLogs(id, { signal: context.signal })) ?? [];
     const steps = (await context.client.queue(queue).getJobSteps(id, { signal: context.signal })) ?? [];
-    const waits = isSuspended(found) ? waitTexts(steps, context) : [];
+    const waits = isSuspended(found) ? describeWaits(steps, context) : [];
     const field = <T>(name: string, value: T | null, toCell: (value: T) => Cell | string): Row[] =>
       value === null ? [] : [row([name, toCell(value)])];
     const time = (name: string, atMs: number | null): Row[] => field(name, atMs, (ms) => timeText(ms, context));

@@ -14,7 +14,7 @@ const MAX_ERROR_LENGTH = 200;
 export const isAwaited = ({ type, state }: StepInfo): boolean => state === "waiting" && type !== "message";
 
 /** Returns one sentence for each message and sleep that a job waits for. Messages are first, because they need a sender. */
-export function waitTexts(steps: readonly StepInfo[], context: ConsoleContext): string[] {
+export function describeWaits(steps: readonly StepInfo[], context: ConsoleContext): string[] {
   const waits = ["receive", "sleep"].flatMap((type) => steps.filter((step) => isAwaited(step) && step.type === type));
   const texts = waits.slice(0, MAX_SHOWN_WAITS).map(({ type, name, dueAt }) => {
     const until = dueAt === null || isNever(dueAt) ? null : ` until ${timeText(dueAt, context)}`;

@@ -17,7 +17,7 @@ const MAX = Number.MAX_SAFE_INTEGER;
 export const COUNTS = [0, 1, 2, 2 ** 31, 2 ** 32, Math.floor(MAX / 2), MAX - 1, MAX];
 const NUMBERS = [...COUNTS, -0, -1, -MAX, 0.5, Number.MIN_VALUE, 2 ** 53, Number.POSITIVE_INFINITY, Number.NaN];
 /** Some of these texts look like the ids that features build internally. */
-const TEXTS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
+const STRINGS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
 const NESTED_JSON = "[".repeat(600) + "]".repeat(600);
 const BINARIES = [new Uint8Array(), Uint8Array.of(255), encodeValue("null"), encodeValue(NESTED_JSON)];
 /**
@@ -137,7 +137,7 @@ function extremesOfLeaf(schema: Schema, path: string): CreateExtreme {
   const near = bounds.flatMap((bound) => [bound - 1, bound, bound + 0.5, bound + 1]);
   const lengths = near.filter((length) => Number.isInteger(length) && length > 2 && length <= MAX_TEXT_LENGTH);
   const texts = lengths.flatMap((length) => ["a".repeat(length), "a/".padEnd(length, "a")]);
-  const all = [...NUMBERS, ...near, ...TEXTS, ...texts, ...BINARIES, ...OTHERS];
+  const all = [...NUMBERS, ...near, ...STRINGS, ...texts, ...BINARIES, ...OTHERS];
   const valid = all.filter((value) => v.is(schema, value));
   if (valid.length === 0) throw new RangeError(`the adversary has no valid value for ${path}`);
   return (prng) => prng.pick(prng.chance(INVALID_CHANCE) ? all : valid);

@@ -127,7 +127,7 @@ export const writerRole = (id: string): Role => ({
 });
 
 /** The processes that must get no reply to any message. */
-export const STRANGERS: readonly Role[] = Object.entries<Role["createSecurity"]>({
+export const UNAUTHENTICATED: readonly Role[] = Object.entries<Role["createSecurity"]>({
   "a process without a secret": () => undefined,
   "a token, which only the gateways of pages accept": () => securityOf(derive(TOKEN_GRANT)),
   "an expired secret": () => securityOf(derive({ ...CLIENT_GRANT, id: INTRUDER, expiresAt: 1 }, ADMIN_GRANT)),
@@ -142,7 +142,7 @@ export const STRANGERS: readonly Role[] = Object.entries<Role["createSecurity"]>
 
 /** All secrets and tokens that must not open a link for another client. */
 export const BELOW_NODE: readonly Credentials[] = [
-  ...[READER, writerRole(INTRUDER), ...STRANGERS],
+  ...[READER, writerRole(INTRUDER), ...UNAUTHENTICATED],
   { name: "the secret of an administrator", createSecurity: () => CLIENT_SECURITY },
   {
     name: "a secret to which its holder has added the right of nodes",

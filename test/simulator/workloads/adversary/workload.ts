@@ -29,7 +29,7 @@ import {
 import { DelegationAttacks } from "./delegations.ts";
 import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
 import { createCall, createRequests, PageAdversary } from "./page-adversary.ts";
-import { INVALID_TOKENS, type PageRole, pageRole, READER, STRANGERS, writerRole } from "./roles.ts";
+import { INVALID_TOKENS, type PageRole, pageRole, READER, UNAUTHENTICATED, writerRole } from "./roles.ts";
 import { listen, OPERATIONS, type Victim } from "./victims.ts";
 import { createWriterWorkload } from "./writer-workload.ts";
 
@@ -99,20 +99,20 @@ class AdversaryWorkload implements FeatureWorkload {
     if (!("reader" in player)) return void (await prng.pick(OPERATIONS)(player));
     const { report } = this.#context;
     const knowledge = await this.#learn(worker);
-    const stranger = prng.chance(0.15) ? new Adversary(worker, prng.pick(STRANGERS), report) : null;
+    const unauthenticated = prng.chance(0.15) ? new Adversary(worker, prng.pick(UNAUTHENTICATED), report) : null;
     const impostor = prng.chance(0.1) ? new Adversary(worker, IMPOSTOR, report) : null;
     const visitor = this.#openPage(worker, prng.chance(0.5) ? READING_PAGE : prng.pick(INVALID_TOKENS));
     if (player.page.isClosed) player.page = this.#openPage(worker, PAGE);
     for (const page of [player.page, visitor]) page.attack(knowledge);
     await Promise.all([
       prng.chance(0.5) && player.reader.attack(knowledge),
-      stranger?.attack(knowledge),
+      unauthenticated?.attack(knowledge),
       impostor?.request(createActorCall(prng, knowledge)),
       this.#delegations.attack(worker),
       worker.sleep(prng.between(0, MAX_ATTACK_MS)),
     ]);
     visitor.close();
-    await Promise.all([stranger?.close(), impostor?.close()]);
+    await Promise.all([unauthenticated?.close(), impostor?.close()]);
   }
 
   async finish(worker: Worker): Promise<void> {

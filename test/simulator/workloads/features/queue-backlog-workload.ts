@@ -12,7 +12,7 @@ import { hasCode } from "../../../../src/platform/errors.ts";
 import { MemoryDisk } from "../../../../src/platform/runtime/disk/memory-disk.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, type FeatureContext, type FeatureWorkload } from "./feature.ts";
-import { createLargeText } from "./large-texts.ts";
+import { createLargeString } from "./large-strings.ts";
 import { repeatTake } from "./repeated-take.ts";
 import { StartCounter } from "./start-counter.ts";
 
@@ -137,7 +137,7 @@ class BacklogWorkload implements FeatureWorkload {
     const job = this.#jobs.get(id) ?? { sent: { data: [], result: [], stack: [] }, isOwed: false, hasEnded: false };
     this.#jobs.set(id, job);
     const label = `${part === "stack" ? STACK_START : part} ${job.sent[part].length} of job ${id}`;
-    const text = isLarge ? createLargeText(label) : label;
+    const text = isLarge ? createLargeString(label) : label;
     job.sent[part].push(text);
     return text;
   }
@@ -264,7 +264,7 @@ class BacklogWorkload implements FeatureWorkload {
 
   async #repeatTake(worker: Worker): Promise<void> {
     const queue = `repeated ${++this.#repeatedTakes}`;
-    await this.#tryToAdd(repeatTake(this.#context, worker, queue, createLargeText(queue)));
+    await this.#tryToAdd(repeatTake(this.#context, worker, queue, createLargeString(queue)));
   }
 
   /** `saveBackup` checks every payload of the backup. */

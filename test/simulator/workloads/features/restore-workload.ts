@@ -20,7 +20,7 @@ import { getUrl } from "../../cluster/settings.ts";
 import { getVirtualClock } from "../../engine/process.ts";
 import type { Worker } from "../../workload.ts";
 import { abortAfter, type CreateFeatureWorkload, type FeatureContext, textOf } from "./feature.ts";
-import { createLargeText } from "./large-texts.ts";
+import { createLargeString } from "./large-strings.ts";
 import { CLIENT_GRANT } from "./tokens.ts";
 
 const FIRST_PORT = 20_000;
@@ -95,7 +95,7 @@ async function backUp(client: Client): Promise<Uint8Array> {
 /** Damages the data of a job on the first node. That job has to fail if no other node has a copy, and no other job. */
 async function checkDamage({ report }: FeatureContext, worker: Worker, cluster: OwnCluster, client: Client) {
   const queue = client.queue<string>("damaged");
-  const [damaged = "", intact = ""] = ["damaged", "intact"].map(createLargeText);
+  const [damaged = "", intact = ""] = ["damaged", "intact"].map(createLargeString);
   const [id = ""] = await queue.pushBulk([{ data: damaged }, { data: intact }]);
   await backUp(client); // Makes the leader write a snapshot.
   const disk = cluster.disks.get(client.leader?.id ?? "") ?? new MemoryDisk();
@@ -140,7 +140,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     highest.set(name, number);
   };
   const write = async (): Promise<number> => {
-    await client.queue(QUEUE).push(createLargeText(`${++value}`), { id: `${value}` });
+    await client.queue(QUEUE).push(createLargeString(`${++value}`), { id: `${value}` });
     const { revision } = await client.put(KEY, `${value}`);
     checkNumber("revision", revision);
     return revision;
@@ -149,7 +149,7 @@ async function runGenerations(context: FeatureContext, worker: Worker, port: num
     const found = (await client.get(KEY))?.value;
     if (found !== expected) report("backup-exact", `after ${after}, the value is ${found}, not ${expected}`);
     const { data } = (await client.queue(QUEUE).getJob(expected)) ?? {};
-    if (data !== createLargeText(expected))
+    if (data !== createLargeString(expected))
       report("payloads-exact", `after ${after}, job ${expected} has the data ${data}`);
   };
   /** Returns the options of a node that must not emit an event. */

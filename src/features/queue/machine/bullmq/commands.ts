@@ -5,6 +5,7 @@
 
 import { MAX_PROGRESS_BYTES } from "../../bounds.ts";
 import { JOB_STATES, type OfJob } from "../../records.ts";
+import { canStoreProgress } from "../capacity.ts";
 import { releaseKey } from "../deduplication.ts";
 import { groupRow, updateGroup } from "../groups.ts";
 import { checkBytes } from "../lifecycle.ts";
@@ -12,7 +13,6 @@ import { trimmed } from "../logs.ts";
 import { manageCommands } from "../manage.ts";
 import { countsOf } from "../queries.ts";
 import { clearAway } from "../removal.ts";
-import { hasRoomForProgress } from "../room.ts";
 import { scheduleCommands } from "../schedules.ts";
 import { select } from "../selection.ts";
 import { notify, openQueue } from "../settle.ts";
@@ -36,7 +36,7 @@ export const bullmqCommands = {
     const job = state.findJob(request);
     if (job?.data === undefined) return false;
     // An error would keep a running job from ending, and so from making room.
-    if (state.isActive(request) && !hasRoomForProgress(name, progress, context)) return true;
+    if (state.isActive(request) && !canStoreProgress(name, progress, context)) return true;
     transition(openQueue(state, name), "progress", { ...job, progress }, context);
     return true;
   },

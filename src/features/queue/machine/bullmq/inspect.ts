@@ -11,7 +11,7 @@ import {
   withoutUndefined,
 } from "../../records.ts";
 import { type Cursor, cursorOf } from "../job-list.ts";
-import { nextRoomMs } from "../limits.ts";
+import { rateLimitEndMs } from "../limits.ts";
 import { countsOf } from "../queries.ts";
 import { type Selection, select } from "../selection.ts";
 import type { State } from "../state.ts";
@@ -51,7 +51,7 @@ export const inspectQueries = {
     const counts = countsOf(state, request.queue);
     const prioritized = queue?.prioritized ?? 0;
     const { pause = null, limits = {}, starts = [], throttle = null } = queue?.row ?? {};
-    const roomMs = nextRoomMs(limits, starts);
+    const limitEndMs = rateLimitEndMs(limits, starts);
     return {
       counts,
       prioritized,
@@ -61,7 +61,7 @@ export const inspectQueries = {
       isPaused: pause !== null,
       limits,
       /** The time until the rate limit of the queue has room again. */
-      limitedMs: Number.isFinite(roomMs) ? Math.max(0, roomMs - nowMs) : 0,
+      limitedMs: Number.isFinite(limitEndMs) ? Math.max(0, limitEndMs - nowMs) : 0,
       throttle:
         throttle !== null && throttle.untilMs > nowMs
           ? { starts: throttle.starts, leftMs: throttle.untilMs - nowMs }

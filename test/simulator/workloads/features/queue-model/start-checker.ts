@@ -114,7 +114,7 @@ export class StartChecker {
       const atMs = this.#context.log.elapsedMs;
       if (atMs < (this.#pauses.get(scope) ?? 0)) report("queue-limits", `${what} during a pause`);
       const starts = this.#starts.get(scope) ?? [];
-      if (!this.#hasRoom(scope, starts.filter(({ isForgotten }) => !isForgotten).length)) {
+      if (!this.#hasCapacity(scope, starts.filter(({ isForgotten }) => !isForgotten).length)) {
         report(
           "queue-limits",
           `${what} beyond ${JSON.stringify(this.limitsOf(scope))} of its ${scope ? "group" : "queue"}`,
@@ -174,7 +174,7 @@ export class StartChecker {
     }
   }
 
-  #hasRoom(scope: Scope, starts: number): boolean {
+  #hasCapacity(scope: Scope, starts: number): boolean {
     const { concurrency, rateLimit } = this.limitsOf(scope);
     const active = [...this.jobs].filter((job) => job.state === "active" && (scope ?? groupOf(job)) === groupOf(job));
     return active.length < (concurrency ?? Number.POSITIVE_INFINITY) && (!rateLimit || starts < rateLimit.max);
@@ -184,12 +184,12 @@ export class StartChecker {
    * Returns true if the cluster must know that the limits and pauses allow another start. It need not notice that time has passed
    * until the timer of the queue fires, or a job starts.
    */
-  #mustHaveRoom(scope: Scope): boolean {
+  #mustHaveCapacity(scope: Scope): boolean {
     if ((this.#pauses.get(scope) ?? -1) >= this.#wakeMs) return false;
     const starts = this.#starts.get(scope) ?? [];
     const nowMs = Math.max(this.#wakeMs, starts.at(-1)?.atMs ?? 0);
     const sinceMs = nowMs - (this.limitsOf(scope).rateLimit?.durationMs ?? 0) - SLACK_MS;
-    return this.#hasRoom(scope, starts.filter(({ atMs }) => atMs >= sinceMs).length);
+    return this.#hasCapacity(scope, starts.filter(({ atMs }) => atMs >= sinceMs).length);
   }
 
   /** Returns an earlier ordered job of the same group, for which `job` has to wait. */
@@ -218,12 +218,12 @@ export class StartChecker {
   }
 
   #findStartable(): ModelJob | undefined {
-    if (this.isBusy || !this.#mustHaveRoom(null)) return undefined;
-    return this.#readyJobs().find((job) => this.#mustHaveRoom(groupOf(job)));
+    if (this.isBusy || !this.#mustHaveCapacity(null)) return undefined;
+    return this.#readyJobs().find((job) => this.#mustHaveCapacity(groupOf(job)));
   }
 
   #updateTurns(): void {
-    const groups = [...new Set(this.#readyJobs().map(groupOf))].filter((group) => this.#mustHaveRoom(group));
+    const groups = [...new Set(this.#readyJobs().map(groupOf))].filter((group) => this.#mustHaveCapacity(group));
     for (const group of this.#passedBy.keys()) if (!groups.includes(group)) this.#passedBy.delete(group);
     for (const group of groups)
       if (!this.#passedBy.has(group)) this.#passedBy.set(group, { groups: new Set(), ofFlows: 0 });

@@ -91,10 +91,10 @@ export function checkChildren(own: QueueState, job: OpenJob, children: readonly 
   transition(own, "updated", { ...heldUp, position: newPosition(true, context) }, context);
 }
 
-export const hasRoomForProgress = (queue: string, progress: Uint8Array, context: Context): boolean =>
+export const canStoreProgress = (queue: string, progress: Uint8Array, context: Context): boolean =>
   context.findShortage("accepted", queue, { bytes: sizeOfDetail(progress), payloadBytes: 0 }) === null;
 
-function hasRoomForError(kind: WorkKind, queue: string, { reason, stack }: OpenJob, context: Context): boolean {
+function canStoreError(kind: WorkKind, queue: string, { reason, stack }: OpenJob, context: Context): boolean {
   const growth = { bytes: sizeOfDetail(reason) + shallowSizeOf(stack), payloadBytes: payloadBytesOf(stack) };
   return context.findShortage(kind, queue, growth) === null;
 }
@@ -102,12 +102,12 @@ function hasRoomForError(kind: WorkKind, queue: string, { reason, stack }: OpenJ
 /** Returns a job that fails for good with as much of its error as fits. A brief message was charged with the job. */
 export function withFittingError({ name }: QueueState, job: OpenJob, context: Context): OpenJob {
   const isInDefaultHistory = job.parent === undefined && !isKeptAsData(job, "failed");
-  if (isInDefaultHistory || hasRoomForError("accepted", job.parent?.queue ?? name, job, context)) return job;
+  if (isInDefaultHistory || canStoreError("accepted", job.parent?.queue ?? name, job, context)) return job;
   return { ...job, reason: job.reason?.slice(0, BRIEF_REASON_LENGTH).toWellFormed(), stack: undefined };
 }
 
 /** Drops the error of a job that will run again, if the error would take the room that results need. */
-export function dropErrorWithoutRoom({ state, name }: QueueState, job: OpenJob, context: Context): void {
-  if (!hasRoomForError("follow-up", name, job, context))
+export function dropErrorIfFull({ state, name }: QueueState, job: OpenJob, context: Context): void {
+  if (!canStoreError("follow-up", name, job, context))
     state.jobs.put(name, { ...job, reason: undefined, stack: undefined });
 }

@@ -295,14 +295,14 @@ test("results wait for room with a warning, and their jobs run once", async () =
   const [queue, parents] = [cluster.client.queue("results", ONE_ATTEMPT), cluster.client.queue("parents")];
   const ids = await queue.pushBulk(["return", "ack"].map((id) => ({ id, data: 0, removeOnComplete: false })));
   await parents.push(0, { children: [{ queue, id: "child", data: 0 }] });
-  const makeRoom = await fillCluster(cluster);
+  const freeSpace = await fillCluster(cluster);
   const runs: string[] = [];
   const run = (job: Job<unknown>) => runs.push(job.id) && (job.id === "ack" ? job.ack({ result: LARGE }) : LARGE);
   await using _worker = queue.work(run, { concurrency: 3 });
   await sleep(LONG_MS);
   assert.is((await queue.getJobCounts()).active, 3);
   assert.match(warnings[0] ?? "", /wait for capacity to store their results.*raise `diskQuotaBytes`/);
-  await makeRoom();
+  await freeSpace();
   for (const id of ids) assert.ok((await queue.result(id)) === LARGE);
   assert.ok((await (await parents.take()).getChildrenValues())[0] === LARGE);
   assert.equal(runs, ["return", "ack", "child"]);

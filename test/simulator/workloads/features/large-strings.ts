@@ -5,7 +5,7 @@ import { MIN_PAYLOAD_BYTES } from "../../../../src/platform/codec/payload.ts";
 
 const MAX_EXTRA_LENGTH = 700;
 
-export function createLargeText(label: string): string {
+export function createLargeString(label: string): string {
   const number = crc32(label);
   return `${label}: `.padEnd(MIN_PAYLOAD_BYTES + (number % MAX_EXTRA_LENGTH), number.toString(36));
 }
