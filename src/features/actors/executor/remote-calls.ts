@@ -164,7 +164,7 @@ export class RemoteCalls {
   }
 
   #hasCapacity(user: string, factor: number): boolean {
-    if (this.#period.hasRoom(user, factor))
+    if (this.#period.hasCapacity(user, factor))
       return this.#calls.hasRoom(user, factor) && this.#callBytes.hasRoom(user, factor);
     (this.#environment.warn ?? warn)(
       "token-limits",
@@ -196,7 +196,7 @@ export class RemoteCalls {
 
   #usageOf(call: ActorCall, user: string, attempts: OpenAttempts): CallUsage {
     const rate = this.#rate;
-    const hasCapacity = (): boolean => this.#period.hasRoom(user) && this.#methodBytes.hasRoom(user);
+    const hasCapacity = (): boolean => this.#period.hasCapacity(user) && this.#methodBytes.hasRoom(user);
     return {
       get canStart() {
         return rate.waitMs(user) <= 0 && hasCapacity();
