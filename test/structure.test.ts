@@ -18,6 +18,7 @@ const ORDER = [
   "client",
   "features",
   "pages",
+  "live-page",
   "browser.ts",
   "client.ts",
   "backup.ts",
@@ -38,8 +39,8 @@ const PACKAGES: Readonly<Record<string, readonly string[]>> = {
   "transport/": ["valibot"],
   "platform/codec/payload-checksum.ts": ["node:zlib"],
   "machine/digest.ts": ["node:crypto"],
-  "server/ui/build-page.ts": ["node:*"],
-  "server/ui/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],
+  "live-page/build-page.ts": ["node:*"],
+  "live-page/browser/template.ts": ["lit-html", "lit-html/directives/keyed.js"],
   "features/schedule/cron.ts": ["croner"],
   "features/queue/worker/threads/conclave-job.ts": ["node:worker_threads"],
   "features/": ["valibot"],
@@ -64,7 +65,7 @@ const ENVIRONMENT = [
   /\bAbortSignal\.timeout\b/,
 ];
 /** The folders that may contain such code. All others get it through the interfaces of platform/runtime/. */
-const ENVIRONMENT_FOLDERS = ["platform/security/", "platform/runtime/", "platform/config/", "server/ui/", "tools/cli/"];
+const ENVIRONMENT_FOLDERS = ["platform/security/", "platform/runtime/", "platform/config/", "live-page/", "tools/cli/"];
 
 const SRC = path.join(import.meta.dirname, "..", "src");
 const SIMULATOR = "../test/simulator/";
@@ -255,7 +256,7 @@ test("a simulation does no I/O: the simulator imports only packages that compute
 });
 
 test("code that runs on the thread of a program makes no blocking calls", () => {
-  for (const file of files.filter((name) => !isIn(name, ["tools/cli/", "server/ui/build-page.ts"]))) {
+  for (const file of files.filter((name) => !isIn(name, ["tools/cli/", "live-page/build-page.ts"]))) {
     const found = file in BLOCKING_FILES ? null : BLOCKING.exec(codeOf(file));
     assert.is(found, null, `${file} uses ${found?.[0]}`);
     for (const { target } of importsOf(file)) {

@@ -15,7 +15,7 @@ import { type BuildOptions, build, type Plugin, type RenderedChunk } from "rolld
 import { esmExternalRequirePlugin } from "rolldown/plugins";
 import jsr from "../../jsr.json" with { type: "json" };
 import manifest from "../../package.json" with { type: "json" };
-import { buildPage } from "../../src/server/ui/build-page.ts";
+import { buildPage } from "../../src/live-page/build-page.ts";
 import { chunkNames, LIGHT_ENTRIES, lightEntries, machineNames, onlyAscii, plainHttp } from "./loading.ts";
 import { listTracedFiles, THREAD_ENTRIES } from "./tracing.ts";
 
@@ -51,7 +51,7 @@ const COPIED = {
 const livePage = (page: string): Plugin => ({
   name: "live-page",
   load: {
-    filter: { id: "**/src/server/ui/{page,build-page}.ts" },
+    filter: { id: "**/src/live-page/{page,build-page}.ts" },
     handler: (id) =>
       id.endsWith("build-page.ts")
         ? `export default ${JSON.stringify(page)};`

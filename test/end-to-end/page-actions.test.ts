@@ -5,9 +5,9 @@
 import type { Browser, Page } from "playwright-core";
 import * as assert from "uvu/assert";
 import { createSecret } from "../../src/index.ts";
+import type { PageAction } from "../../src/live-page/protocol/live-data.ts";
 import type { SecretGrant } from "../../src/platform/security/rights.ts";
 import { deriveSecret, parseSecret } from "../../src/platform/security/secret.ts";
-import type { PageAction } from "../../src/transport/protocol/live-data.ts";
 import { NO_BROWSER, withBrowser } from "../support/browser.ts";
 import { suite } from "../support/suite.ts";
 import { Cluster, Running, scriptCommand, withCluster } from "./cluster.ts";

@@ -5,6 +5,7 @@ import * as os from "node:os";
 import * as path from "node:path";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { type Client, ConclaveError, type ConnectOptions, connect, type NodeEvent } from "../../src/index.ts";
+import { getPage } from "../../src/live-page/page.ts";
 import type { RawMachine } from "../../src/machine/index.ts";
 import type { Limits } from "../../src/platform/limits.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
@@ -109,6 +110,7 @@ export class InProcessCluster {
       allowedOrigins: [],
       dataDir: path.join(this.folder, id),
       machine: changes.machine ?? new KeyValueMachine(),
+      getPage,
       timing: this.timing,
       limits: { ...this.#limits, ...changes.limits },
       maxClockDrift: changes.maxClockDrift,

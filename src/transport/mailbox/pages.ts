@@ -1,4 +1,4 @@
-/** The HTTP pages on the port of each process. Only nodes also serve the live page (`src/server/ui`). */
+/** The HTTP pages on the port of each process. Only nodes also serve the live page. */
 
 import { METRICS_CONTENT_TYPE } from "../../platform/codec/prometheus.ts";
 import type { Page, PageContent } from "../../platform/runtime/environment.ts";
@@ -8,7 +8,7 @@ export interface PageSources {
   readonly whyNotReady?: () => string | null | Promise<string | null>;
   /** Returns the metrics as text for Prometheus. With null, the process has no such page. Default: an empty page. */
   readonly getMetrics?: (() => string) | null;
-  readonly ui?: UiSources;
+  readonly ui?: UiSources | undefined;
 }
 
 export interface UiSources {

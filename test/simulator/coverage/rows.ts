@@ -38,7 +38,7 @@ export const EXCLUDED: Readonly<Record<string, readonly string[]>> = {
     "storage/inspect",
   ],
   "pages over HTTP": [
-    "server/ui/",
+    "live-page/",
     "transport/mailbox/pages",
     "platform/codec/prometheus",
     "server/monitoring/metrics",

@@ -5,7 +5,7 @@ import * as process from "node:process";
 import * as assert from "uvu/assert";
 import { createSecret } from "../../../src/platform/security/secret.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
-import { recording, state } from "../../server/ui/recordings.ts";
+import { recording, state } from "../../live-page/recordings.ts";
 import { suite } from "../../support/suite.ts";
 import { RecordedRun } from "../command/recorded-run.ts";
 import { serveReplay } from "../command/replay-page.ts";

@@ -2,10 +2,10 @@
 
 import { request } from "node:http";
 import * as assert from "uvu/assert";
+import type { Listing } from "../../../src/live-page/protocol/listing.ts";
+import type { LiveData } from "../../../src/live-page/protocol/live-data.ts";
 import { serveLivePage } from "../../../src/tools/cli/page/server.ts";
 import { testCluster } from "../../../src/tools/testing/index.ts";
-import type { Listing } from "../../../src/transport/protocol/listing.ts";
-import type { LiveData } from "../../../src/transport/protocol/live-data.ts";
 import type { Recording } from "../../../src/transport/protocol/recording.ts";
 import { suite } from "../../support/suite.ts";
 

@@ -3,9 +3,9 @@
 import type { FlowNode, JobInfo } from "../../../features/queue/caller/reader.ts";
 import type { QueueSummary } from "../../../features/queue/machine/queries.ts";
 import type { FailureCause, JobState, WaitingFor } from "../../../features/queue/records.ts";
+import type { Button, Cell, Row, Table } from "../../../live-page/protocol/listing.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
 import { suggestName } from "../../../platform/options.ts";
-import type { Button, Cell, Row, Table } from "../../../transport/protocol/listing.ts";
 import type { ConsoleContext } from "./command.ts";
 import {
   agoText,

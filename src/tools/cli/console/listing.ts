@@ -1,10 +1,10 @@
 /** Commands that list things. Each describes its tables once: the prompt prints them, and the live page draws them. */
 
 import { inspect } from "node:util";
+import type { Cell, CommandWords, Listing, Row, Table } from "../../../live-page/protocol/listing.ts";
 import { onOneLine } from "../../../platform/codec/escape.ts";
 import { duration } from "../../../platform/duration.ts";
 import { invalidArgument, shorten } from "../../../platform/errors.ts";
-import type { Cell, CommandWords, Listing, Row, Table } from "../../../transport/protocol/listing.ts";
 import { type Arguments, type ConsoleCommand, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
 import { colours, table } from "./text.ts";
 

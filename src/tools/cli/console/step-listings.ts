@@ -1,9 +1,9 @@
 /** Describes the timeline of a job's steps, and what a suspended job waits for. */
 
 import type { StepInfo } from "../../../client.ts";
+import type { Cell, CommandWords, Row, Table } from "../../../live-page/protocol/listing.ts";
 import { duration } from "../../../platform/duration.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
-import type { Cell, CommandWords, Row, Table } from "../../../transport/protocol/listing.ts";
 import { type Arguments, type ConsoleContext, joinLine, parseInteger } from "./command.ts";
 import { commandOf, isNever, limitOf, NOTHING, row, textOf, timeText, withoutEmpty } from "./listing.ts";
 

@@ -1,6 +1,6 @@
 /** The commands of the demo's prompt that cause failures, and that end them. */
 
-import type { ProcessState } from "../../../transport/protocol/live-data.ts";
+import type { ProcessState } from "../../../live-page/protocol/live-data.ts";
 import { CLIENT_COMMANDS, type ConsoleCommand, type ConsoleContext, runCommand, splitLine } from "../console/index.ts";
 import type { Supervisor } from "../processes/supervisor.ts";
 

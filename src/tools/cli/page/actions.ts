@@ -3,8 +3,8 @@
  */
 
 import * as v from "valibot";
+import { NODE_ACTIONS, type PageAction } from "../../../live-page/protocol/live-data.ts";
 import { invalidArgument } from "../../../platform/errors.ts";
-import { NODE_ACTIONS, type PageAction } from "../../../transport/protocol/live-data.ts";
 import type { ConsoleContext } from "../console/command.ts";
 import { BUTTON_COMMANDS, runCommand } from "../console/commands.ts";
 import type { Supervisor } from "../processes/supervisor.ts";

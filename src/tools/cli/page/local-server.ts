@@ -1,10 +1,10 @@
 /** Serves the live page to browsers on this host. */
 
+import { getPage } from "../../../live-page/page.ts";
 import { standardRandom } from "../../../platform/runtime/clock.ts";
 import type { Page, PageContent } from "../../../platform/runtime/environment.ts";
 import { network } from "../../../platform/runtime/network/network.ts";
 import { readSecrets } from "../../../platform/security/secret-variables.ts";
-import { getPage } from "../../../server/ui/page.ts";
 import { getUiHeaders } from "../../../transport/mailbox/pages.ts";
 import type { RecordedMember } from "../../../transport/protocol/recording.ts";
 

@@ -2,8 +2,8 @@
 
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { ProcessState } from "../../../live-page/protocol/live-data.ts";
 import { ConclaveError, type ErrorCode, invalidArgument, isErrorCode } from "../../../platform/errors.ts";
-import type { ProcessState } from "../../../transport/protocol/live-data.ts";
 import type { ProcessEvent } from "../console/events.ts";
 import { type LogEntry, logEntry, parseLog } from "../console/log.ts";
 import { type Child, COMMAND_LINE, HAS_SIGNALS, sendSignal, spawnProgram, stopChild } from "./child.ts";

@@ -1,6 +1,6 @@
 /** Draws the chart of a queue. Completed jobs are above its axis and failures are below, so it needs no colours. */
 
-import type { Chart } from "../../../transport/protocol/overview.ts";
+import type { Chart } from "../protocol/overview.ts";
 import { JOBS } from "./marks.ts";
 import { html, type TemplateResult } from "./template.ts";
 

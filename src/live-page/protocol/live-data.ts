@@ -1,5 +1,5 @@
 /**
- * The answers of `conclave ui` and `conclave start` to the live page (`src/server/ui`), as JSON. Nodes do not serve
+ * The answers of `conclave ui` and `conclave start` to the live page (`src/live-page`), as JSON. Nodes do not serve
  * them.
  */
 

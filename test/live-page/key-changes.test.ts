@@ -3,9 +3,9 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { KeyChanges } from "../../../src/server/ui/browser/key-changes.ts";
-import type { KeyView, Part } from "../../../src/transport/protocol/live-data.ts";
-import { suite } from "../../support/suite.ts";
+import { KeyChanges } from "../../src/live-page/browser/key-changes.ts";
+import type { KeyView, Part } from "../../src/live-page/protocol/live-data.ts";
+import { suite } from "../support/suite.ts";
 
 const test = suite("live page: key changes");
 

@@ -3,11 +3,11 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { Clocks } from "../../../src/server/ui/browser/clocks.ts";
-import { entryToShow, progressOf, timesOf } from "../../../src/server/ui/browser/entry.ts";
-import { History, lastBefore } from "../../../src/server/ui/browser/history.ts";
-import { momentAt, roleOf, termOfEntry, votesFor } from "../../../src/server/ui/browser/moment.ts";
-import { suite } from "../../support/suite.ts";
+import { Clocks } from "../../src/live-page/browser/clocks.ts";
+import { entryToShow, progressOf, timesOf } from "../../src/live-page/browser/entry.ts";
+import { History, lastBefore } from "../../src/live-page/browser/history.ts";
+import { momentAt, roleOf, termOfEntry, votesFor } from "../../src/live-page/browser/moment.ts";
+import { suite } from "../support/suite.ts";
 import { clusterWithElection, event, healthyCluster, IDS, recording, START_MS, state } from "./recordings.ts";
 
 const test = suite("live page: history");

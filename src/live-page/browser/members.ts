@@ -3,9 +3,9 @@
  * instead.
  */
 
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import type { Access } from "../../../transport/protocol/live-data.ts";
-import type { SharedNodeStatus } from "../../../transport/protocol/shared-node.ts";
+import { onOneLine } from "../../platform/codec/escape.ts";
+import type { SharedNodeStatus } from "../../transport/protocol/shared-node.ts";
+import type { Access } from "../protocol/live-data.ts";
 import { LABELS, processActions, whyReadOnly } from "./actions.ts";
 import { element, setText } from "./dom.ts";
 import type { History } from "./history.ts";

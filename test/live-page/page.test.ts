@@ -4,10 +4,10 @@
 
 import { gzipSync } from "node:zlib";
 import * as assert from "uvu/assert";
-import { getPage } from "../../../src/server/ui/page.ts";
-import { getUiHeaders } from "../../../src/transport/mailbox/pages.ts";
-import { NO_BROWSER, withBrowser } from "../../support/browser.ts";
-import { suite } from "../../support/suite.ts";
+import { getPage } from "../../src/live-page/page.ts";
+import { getUiHeaders } from "../../src/transport/mailbox/pages.ts";
+import { NO_BROWSER, withBrowser } from "../support/browser.ts";
+import { suite } from "../support/suite.ts";
 import { electionRecords, event, membersWith, recording, START_MS, state } from "./recordings.ts";
 
 const test = suite("live page");

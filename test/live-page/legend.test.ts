@@ -5,11 +5,11 @@
 import { readdirSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import * as assert from "uvu/assert";
-import { suite } from "../../support/suite.ts";
+import { suite } from "../support/suite.ts";
 
 const test = suite("live page: legend");
 
-const FOLDER = path.join(import.meta.dirname, "..", "..", "..", "src", "server", "ui", "browser");
+const FOLDER = path.join(import.meta.dirname, "..", "..", "src", "live-page", "browser");
 const read = (file: string): string => readFileSync(path.join(FOLDER, file), "utf8");
 const filesOf = (ending: string): string[] => readdirSync(FOLDER).filter((file) => file.endsWith(ending));
 const matchesOf = (text: string, pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, one = ""]) => one);

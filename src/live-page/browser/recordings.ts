@@ -2,7 +2,7 @@
  * Requests the recordings of all members, so that the page does not depend on a leader, or on the node that served it.
  */
 
-import type { Recording } from "../../../transport/protocol/recording.ts";
+import type { Recording } from "../../transport/protocol/recording.ts";
 import { Clocks } from "./clocks.ts";
 import { History } from "./history.ts";
 

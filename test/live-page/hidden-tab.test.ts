@@ -5,9 +5,9 @@
 
 import { setImmediate } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { outagesOf } from "../../../src/server/ui/browser/leaders.ts";
-import { Recordings } from "../../../src/server/ui/browser/recordings.ts";
-import { suite } from "../../support/suite.ts";
+import { outagesOf } from "../../src/live-page/browser/leaders.ts";
+import { Recordings } from "../../src/live-page/browser/recordings.ts";
+import { suite } from "../support/suite.ts";
 import { event, healthyCluster, recording, START_MS } from "./recordings.ts";
 
 const test = suite("live page: hidden tab");

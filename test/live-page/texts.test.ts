@@ -3,22 +3,22 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { describeQuotas } from "../../../src/machine/quota-use.ts";
-import { electionAt, findElections } from "../../../src/server/ui/browser/elections.ts";
-import { explain, timeOfStep } from "../../../src/server/ui/browser/explanation.ts";
-import { History } from "../../../src/server/ui/browser/history.ts";
-import { momentAt } from "../../../src/server/ui/browser/moment.ts";
-import { Playback } from "../../../src/server/ui/browser/playback.ts";
-import { describe } from "../../../src/server/ui/browser/sentences.ts";
-import { shellWord } from "../../../src/server/ui/browser/text.ts";
+import { electionAt, findElections } from "../../src/live-page/browser/elections.ts";
+import { explain, timeOfStep } from "../../src/live-page/browser/explanation.ts";
+import { History } from "../../src/live-page/browser/history.ts";
+import { momentAt } from "../../src/live-page/browser/moment.ts";
+import { Playback } from "../../src/live-page/browser/playback.ts";
+import { describe } from "../../src/live-page/browser/sentences.ts";
+import { shellWord } from "../../src/live-page/browser/text.ts";
 import {
   type Verdict,
   verdictOf,
   withApplication,
   withoutApplication,
   withQuotas,
-} from "../../../src/server/ui/browser/verdict.ts";
-import { suite } from "../../support/suite.ts";
+} from "../../src/live-page/browser/verdict.ts";
+import { describeQuotas } from "../../src/machine/quota-use.ts";
+import { suite } from "../support/suite.ts";
 import {
   clusterWithElection,
   event,

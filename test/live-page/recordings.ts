@@ -1,7 +1,7 @@
 /** Recordings of a small cluster, as its nodes would answer them. */
 
-import { History } from "../../../src/server/ui/browser/history.ts";
-import type { Recorded, RecordedState, Recording, TimedRecord } from "../../../src/transport/protocol/recording.ts";
+import { History } from "../../src/live-page/browser/history.ts";
+import type { Recorded, RecordedState, Recording, TimedRecord } from "../../src/transport/protocol/recording.ts";
 
 export const START_MS = 1_000_000;
 export const IDS = ["n1", "n2", "n3"];

@@ -3,10 +3,10 @@
 // @deno-in-full @bun-in-full
 
 import * as assert from "uvu/assert";
-import { describeConsequence, processActions, whyReadOnly } from "../../../src/server/ui/browser/actions.ts";
-import { momentAt } from "../../../src/server/ui/browser/moment.ts";
-import type { Access, NodeAction } from "../../../src/transport/protocol/live-data.ts";
-import { suite } from "../../support/suite.ts";
+import { describeConsequence, processActions, whyReadOnly } from "../../src/live-page/browser/actions.ts";
+import { momentAt } from "../../src/live-page/browser/moment.ts";
+import type { Access, NodeAction } from "../../src/live-page/protocol/live-data.ts";
+import { suite } from "../support/suite.ts";
 import { healthyCluster, START_MS } from "./recordings.ts";
 
 const test = suite("live page: actions");

@@ -1,6 +1,6 @@
 /** Draws the sentence at the top, and what is wrong if the page cannot see the cluster. */
 
-import type { Quotas } from "../../../transport/protocol/recording.ts";
+import type { Quotas } from "../../transport/protocol/recording.ts";
 import { element, setText } from "./dom.ts";
 import { drawLink } from "./listing.ts";
 import { HEADLINE } from "./marks.ts";

@@ -1,9 +1,9 @@
 /** The headline of the page: whether the cluster works, and what to do if it does not. */
 
-import { onOneLine } from "../../../platform/codec/escape.ts";
-import type { Access } from "../../../transport/protocol/live-data.ts";
-import type { Overview, Trouble } from "../../../transport/protocol/overview.ts";
-import type { Quotas } from "../../../transport/protocol/recording.ts";
+import { onOneLine } from "../../platform/codec/escape.ts";
+import type { Quotas } from "../../transport/protocol/recording.ts";
+import type { Access } from "../protocol/live-data.ts";
+import type { Overview, Trouble } from "../protocol/overview.ts";
 import { isLost, isUp, type Moment, type NodeView, namesOf } from "./moment.ts";
 import { duration, shellWord, verb } from "./text.ts";
 

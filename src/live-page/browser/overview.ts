@@ -1,7 +1,7 @@
 /** Draws the overview of the application: its queues, and then its locks and actors. */
 
-import type { Button, CommandWords, Listing, Table } from "../../../transport/protocol/listing.ts";
-import type { Chart, Overview, QueueRow } from "../../../transport/protocol/overview.ts";
+import type { Button, CommandWords, Listing, Table } from "../protocol/listing.ts";
+import type { Chart, Overview, QueueRow } from "../protocol/overview.ts";
 import { drawChart } from "./chart.ts";
 import { element, setText } from "./dom.ts";
 import { drawButtons, drawCell, drawLink, drawTable, pauseAfter } from "./listing.ts";

@@ -8,7 +8,7 @@ import { promisify } from "node:util";
 /**
  * The path of Bun, which is called `bun.exe` on every system. On Windows, `node_modules/.bin` has only shell scripts.
  */
-const BUN = path.join(import.meta.dirname, "..", "..", "..", "node_modules", "bun", "bin", "bun.exe");
+const BUN = path.join(import.meta.dirname, "..", "..", "node_modules", "bun", "bin", "bun.exe");
 
 /** The options of `Bun.build`. With `compile`, it writes scripts and styles into the document. */
 const OPTIONS = {

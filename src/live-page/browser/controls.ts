@@ -1,6 +1,6 @@
 /** Keyboard, pointer and address of the page. */
 
-import type { CommandWords } from "../../../transport/protocol/listing.ts";
+import type { CommandWords } from "../protocol/listing.ts";
 import { element } from "./dom.ts";
 import type { Playback } from "./playback.ts";
 import type { Range } from "./timeline.ts";

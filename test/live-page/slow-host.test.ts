@@ -4,8 +4,8 @@
 
 import { setImmediate } from "node:timers/promises";
 import * as assert from "uvu/assert";
-import { Recordings } from "../../../src/server/ui/browser/recordings.ts";
-import { suite } from "../../support/suite.ts";
+import { Recordings } from "../../src/live-page/browser/recordings.ts";
+import { suite } from "../support/suite.ts";
 import { IDS, recording, START_MS } from "./recordings.ts";
 
 const test = suite("live page: slow host");

@@ -6,8 +6,8 @@ import type {
   RecordedState,
   Recording,
   TimedRecord,
-} from "../../../transport/protocol/recording.ts";
-import type { SharedNodeStatus } from "../../../transport/protocol/shared-node.ts";
+} from "../../transport/protocol/recording.ts";
+import type { SharedNodeStatus } from "../../transport/protocol/shared-node.ts";
 
 export const HISTORY_MS = 600_000;
 const MAX_RECORDS = 40_000;
