@@ -102,7 +102,7 @@ const MAX_PREFERRED_DIAL_MS = 1_000;
 /** How many rejections are remembered, so that each is reported only once. */
 const MAX_REJECTIONS = 256;
 /** The maximum number of events per minute that unauthenticated peers cause, so that they can't fill the log. */
-const MAX_STRANGERS_REPORTED = 100;
+const MAX_UNAUTHENTICATED_REPORTS = 100;
 const MINUTE_MS = 60_000;
 /** A gateway asks the node again after this time, because it does not learn when a revocation ends. */
 const LEARNED_REVOCATION_MS = 10_000;
@@ -132,8 +132,8 @@ export class Links {
   readonly #revokedIds: RevokedIds;
   /** The reason of the most recent rejection, by the URL or the name of the peer. */
   readonly #rejections = new Map<string, string>();
-  /** The count for `MAX_STRANGERS_REPORTED`, in the minute that began at `sinceMs`. */
-  #strangers = { sinceMs: 0, reported: 0 };
+  /** The count for `MAX_UNAUTHENTICATED_REPORTS`, in the minute that began at `sinceMs`. */
+  #unauthenticated = { sinceMs: 0, reported: 0 };
   #listener: Listener | null = null;
   #isClosed = false;
   #onEmpty: () => void = () => {};
@@ -424,9 +424,9 @@ export class Links {
   }
 
   #reportLoss(link: Link, { code, reason, byUs }: Closing, peer: string, endpoint: Endpoint | null): void {
-    const isStranger = !link.isDialer && link.remote === null;
+    const isUnauthenticated = !link.isDialer && link.remote === null;
     const onEvent = (event: LinkEvent): void => {
-      if (!isStranger || this.#canReportStranger()) this.#options.onEvent(event);
+      if (!isUnauthenticated || this.#canReportUnauthenticated()) this.#options.onEvent(event);
     };
     const name = link.remoteAddress === null ? peer : `${peer} at ${link.remoteAddress}`;
     if (byUs && (code === CloseCode.protocolError || code === CloseCode.unsupportedData || code === CloseCode.tooBig)) {
@@ -446,10 +446,10 @@ export class Links {
   }
 
   /** Counts an event that an unauthenticated peer has caused. Returns false if there are too many. */
-  #canReportStranger(): boolean {
+  #canReportUnauthenticated(): boolean {
     const nowMs = this.#options.environment.clock.nowMs();
-    if (nowMs - this.#strangers.sinceMs >= MINUTE_MS) this.#strangers = { sinceMs: nowMs, reported: 0 };
-    return ++this.#strangers.reported <= MAX_STRANGERS_REPORTED;
+    if (nowMs - this.#unauthenticated.sinceMs >= MINUTE_MS) this.#unauthenticated = { sinceMs: nowMs, reported: 0 };
+    return ++this.#unauthenticated.reported <= MAX_UNAUTHENTICATED_REPORTS;
   }
 
   /** Stops using a link for messages to its peer, and reports that to the link's watchers. */

@@ -10,7 +10,7 @@ import type { AcceptedSocket, ListenOptions } from "../../../src/platform/runtim
 import { network } from "../../../src/platform/runtime/network/network.ts";
 import { admitRequest, createHttpServer } from "../../../src/platform/runtime/network/requests.ts";
 import { networkOn } from "../../../src/platform/runtime/network/shared-server.ts";
-import { Strangers } from "../../../src/platform/runtime/network/strangers.ts";
+import { UnauthenticatedConnections } from "../../../src/platform/runtime/network/unauthenticated.ts";
 import { createSecurity } from "../../../src/platform/security/create-security.ts";
 import {
   type AcceptedEnd,
@@ -313,11 +313,11 @@ test("a server of Conclave does not parse the requests that follow a pipelined r
   assert.ok(count > 0 && count < 5, `${count} requests`);
 });
 
-test("the limit for strangers also counts connections without an address, as on a Unix socket", () => {
-  const strangers = new Strangers(60_000);
-  afterTest(() => strangers.breakAll());
+test("the limit for unauthenticated connections also counts connections without an address, as on a Unix socket", () => {
+  const unauthenticated = new UnauthenticatedConnections(60_000);
+  afterTest(() => unauthenticated.breakAll());
   const connections = Array.from({ length: 1_002 }, () => new net.Socket());
-  for (const connection of connections) strangers.add(connection);
+  for (const connection of connections) unauthenticated.add(connection);
   assert.is(
     connections.findLastIndex(({ destroyed }) => destroyed),
     1,

@@ -26,8 +26,8 @@ import {
   upgradeOf,
   warnOfFailedRequest,
 } from "./requests.ts";
-import { Strangers } from "./strangers.ts";
 import { acceptTls, NO_CERTIFICATE, TLS_PROTOCOL } from "./tls-upgrade.ts";
+import { UnauthenticatedConnections } from "./unauthenticated.ts";
 import { attach, LINK_PROTOCOL, SOCKET_OPTIONS, wrap } from "./web-socket.ts";
 
 /** The default of `ListenOptions.upgradeTimeoutMs`. */
@@ -50,7 +50,7 @@ export interface SharedServer {
 }
 
 export class Acceptor {
-  readonly strangers: Strangers;
+  readonly unauthenticated: UnauthenticatedConnections;
   readonly #options: ListenOptions;
   readonly #accept: (socket: AcceptedSocket) => void;
   readonly #shared: SharedServer | undefined;
@@ -63,7 +63,7 @@ export class Acceptor {
   #authenticatedCount = 0;
 
   constructor(options: ListenOptions, accept: (socket: AcceptedSocket) => void, shared?: SharedServer) {
-    this.strangers = new Strangers(options.upgradeTimeoutMs ?? UPGRADE_TIMEOUT_MS);
+    this.unauthenticated = new UnauthenticatedConnections(options.upgradeTimeoutMs ?? UPGRADE_TIMEOUT_MS);
     this.#options = options;
     this.#accept = accept;
     this.#shared = shared;
@@ -90,7 +90,7 @@ export class Acceptor {
       return;
     }
     const connection = request.socket;
-    this.strangers.add(connection);
+    this.unauthenticated.add(connection);
     const channel = this.#channels.get(connection) ?? channelOf(request, this.#options.security);
     const rejection = this.#findRejection(request, channel);
     if (rejection !== null) rejectUpgrade(stream, ...rejection);
@@ -120,7 +120,7 @@ export class Acceptor {
     const { clients } = this.#server;
     const all = [...clients].map((socket) => new Promise((resolve) => void socket.once("close", resolve)));
     for (const socket of clients) socket.terminate();
-    this.strangers.breakAll();
+    this.unauthenticated.breakAll();
     // Do not wait for its callback, which uses `process.nextTick`. Fake timers might replace that function.
     this.#server.close();
     await Promise.all(all);
@@ -163,16 +163,16 @@ export class Acceptor {
       this.#contexts.get(certificate) ??
       createSecureContext({ ...TLS_DEFAULTS, ...certificate, minVersion: "TLSv1.3", ecdhCurve: getTlsGroups() });
     this.#contexts.set(certificate, context);
-    this.strangers.remove(connection);
+    this.unauthenticated.remove(connection);
     upgraded.add(connection);
     const secure = acceptTls(connection, context);
-    this.strangers.add(secure);
+    this.unauthenticated.add(secure);
     this.#channels.set(secure, { ...channel, tls: "server" });
     this.#withinTls.emit("connection", secure);
   }
 
   #open(socket: WebSocket, connection: Socket, channel: Channel, maxMessageBytes: number): AcceptedSocket {
-    this.strangers.cancelTimeout(connection);
+    this.unauthenticated.cancelTimeout(connection);
     upgraded.add(connection);
     const liftLimit = limitInput(connection, socket, { ...this.#options, maxMessageBytes });
     if (this.#shared !== undefined) {
@@ -185,7 +185,7 @@ export class Acceptor {
     const handle: AcceptedSocket["handle"] = (handlers) => attach(socket, handlers);
     const endHandshake: AcceptedSocket["endHandshake"] = () => {
       liftLimit();
-      this.strangers.remove(connection);
+      this.unauthenticated.remove(connection);
       this.#authenticatedCount++;
       socket.once("close", () => this.#authenticatedCount--);
     };

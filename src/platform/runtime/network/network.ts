@@ -27,7 +27,7 @@ async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => 
   const isShared = thisProcess.isWorker && "Bun" in globalThis && options.port !== 0;
   if (isShared) throw new ConclaveError("ADDRESS_IN_USE", PORTS_ARE_SHARED);
   const sockets = new Acceptor(options, accept);
-  const router = new Router("/", guardPages(options, sockets.strangers));
+  const router = new Router("/", guardPages(options, sockets.unauthenticated));
   const http = createHttpServer((request, response) => void router.respond(request, response));
   http.on("upgrade", (request, stream, head) => {
     if (request.url?.startsWith("/")) sockets.onUpgrade(request, stream, head);
@@ -37,7 +37,7 @@ async function listen(given: ListenOptions, accept: (socket: AcceptedSocket) => 
   // The HTTP server does not listen itself, because Bun would not report its connections.
   const server = createServer({ noDelay: true }, (connection) => {
     connection.on("error", () => {}); // `close` follows.
-    sockets.strangers.add(connection);
+    sockets.unauthenticated.add(connection);
     serve(connection);
   });
   await new Promise<void>((resolve, reject) => {

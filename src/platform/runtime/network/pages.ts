@@ -9,7 +9,7 @@ import type { ListenOptions, Page, PageContent, PageRequest } from "../environme
 import { channelOf } from "./exposure.ts";
 import { findHostDenial } from "./host-header.ts";
 import { headerOf, MAX_BODY_BYTES } from "./requests.ts";
-import type { Strangers } from "./strangers.ts";
+import type { UnauthenticatedConnections } from "./unauthenticated.ts";
 
 /** The HTTP status for a connection that is not admitted. */
 export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
@@ -17,11 +17,14 @@ export const REJECTION_STATUS = { forbidden: 403, "plain-text": 426 } as const;
 export type PageHandler = (request: IncomingMessage) => Promise<PageContent>;
 
 /** Returns the pages of a listener, by path. Each checks the right of a request first. */
-export function guardPages(options: ListenOptions, strangers: Strangers): Record<string, PageHandler> {
+export function guardPages(
+  options: ListenOptions,
+  unauthenticated: UnauthenticatedConnections,
+): Record<string, PageHandler> {
   const guard =
     (page: Page): PageHandler =>
     (request) => {
-      strangers.add(request.socket);
+      unauthenticated.add(request.socket);
       return respond(ownFields(page), request, options);
     };
   return Object.fromEntries(Object.entries(options.pages ?? {}).map(([path, page]) => [path, guard(page)]));

@@ -64,7 +64,7 @@ export function acceptOn(server: Server, path: string, onClose = async (): Promi
         getPages: () => pageListener,
         onTaken,
       });
-      const pages = Object.entries(guardPages(options, sockets.strangers)).map(([at, page]) => [path + at, page]);
+      const pages = Object.entries(guardPages(options, sockets.unauthenticated)).map(([at, page]) => [path + at, page]);
       // A node at the path "/" has no pages, because they would hide the pages of the program.
       if (path !== "/") router = new Router(path, Object.fromEntries(pages));
       const stopUpgrades = listenForUpgrades(server, path, sockets.onUpgrade, onTaken);

@@ -15,7 +15,7 @@ import { frame, helloMessage, helloOf } from "../../support/peers.ts";
 import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 
-const test = suite("security: strangers");
+const test = suite("security: unauthenticated clients");
 
 test("a connection that sends its request too slowly is closed, also if it uses TLS", async () => {
   const security = createSecurity({ secret: SECRET });

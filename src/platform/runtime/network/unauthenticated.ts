@@ -5,7 +5,7 @@ import { standardClock } from "../clock.ts";
 import type { Timer } from "../environment.ts";
 
 /** `requests.ts` and `input-limits.ts` bound the memory of each connection, so this bounds the memory of all. */
-const MAX_STRANGERS = 1_000;
+const MAX_CONNECTIONS = 1_000;
 
 type Key = string | Socket;
 
@@ -13,7 +13,7 @@ type Key = string | Socket;
  * A bounded list of unauthenticated connections. When it is full, a new connection closes the oldest connection. An
  * honest handshake takes only milliseconds, so idle connections can't keep honest peers out.
  */
-export class Strangers {
+export class UnauthenticatedConnections {
   readonly #timeoutMs: number;
   readonly #entries = new Map<Key, { readonly connection: Socket; readonly timer: Timer }>();
 
@@ -30,7 +30,7 @@ export class Strangers {
       if (this.#entries.get(key)?.connection === connection) this.#delete(key);
     });
     const [oldest] = this.#entries.keys();
-    if (oldest !== undefined && this.#entries.size > MAX_STRANGERS) this.#break(oldest);
+    if (oldest !== undefined && this.#entries.size > MAX_CONNECTIONS) this.#break(oldest);
   }
 
   /** Call this when the connection has become a WebSocket, whose owner limits the time of the handshake. */
