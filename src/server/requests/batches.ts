@@ -11,7 +11,7 @@ import { type CommandBatch, encodeBatch, withPrincipal } from "../../transport/p
 import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
-import type { Origin } from "./backlog.ts";
+import type { Origin } from "./pending-requests.ts";
 import type { Proposals } from "./proposals.ts";
 
 /** The interval in which a batch that waits for slow links checks whether it can be proposed. */

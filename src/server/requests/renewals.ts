@@ -12,7 +12,7 @@ import type { NodeResponse } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { StallDetector } from "../monitoring/stall-detector.ts";
 import type { Admission } from "./admission.ts";
-import type { BacklogItem, Origin } from "./backlog.ts";
+import type { Origin, PendingItem } from "./pending-requests.ts";
 import type { Proposals } from "./proposals.ts";
 import type { ProvisionalRenewals } from "./provisional-renewals.ts";
 
@@ -29,7 +29,7 @@ const HURRIED_WAIT_MS = 2;
 interface Renewal {
   readonly id: string;
   readonly responder: Responder<NodeResponse>;
-  readonly item: BacklogItem;
+  readonly item: PendingItem;
 }
 
 /** A proposed entry with renewals that are not answered yet. */

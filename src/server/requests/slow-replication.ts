@@ -33,7 +33,7 @@ export class SlowReplication {
     if (!this.#admission.isReplicationSlow) return;
     void this.#renewals.confirmProvisionally(sinceMs);
     const { commands, delayedCommands, pendingReads } = this.#admission;
-    const links = [commands, delayedCommands, pendingReads].flatMap((backlog) => [...backlog.linksSince(sinceMs)]);
+    const links = [commands, delayedCommands, pendingReads].flatMap((pending) => [...pending.linksSince(sinceMs)]);
     const notice = encodeTell(CLIENT_ACTOR, clientProtocol, { type: "replicating" });
     for (const link of new Set(links)) link?.send(notice);
   }

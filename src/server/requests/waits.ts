@@ -17,7 +17,7 @@ import type { Peer, Responder } from "../../transport/mailbox/index.ts";
 import type { NodeResponse, WaitRequest } from "../../transport/protocol/node.ts";
 import type { NodeContext } from "../context.ts";
 import type { Admission } from "./admission.ts";
-import type { BacklogItem } from "./backlog.ts";
+import type { PendingItem } from "./pending-requests.ts";
 
 /**
  * The time in which a notified worker should ask for its jobs, before other workers are notified. A late request is
@@ -39,7 +39,7 @@ interface Wait extends Omit<WaitRequest, "queue"> {
   readonly queue: Queue;
   readonly client: Client;
   readonly responder: Responder<NodeResponse>;
-  readonly item: BacklogItem;
+  readonly item: PendingItem;
 }
 
 interface Notification {

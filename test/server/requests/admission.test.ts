@@ -38,7 +38,7 @@ test("only the leader accepts commands, and others name it", () => {
   assert.throws(() => admission.checkCommand(null), /n2 is the leader/);
 });
 
-test("the renewals of one connection can't fill the backlog of commands, although each may need an entry", () => {
+test("the renewals of one connection can't use up the limit for pending commands, although each may need an entry", () => {
   const { admission, limits } = setUp();
   const link = createPeer("a");
   while (codeOf(() => admission.checkRenewal(link)) === "accepted") admission.renewals.add(link, 21);

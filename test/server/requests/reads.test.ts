@@ -4,7 +4,7 @@ import * as assert from "uvu/assert";
 import { ConclaveError, retryAfterMs } from "../../../src/platform/errors.ts";
 import { logIndex } from "../../../src/raft/index.ts";
 import { createParts } from "../../../src/server/parts.ts";
-import type { Origin } from "../../../src/server/requests/backlog.ts";
+import type { Origin } from "../../../src/server/requests/pending-requests.ts";
 import { MAX_BEHIND_MS } from "../../../src/server/requests/reads.ts";
 import type { Responder } from "../../../src/transport/mailbox/index.ts";
 import { decodeList, encodeList } from "../../../src/transport/protocol/entry.ts";

@@ -7,7 +7,7 @@ import type { Peer } from "../../transport/mailbox/index.ts";
 import { DrainRate } from "./drain-rate.ts";
 
 /** A limit that is left out does not apply. */
-export interface BacklogOptions {
+export interface PendingRequestsOptions {
   readonly clock: Pick<Clock, "nowMs">;
   /** A plural noun for error messages, such as "reads". */
   readonly name: string;
@@ -29,7 +29,7 @@ interface Request {
 }
 
 /** The handle of a waiting request, for `complete` or `cancel`. */
-export type BacklogItem = ListNode<Request>;
+export type PendingItem = ListNode<Request>;
 
 interface Usage {
   count: number;
@@ -43,21 +43,21 @@ const NONE: Readonly<Usage> = { count: 0, bytes: 0 };
  * small number of requests is not delayed by load, but by a slow disk or a blocked program, and rejecting them could
  * keep a client from ever being served.
  */
-const SHORT_BACKLOG_SIZE = 100;
+const FEW_REQUESTS = 100;
 const MIN_RETRY_MS = 20;
 const MAX_RETRY_MS = 1_000;
-/** Rejected callers should retry when about this share of the backlog is processed. */
+/** Rejected callers should retry when about this share of the pending requests is done. */
 const RETRY_SHARE = 1 / 8;
 
-export class Backlog {
-  readonly #options: Required<BacklogOptions>;
+export class PendingRequests {
+  readonly #options: Required<PendingRequestsOptions>;
   readonly #drainRate: DrainRate;
   /** Oldest first. */
   readonly #requests = new List<Request>();
   #bytes = 0;
   readonly #usageByLink = new WeakMap<object, Usage>();
 
-  constructor(options: BacklogOptions) {
+  constructor(options: PendingRequestsOptions) {
     const unlimited = Number.POSITIVE_INFINITY;
     const defaults = { maxCount: unlimited, maxLinkCount: unlimited, maxLinkBytes: unlimited, maxWaitMs: unlimited };
     this.#options = { ...defaults, ...options };
@@ -119,12 +119,12 @@ export class Backlog {
     const { clock, maxWaitMs } = this.#options;
     if (maxWaitMs === Number.POSITIVE_INFINITY) return false;
     const { count, bytes } = (link && this.#usageByLink.get(link)) ?? NONE;
-    if (count === 0 && this.#requests.size < SHORT_BACKLOG_SIZE) return false;
-    // The rate alone is not enough, because nothing is measured while the backlog is stuck.
+    if (count === 0 && this.#requests.size < FEW_REQUESTS) return false;
+    // The rate alone is not enough, because nothing is measured while no request completes.
     return this.oldestMs >= maxWaitMs || bytes >= this.#drainRate.roomBytes(clock.nowMs());
   }
 
-  add(link: Origin, bytes: number): BacklogItem {
+  add(link: Origin, bytes: number): PendingItem {
     const nowMs = this.#options.clock.nowMs();
     this.#bytes += bytes;
     this.#drainRate.add(bytes, nowMs);
@@ -133,16 +133,16 @@ export class Backlog {
   }
 
   /** Removes a request that was processed. */
-  complete(item: BacklogItem): void {
+  complete(item: PendingItem): void {
     if (this.#remove(item)) this.#drainRate.complete(item.item.bytes, this.#options.clock.nowMs());
   }
 
   /** Removes a request that was not processed. */
-  cancel(item: BacklogItem): void {
+  cancel(item: PendingItem): void {
     if (this.#remove(item)) this.#drainRate.cancel(item.item.bytes);
   }
 
-  #remove(item: BacklogItem): boolean {
+  #remove(item: PendingItem): boolean {
     if (!this.#requests.remove(item)) return false;
     const { link, bytes } = item.item;
     this.#bytes -= bytes;
