@@ -97,7 +97,7 @@ export class EtcdCluster {
     throw new Error("etcd has no leader");
   }
 
-  /** Sends a request to etcd's gateway. */
+  /** Sends a request to etcd's HTTP API. */
   async request<Response>(path: string, body: object, member = this.urls[0]): Promise<Response> {
     const signal = AbortSignal.timeout(START_TIMEOUT_MS);
     const options = { headers: {}, body: JSON.stringify(body), signal, isStream: false };

@@ -14,8 +14,8 @@ import { standardClock, standardRandom } from "../../platform/runtime/clock.ts";
 import { HttpClient } from "../../platform/runtime/network/http.ts";
 import { network } from "../../platform/runtime/network/network.ts";
 import { mayHaveSecret } from "../../platform/security/redact.ts";
+import { EtcdApi } from "./api.ts";
 import { SharedLeases } from "./expiry.ts";
-import { Gateway } from "./gateway.ts";
 import { EtcdKeyValue } from "./key-value.ts";
 import { EtcdLeases } from "./leases.ts";
 import { etcdLocks } from "./locks.ts";
@@ -73,7 +73,7 @@ const DEFAULT_MAX_CALLS = 10_000;
  * ```
  */
 export class EtcdClient extends BaseClient {
-  readonly #gateway: Gateway;
+  readonly #api: EtcdApi;
   #closing: Promise<void> | null = null;
 
   static {
@@ -87,13 +87,13 @@ export class EtcdClient extends BaseClient {
     const urls = parseUrls(nodes);
     checkSecurity(urls, user, tls);
     checkTtl(options.ttlMs);
-    const gateway = new Gateway({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, maxCalls });
-    const { environment } = gateway;
-    const owned = (kind: string): OwnedRecords => new OwnedRecords(gateway, `${prefix}${RECORD_MARK}${kind}/`);
-    const leaseBackend = new EtcdLeases(gateway, owned("leases"));
+    const api = new EtcdApi({ environment: base, http: new HttpClient(tls), urls, user, timeoutMs, maxCalls });
+    const { environment } = api;
+    const owned = (kind: string): OwnedRecords => new OwnedRecords(api, `${prefix}${RECORD_MARK}${kind}/`);
+    const leaseBackend = new EtcdLeases(api, owned("leases"));
     const leases = new Leases(environment, leaseBackend, options.ttlMs);
-    const store = { ...options, environment, gateway, prefix, timeoutMs, maxCalls, leases };
-    const shared = new SharedLeases(gateway);
+    const store = { ...options, environment, api, prefix, timeoutMs, maxCalls, leases };
+    const shared = new SharedLeases(api);
     const spaces = new Map<string, EtcdSpace>();
     const space = (name: string): EtcdSpace => {
       const found = spaces.get(name) ?? new EtcdSpace({ ...store, space: { name, leases: shared } });
@@ -108,7 +108,7 @@ export class EtcdClient extends BaseClient {
       runs: etcdRuns(space(schedules.name)),
       space,
     });
-    this.#gateway = gateway;
+    this.#api = api;
   }
 
   /**
@@ -144,7 +144,7 @@ export class EtcdClient extends BaseClient {
 
   async #close(): Promise<void> {
     await this.leases.close();
-    this.#gateway.close();
+    this.#api.close();
   }
 }
 

@@ -11,7 +11,7 @@ import type { CallOptions } from "../../client/options.ts";
 import type { Value } from "../../features/key-value/commands.ts";
 import { dueAfter, type StoredEntry, type Write } from "../../features/key-value/plan.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import type { Gateway } from "./gateway.ts";
+import type { EtcdApi } from "./api.ts";
 import { grantLease } from "./leases.ts";
 import { leaseIdOf } from "./owned-records.ts";
 import { encodeStored, encodeWithDue, isLeaseMissing } from "./records.ts";
@@ -39,17 +39,17 @@ const MAX_SHARED_DELAY = 1 / 8;
 
 /** The leases that delete the expired keys of spaces. A client has fewer than 20 in use for each time to live. */
 export class SharedLeases {
-  readonly #gateway: Gateway;
+  readonly #api: EtcdApi;
   /** The leases, by the `nowMs` at which they end. */
   readonly #leases = new Map<number, { readonly id: string; isGranted: boolean }>();
 
-  constructor(gateway: Gateway) {
-    this.#gateway = gateway;
+  constructor(api: EtcdApi) {
+    this.#api = api;
   }
 
   /** Returns the id of a lease that lasts at least this long. */
   async get(ttlMs: number, options: CallOptions): Promise<string> {
-    const { clock, random } = this.#gateway.environment;
+    const { clock, random } = this.#api.environment;
     const nowMs = clock.nowMs();
     const leastMs = Math.max(ttlMs, MIN_SHARED_MS);
     const stepMs = 2 ** Math.floor(Math.log2(leastMs * MAX_SHARED_DELAY));
@@ -60,7 +60,7 @@ export class SharedLeases {
     this.#leases.set(endMs, lease);
     // Concurrent calls each request the same lease instead of sharing one request, because each call has its own
     // deadline.
-    await grantLease(this.#gateway, lease.id, Math.ceil((endMs - nowMs) / SECOND_MS), options);
+    await grantLease(this.#api, lease.id, Math.ceil((endMs - nowMs) / SECOND_MS), options);
     lease.isGranted = true;
     return lease.id;
   }
@@ -73,7 +73,7 @@ export class SharedLeases {
 
 /** The leases of the keys in one request. */
 export class ExpiryLeases {
-  readonly #gateway: Gateway;
+  readonly #api: EtcdApi;
   readonly #owner: string;
   readonly #shared: SharedLeases | undefined;
   /** The ids of the granted leases, by their time to live in seconds. */
@@ -84,8 +84,8 @@ export class ExpiryLeases {
    * @param owner the client's id of the lease with which the request is sent; "" without one
    * @param shared for the keys of a space
    */
-  constructor(gateway: Gateway, owner: string, shared: SharedLeases | undefined) {
-    this.#gateway = gateway;
+  constructor(api: EtcdApi, owner: string, shared: SharedLeases | undefined) {
+    this.#api = api;
     this.#owner = owner;
     this.#shared = shared;
   }
@@ -96,7 +96,7 @@ export class ExpiryLeases {
     if (this.#shared === undefined) return { ...fields, value: encodeStored(value) };
     // Reads the clock after the request for the lease, whose answer has corrected the clock even in a client's first
     // call.
-    const dueMs = due ?? dueAfter(expiry, undefined, this.#gateway.clock.timeMs());
+    const dueMs = due ?? dueAfter(expiry, undefined, this.#api.clock.timeMs());
     return { ...fields, value: encodeWithDue(value, typeof dueMs === "number" ? dueMs : undefined) };
   }
 
@@ -115,7 +115,7 @@ export class ExpiryLeases {
   /** Removes leases that have got no key. If that fails, they expire. */
   revoke(): void {
     for (const ID of this.#granted.values()) {
-      this.#gateway.call("lease/revoke", { ID }, { isRepeatable: false }).catch(() => {});
+      this.#api.call("lease/revoke", { ID }, { isRepeatable: false }).catch(() => {});
     }
   }
 
@@ -132,11 +132,11 @@ export class ExpiryLeases {
   }
 
   async #grant(seconds: number, options: CallOptions): Promise<string> {
-    const { clock, random } = this.#gateway.environment;
+    const { clock, random } = this.#api.environment;
     for (;;) {
       const end = Math.floor(clock.timeMs() / SECOND_MS) + seconds;
       const id = `${end * IDS_PER_SECOND + Math.floor(random.next() * IDS_PER_SECOND)}`;
-      if (await grantLease(this.#gateway, id, seconds, options)) return id;
+      if (await grantLease(this.#api, id, seconds, options)) return id;
     }
   }
 }

@@ -47,8 +47,8 @@ import { ConclaveError, hasCode, invalidArgument } from "../../platform/errors.t
 import { retryUntilAvailable } from "../../platform/retry.ts";
 import { isAborted, onAbort, sleep } from "../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { ApiCallOptions, EtcdApi } from "./api.ts";
 import { dueOf, ExpiryLeases, type SharedLeases, type TimedWrite } from "./expiry.ts";
-import type { Gateway, GatewayCallOptions } from "./gateway.ts";
 import {
   encodeStored,
   KEY_START,
@@ -62,7 +62,7 @@ import {
 
 export interface EtcdKeyValueOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes"> {
   readonly environment: ClientEnvironment;
-  readonly gateway: Gateway;
+  readonly api: EtcdApi;
   /** The first characters of all keys in etcd. */
   readonly prefix: string;
   readonly timeoutMs: number;
@@ -96,11 +96,11 @@ export class EtcdKeyValue implements KeyValueStore {
   #lastRevision = 0;
 
   constructor(options: EtcdKeyValueOptions) {
-    const { gateway, prefix } = options;
+    const { api, prefix } = options;
     const space = options.space?.name ?? "";
     this.#options = options;
     this.#records =
-      space === "" ? new Records(gateway, prefix, KEY_START) : new Records(gateway, `${prefix}${RECORD_MARK}${space}/`);
+      space === "" ? new Records(api, prefix, KEY_START) : new Records(api, `${prefix}${RECORD_MARK}${space}/`);
     this.#checks = new Checks(options, space);
   }
 
@@ -152,7 +152,7 @@ export class EtcdKeyValue implements KeyValueStore {
     }
     const request = { key: this.#records.encodeKey(key), value: encodeStored(value) };
     const rest = await this.#prepareWrite(options);
-    return { revision: this.#seen(revisionOf(await this.#options.gateway.call("kv/put", request, rest))) };
+    return { revision: this.#seen(revisionOf(await this.#options.api.call("kv/put", request, rest))) };
   }
 
   async delete(key: string, options: CallOptions = {}): Promise<KeyValueResults["delete"]> {
@@ -282,11 +282,11 @@ export class EtcdKeyValue implements KeyValueStore {
     { lease, ttlMs: _, ...options }: PutOptions,
     reads: readonly object[] = [],
   ): Promise<TransactionResponse> {
-    const { gateway, leases, space } = this.#options;
+    const { api, leases, space } = this.#options;
     const rest = this.#startDeadline(options);
     const failure = reads.map((request) => ({ request_range: request }));
     const send = async (owner: string): Promise<TransactionResponse> => {
-      const expiries = new ExpiryLeases(gateway, owner, space?.leases);
+      const expiries = new ExpiryLeases(api, owner, space?.leases);
       const success: object[] = [];
       for (const write of writes) {
         const target = { key: this.#records.encodeKey(write.key) };
@@ -304,7 +304,7 @@ export class EtcdKeyValue implements KeyValueStore {
 
   async #deleteRange(range: object, options: CallOptions): Promise<KeyValueResults["deletePrefix"]> {
     const rest = await this.#prepareWrite(options);
-    const response = await this.#options.gateway.call<DeleteResponse>("kv/deleterange", range, rest);
+    const response = await this.#options.api.call<DeleteResponse>("kv/deleterange", range, rest);
     return { deleted: Number(response.deleted ?? 0), revision: this.#seen(revisionOf(response)) };
   }
 
@@ -312,15 +312,15 @@ export class EtcdKeyValue implements KeyValueStore {
    * Delays a write until all new watches know their first revision, so that they see the write. Returns the options for
    * the write.
    */
-  async #prepareWrite(options: CallOptions): Promise<GatewayCallOptions> {
+  async #prepareWrite(options: CallOptions): Promise<ApiCallOptions> {
     const rest = this.#starting.size > 0 ? await this.#waitFor(Promise.all(this.#starting), options) : options;
     return { ...rest, isRepeatable: false };
   }
 
   /** Returns the time of day by which keys expire. */
   #timeMs(): number {
-    const { environment, gateway, space } = this.#options;
-    return (space === undefined ? environment : gateway).clock.timeMs();
+    const { environment, api, space } = this.#options;
+    return (space === undefined ? environment : api).clock.timeMs();
   }
 
   /** Returns a function that gives each step of a call its options, with the time that is left. */

@@ -3,7 +3,7 @@
 import type { LeaseBackend } from "../../client/lease.ts";
 import type { CallOptions } from "../../client/options.ts";
 import { ConclaveError } from "../../platform/errors.ts";
-import { type Gateway, isFailedPrecondition, type UrgentCallOptions } from "./gateway.ts";
+import { type EtcdApi, isFailedPrecondition, type UrgentCallOptions } from "./api.ts";
 import { leaseIdOf, type OwnedRecords } from "./owned-records.ts";
 import { isLeaseMissing } from "./records.ts";
 
@@ -16,14 +16,9 @@ const REPEATABLE = { isRepeatable: true } as const;
 export const leaseLost = (): ConclaveError => new ConclaveError("LOST", "The lease has ended.");
 
 /** Returns false if the lease exists, for example because the answer to an earlier attempt was lost. */
-export async function grantLease(
-  gateway: Gateway,
-  id: string,
-  seconds: number,
-  options: CallOptions,
-): Promise<boolean> {
+export async function grantLease(api: EtcdApi, id: string, seconds: number, options: CallOptions): Promise<boolean> {
   try {
-    await gateway.call("lease/grant", { ID: id, TTL: `${seconds}` }, { ...options, ...REPEATABLE });
+    await api.call("lease/grant", { ID: id, TTL: `${seconds}` }, { ...options, ...REPEATABLE });
     return true;
   } catch (error) {
     if (isFailedPrecondition(error)) return false;
@@ -34,7 +29,7 @@ export async function grantLease(
 type RenewalCheck = (options: UrgentCallOptions) => Promise<boolean>;
 
 export class EtcdLeases implements LeaseBackend {
-  readonly #gateway: Gateway;
+  readonly #api: EtcdApi;
   readonly #tokens: OwnedRecords;
   /** The leases whose end etcd has not confirmed yet. */
   readonly #ending = new Set<string>();
@@ -44,8 +39,8 @@ export class EtcdLeases implements LeaseBackend {
    * @param tokens has an etcd key for each lease that has a fencing token. The token is the revision that has created
    * the key
    */
-  constructor(gateway: Gateway, tokens: OwnedRecords) {
-    this.#gateway = gateway;
+  constructor(api: EtcdApi, tokens: OwnedRecords) {
+    this.#api = api;
     this.#tokens = tokens;
   }
 
@@ -54,7 +49,7 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   async open(id: string, ttlMs: number): Promise<void> {
-    if (await grantLease(this.#gateway, leaseIdOf(id), ttlMs / TTL_UNIT_MS, {})) return;
+    if (await grantLease(this.#api, leaseIdOf(id), ttlMs / TTL_UNIT_MS, {})) return;
     if ((await this.keepAlive(id, {})) === 0) throw leaseLost();
   }
 
@@ -75,7 +70,7 @@ export class EtcdLeases implements LeaseBackend {
     // Bounds the set, because an id stays in it if the request fails and its caller does not repeat it.
     if (this.#ending.size > MAX_ENDING) this.#ending.delete(this.#ending.values().next().value ?? id);
     try {
-      await this.#gateway.call("lease/revoke", { ID: leaseIdOf(id) }, { ...options, ...REPEATABLE });
+      await this.#api.call("lease/revoke", { ID: leaseIdOf(id) }, { ...options, ...REPEATABLE });
     } catch (error) {
       if (!isLeaseMissing(error)) throw error;
     }
@@ -93,7 +88,7 @@ export class EtcdLeases implements LeaseBackend {
 
   /** Restarts the time to live, and returns it; 0 if the lease has ended. */
   async keepAlive(id: string, options: UrgentCallOptions): Promise<number> {
-    const { TTL = "0" } = await this.#gateway.call<{ readonly TTL?: string }>(
+    const { TTL = "0" } = await this.#api.call<{ readonly TTL?: string }>(
       "lease/keepalive",
       { ID: leaseIdOf(id) },
       { ...options, ...REPEATABLE },

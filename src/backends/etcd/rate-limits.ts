@@ -15,7 +15,7 @@ import { translateRejection } from "../../features/shared/rejections.ts";
 import { ConclaveError } from "../../platform/errors.ts";
 import { outcomeOf } from "../../platform/retry.ts";
 import { onAbort, sleep } from "../../platform/runtime/async/abort.ts";
-import { checkTimeout, tooManyCalls } from "./gateway.ts";
+import { checkTimeout, tooManyCalls } from "./api.ts";
 import type { EtcdKeyValue, EtcdKeyValueOptions, Plan } from "./key-value.ts";
 
 type Options = Pick<EtcdKeyValueOptions, "environment" | "timeoutMs"> & { readonly maxCalls: number };

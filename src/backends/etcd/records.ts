@@ -13,7 +13,7 @@ import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
 import { ConclaveError, hasCode } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { decodeBase64, encodeBase64 } from "../../platform/runtime/network/http.ts";
-import type { Gateway, GatewayCallOptions } from "./gateway.ts";
+import type { ApiCallOptions, EtcdApi } from "./api.ts";
 
 /** The first character of the keys of locks, leases and key spaces. */
 export const RECORD_MARK = "\x01";
@@ -101,7 +101,7 @@ export interface RecordChange {
 const MAX_PAGE_SIZE = 1_000;
 
 export class Records {
-  readonly #gateway: Gateway;
+  readonly #api: EtcdApi;
   readonly #base: string;
   readonly #start: string;
 
@@ -109,8 +109,8 @@ export class Records {
    * @param base the first characters of all keys, which the methods of this class leave out
    * @param start the first characters after `base` that keys can have
    */
-  constructor(gateway: Gateway, base: string, start = "") {
-    this.#gateway = gateway;
+  constructor(api: EtcdApi, base: string, start = "") {
+    this.#api = api;
     this.#base = base;
     this.#start = start;
   }
@@ -160,7 +160,7 @@ export class Records {
   }
 
   async read(request: object, options: CallOptions): Promise<EntryPage<Record>> {
-    const response = await this.#gateway.call<RangeResponse>("kv/range", request, { ...options, isRepeatable: true });
+    const response = await this.#api.call<RangeResponse>("kv/range", request, { ...options, isRepeatable: true });
     const { kvs = [], more = false } = response;
     return { entries: kvs.map((raw) => this.#decode(raw)), more, revision: revisionOf(response) };
   }
@@ -171,8 +171,8 @@ export class Records {
     return this.transact({ success }, { ...options, isRepeatable: true });
   }
 
-  async transact(transaction: object, options: GatewayCallOptions): Promise<TransactionResponse> {
-    const response = await this.#gateway.call<RawTransactionResponse>("kv/txn", transaction, options);
+  async transact(transaction: object, options: ApiCallOptions): Promise<TransactionResponse> {
+    const response = await this.#api.call<RawTransactionResponse>("kv/txn", transaction, options);
     const { responses = [], succeeded = false } = response;
     const found = responses.flatMap(({ response_range }) => response_range?.kvs ?? []);
     return { entries: found.map((raw) => this.#decode(raw)), succeeded, revision: revisionOf(response) };
@@ -189,7 +189,7 @@ export class Records {
     fromRevision: number,
     signal: AbortSignal,
   ): AsyncGenerator<RecordChange, void, undefined> {
-    const backoff = new Backoff(this.#gateway.environment);
+    const backoff = new Backoff(this.#api.environment);
     for (let next = fromRevision; ; ) {
       /**
        * Changes with the same revision. They are complete when a change with a later revision follows, or the response
@@ -204,7 +204,7 @@ export class Records {
       };
       const create_request = { ...this.range(prefix), start_revision: `${next}`, ...WATCH_OPTIONS };
       try {
-        for await (const response of this.#gateway.stream<WatchResponse>("watch", { create_request }, signal)) {
+        for await (const response of this.#api.stream<WatchResponse>("watch", { create_request }, signal)) {
           const { events = [], fragment = false } = response;
           if (response.canceled === true) throw watchError(response, next);
           for (const { type, kv } of events) {

@@ -1,4 +1,4 @@
-/** The errors of etcd's gateway, in the formats of etcd 3.4 and 3.6. The test answers the requests. */
+/** The errors of etcd's HTTP API, in the formats of etcd 3.4 and 3.6. The test answers the requests. */
 
 import { once } from "node:events";
 import { createServer, type IncomingMessage } from "node:http";
@@ -12,7 +12,7 @@ import { codeOf, eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 
-const test = virtualSuite("etcd: gateway");
+const test = virtualSuite("etcd: HTTP API");
 
 interface Received {
   readonly path: string;

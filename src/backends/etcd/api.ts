@@ -1,5 +1,5 @@
 /**
- * Calls of etcd's HTTP gateway: endpoints, retries, the token of the etcd user, and what an error says about the
+ * Calls of etcd's HTTP API: endpoints, retries, the token of the etcd user, and what an error says about the
  * outcome.
  */
 
@@ -13,7 +13,7 @@ import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { type HttpClient, HttpFailure, type HttpRequest } from "../../platform/runtime/network/http.ts";
 import { EtcdClock } from "./clock.ts";
 
-export interface GatewayOptions {
+export interface EtcdApiOptions {
   readonly environment: ClientEnvironment;
   readonly http: HttpClient;
   /** The URLs of the members of the cluster. */
@@ -28,7 +28,7 @@ export interface UrgentCallOptions extends CallOptions {
   readonly isUrgent?: boolean;
 }
 
-export interface GatewayCallOptions extends UrgentCallOptions {
+export interface ApiCallOptions extends UrgentCallOptions {
   /** The request has the same effect if etcd receives it twice, so it is repeated until the deadline. */
   readonly isRepeatable: boolean;
 }
@@ -103,17 +103,17 @@ class AttemptFailure extends Error {
   }
 }
 
-export class Gateway {
-  /** The environment of the options, with a signal `closed` that is aborted when this gateway closes. */
+export class EtcdApi {
+  /** The environment of the options, with a signal `closed` that is aborted by `close`. */
   readonly environment: ClientEnvironment;
   readonly clock: EtcdClock;
-  readonly #options: GatewayOptions;
+  readonly #options: EtcdApiOptions;
   readonly #closing = new AbortController();
   #current = 0;
   #openCalls = 0;
   #token: Promise<string | null> | null = null;
 
-  constructor(options: GatewayOptions) {
+  constructor(options: EtcdApiOptions) {
     this.#options = options;
     this.environment = { ...options.environment, closed: this.#closing.signal };
     this.clock = new EtcdClock(options.environment.clock);
@@ -125,7 +125,7 @@ export class Gateway {
    *
    * @throws ConclaveError `UNKNOWN_OUTCOME` if a request that is not repeatable might have taken effect
    */
-  async call<Response>(path: string, request: object, options: GatewayCallOptions): Promise<Response> {
+  async call<Response>(path: string, request: object, options: ApiCallOptions): Promise<Response> {
     const { environment, maxCalls } = this.#options;
     const { timeoutMs = this.#options.timeoutMs, signal, isRepeatable, isUrgent = false } = options;
     checkTimeout(timeoutMs);
@@ -331,7 +331,7 @@ export class Gateway {
       return message.result;
     }
     if (message.header !== undefined || message.token !== undefined) return message as Message;
-    // The format of an error differs between single calls and streams, and between versions of the gateway.
+    // The format of an error differs between single calls and streams, and between versions of etcd.
     const inner = ((typeof message.error === "object" && message.error) || message) as {
       readonly code?: number;
       readonly grpc_code?: number;
