@@ -1,6 +1,6 @@
 /**
  * Direct links are WebSockets to the process that holds the lock and runs the node (the holder). They are faster than
- * links through the database (`relay.ts`). Every link begins in the database:
+ * links through the database (`table-network.ts`). Every link begins in the database:
  *
  *     dialer                             holder
  *                 <-- database ---       offer: its URL and a ticket, or nothing
@@ -39,19 +39,19 @@ export interface DirectPort {
 }
 
 /** Returns the network of the holder's node, which listens in the database, and on its port if it has one. */
-export function offerDirectLinks(relay: Network, port: DirectPort | null): Network {
+export function offerDirectLinks(tableNetwork: Network, port: DirectPort | null): Network {
   const ticket = TICKET_PREFIX + port?.id;
   const offer = encodeText(port?.url ? `${ticket} ${port.url}` : " ");
   const listen: Network["listen"] = async (options, accept) => {
     const direct = await port?.network.listen(options, (socket) => accept(checkTicket(socket, ticket)));
-    const relayed = await relay.listen(options, (socket) => {
+    const viaTable = await tableNetwork.listen(options, (socket) => {
       socket.send(offer);
       accept(socket);
     });
-    const close = async (): Promise<void> => void (await Promise.all([direct?.close(), relayed.close()]));
-    return { port: (direct ?? relayed).port, close };
+    const close = async (): Promise<void> => void (await Promise.all([direct?.close(), viaTable.close()]));
+    return { port: (direct ?? viaTable).port, close };
   };
-  return { connect: relay.connect, listen };
+  return { connect: tableNetwork.connect, listen };
 }
 
 /** Answers the first message if that is a ticket. Clients that connect by the address send none. */
@@ -75,7 +75,7 @@ function checkTicket(socket: AcceptedSocket, ticket: string): AcceptedSocket {
  * Returns the network for a client of the holder. If the process has a secret, it tries the holder's offer of a direct
  * link.
  */
-export function preferDirectLinks(relay: Network, direct: Network, clock: Clock): Network {
+export function preferDirectLinks(tableNetwork: Network, direct: Network, clock: Clock): Network {
   /** The ticket of a holder that has rejected this process's secret. That offer is not tried again. */
   let rejected: string | null = null;
   const connect: Network["connect"] = (address, options, handlers) => {
@@ -85,40 +85,40 @@ export function preferDirectLinks(relay: Network, direct: Network, clock: Clock)
       if (isDecided) return;
       isDecided = true;
       socket = chosen;
-      if (chosen !== relayed) relayed.close(NORMAL, "a direct link replaces it");
+      if (chosen !== viaTable) viaTable.close(NORMAL, "a direct link replaces it");
       handlers.onOpen();
     };
     const tryDirect = (ticket: string, url: string): Socket =>
       showTicket(direct, clock, { ticket, url }, options, {
         ...handlers,
-        onOpen: () => choose(trial ?? relayed),
+        onOpen: () => choose(trial ?? viaTable),
         onClose: (code, reason) => {
           if (code === CloseCode.wrongSecret) rejected = ticket;
           if (!isDecided || rejected === ticket) warnOfDetour(url, reason);
-          if (socket === relayed) choose(relayed);
+          if (socket === viaTable) choose(viaTable);
           else handlers.onClose(code, reason);
         },
       });
-    const relayed = relay.connect(address, options, {
+    const viaTable = tableNetwork.connect(address, options, {
       onOpen: () => handlers.onConnect?.(),
       onMessage: (message) => {
         if (isDecided) return handlers.onMessage(message);
         const [ticket, url] = new TextDecoder().decode(message).split(" ");
         if (ticket && url && ticket !== rejected && options.security !== undefined) trial ??= tryDirect(ticket, url);
-        else choose(relayed);
+        else choose(viaTable);
       },
       onText: () => {},
       onClose: (code, reason) => {
-        if (socket !== relayed) return;
+        if (socket !== viaTable) return;
         isDecided = true;
         trial?.terminate();
         handlers.onClose(code, reason);
       },
     });
-    let socket = relayed;
+    let socket = viaTable;
     return forwardTo(() => socket);
   };
-  return { connect, listen: relay.listen };
+  return { connect, listen: tableNetwork.listen };
 }
 
 function warnOfDetour(url: string, reason: string): void {

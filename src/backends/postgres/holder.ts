@@ -22,7 +22,7 @@ import { Epoch } from "./epoch.ts";
 import { MessageTable } from "./messages.ts";
 import { Mover } from "./mover.ts";
 import { OutboxTable } from "./outbox.ts";
-import { PostgresRelay } from "./relay.ts";
+import { TableNetwork } from "./table-network.ts";
 import type { Fence, PostgresTables } from "./tables.ts";
 
 /** The functions among these options run on the program's thread, even if the node has its own thread. */
@@ -84,7 +84,7 @@ export async function startHolder(
   // Separate connections, so that messages do not wait for the flush of a write, and so that neither waits while a
   // transaction of the program has locked the outbox.
   const [forMessages, forOutbox] = [tables.connectAgain(), tables.connectAgain()];
-  const relay = new PostgresRelay(new MessageTable(forMessages, tables.schema, environment.clock), environment);
+  const tableNetwork = new TableNetwork(new MessageTable(forMessages, tables.schema, environment.clock), environment);
   const port = direct && { network: environment.network, url: direct.url, id: environment.random.id() };
   const onEvent = (event: NodeEvent): void => {
     if (event.type === "recovered") epoch.write({ type: "begin", lastIndex: event.lastIndex }).catch(() => {});
@@ -123,14 +123,14 @@ export async function startHolder(
     };
     const needsNewGeneration = options.isRecovery;
     const shared = { disk, folder: options.dataDir, needsNewGeneration, confirm, onCutOff, prepare };
-    const network = offerDirectLinks(relay, port);
+    const network = offerDirectLinks(tableNetwork, port);
     const parts = {
       options: { ...options, onEvent },
       hooks: { ...hooks, shared },
       environment: { ...environment, network },
     };
     node = await startOnThisThread({ ...given, ...parts }, loopback, onTurn);
-    await epoch.write({ type: "publish", url: relay.address });
+    await epoch.write({ type: "publish", url: tableNetwork.address });
     for (const connection of [forMessages, forOutbox]) void epoch.keepAtPrimary(connection, stopped.signal);
     const route = { network: node.network, explain: () => "", obstacle: null };
     forMover = createClient(route, { ...environment, processName: undefined }, {});

@@ -23,7 +23,7 @@ import { preferDirectLinks } from "./direct.ts";
 import { ENDED_SILENCE_MS, Epoch, MAX_SILENCE_MS } from "./epoch.ts";
 import { isMissingTable } from "./errors.ts";
 import { MessageTable } from "./messages.ts";
-import { PostgresRelay } from "./relay.ts";
+import { TableNetwork } from "./table-network.ts";
 import { type ClusterRow, MAX_EPOCHS, type PostgresTables } from "./tables.ts";
 
 /** How often a process looks at the lock: while it is connected to the node, and while it is not. */
@@ -64,13 +64,13 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly #tables: PostgresTables;
   readonly #environment: Pick<Environment, "clock" | "random">;
   readonly #name: string;
-  readonly #relay: PostgresRelay;
+  readonly #tableNetwork: TableNetwork;
   #row: ClusterRow | null = null;
   /** The row of `cluster` as it was when it most recently showed a running node. */
   #known: ClusterRow | null = null;
   /** The commit index at which this process's own node has most recently stopped. */
   #committedIndex = 0;
-  /** The number of open connections to the node: that of the client, and those that a gateway relays. */
+  /** The number of open connections to the node: that of the client, and those that this process relays. */
   #connectionCount = 0;
   #nodeFailure: ConclaveError | null = null;
   /**
@@ -95,8 +95,11 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
     this.#tables = tables;
     this.#environment = environment;
     this.#name = name;
-    this.#relay = new PostgresRelay(new MessageTable(tables.connection, tables.schema, environment.clock), environment);
-    this.network = this.#observe(preferDirectLinks(this.#relay, environment.network, environment.clock));
+    this.#tableNetwork = new TableNetwork(
+      new MessageTable(tables.connection, tables.schema, environment.clock),
+      environment,
+    );
+    this.network = this.#observe(preferDirectLinks(this.#tableNetwork, environment.network, environment.clock));
   }
 
   /** @throws ConclaveError `DATA_ROLLED_BACK`, `DATA_FOREIGN`, `ABORTED` */
@@ -180,7 +183,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   }
 
   close(): Promise<void> {
-    return this.#relay.close();
+    return this.#tableNetwork.close();
   }
 
   /** Wraps a network, so that the lock is read again at once when the last connection to the node closes. */

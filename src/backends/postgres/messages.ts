@@ -1,4 +1,4 @@
-/** The table `messages`, which holds the rows of `relay.ts` until their receiver takes them. */
+/** The table `messages`, which holds the rows of `table-network.ts` until their receiver takes them. */
 
 import type { Clock } from "../../platform/runtime/environment.ts";
 import { decodeBase64 } from "../../platform/runtime/network/http.ts";

@@ -45,7 +45,7 @@ export interface Fence {
 }
 
 export interface ClusterRow extends Fence {
-  /** The address of the holder's relay. Null until its node runs. */
+  /** The holder's address in the message table. Null until its node runs. */
   readonly url: string | null;
   /** Whether the database session that made the latest write has ended. False if a pooler hides that. */
   readonly hasSessionEnded: boolean;

@@ -6,7 +6,7 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import * as assert from "uvu/assert";
 import type { MessageTable } from "../../../src/backends/postgres/messages.ts";
-import { PostgresRelay as DatabaseRelay } from "../../../src/backends/postgres/relay.ts";
+import { TableNetwork } from "../../../src/backends/postgres/table-network.ts";
 import { Participant } from "../../../src/join/takeover/participant.ts";
 import type { NodeLock } from "../../../src/join/takeover/takeover.ts";
 import { onAbort } from "../../../src/platform/runtime/async/abort.ts";
@@ -31,7 +31,7 @@ const test = suite("security: gateway");
 test.virtual("a link through a slow database drops its messages if it is terminated after its close", async () => {
   const connection = { listen: () => {}, close: async () => {} };
   const table = { connection, exchange: () => new Promise(() => {}) } as unknown as MessageTable;
-  const { socket } = connect(new DatabaseRelay(table, realEnvironment), "holder");
+  const { socket } = connect(new TableNetwork(table, realEnvironment), "holder");
   socket.send(new Uint8Array(1_000));
   socket.close(CloseCode.sendBufferFull, "");
   assert.is(socket.bufferedBytes, 1_000);

@@ -66,7 +66,7 @@ function change({ cluster, epochs, files }: PostgresTables, kind: Kind, [a, b, c
 export class MemoryDatabase {
   readonly #foundedMs = Date.now();
   tables = createTables(this.#foundedMs);
-  /** The rows of the relays. A crash or a failover empties this table. */
+  /** The rows of the message table. A crash or a failover empties this table. */
   messages: { readonly receiver: unknown; readonly bytes: Uint8Array; readonly sentMs: number }[] = [];
   /** The open sessions, each with the function that sends it a notification. */
   readonly sessions = new Map<number, (channel: string) => void>();
@@ -75,7 +75,7 @@ export class MemoryDatabase {
   statementCount = 0;
   /** The size of the binary values of all statements. */
   receivedBytes = 0;
-  /** Is called for each row of a relay. */
+  /** Is called for each row of the message table. */
   isLost = (): boolean => false;
   /** The writes so far, oldest first. */
   readonly commits: { readonly kind: Kind; redo(): void }[] = [];

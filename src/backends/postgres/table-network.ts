@@ -1,8 +1,8 @@
 /**
- * Connections (links) between processes through the database: a `Network` whose messages are rows. Processes therefore
+ * Connections (links) between processes through the message table: a `Network` whose messages are rows. Processes therefore
  * need not reach each other, and a process on a copy of the database can't reach the original cluster.
  *
- * Each relay has a random address, and runs one statement at a time. That statement inserts the rows that the relay
+ * Each endpoint has a random address, and runs one statement at a time. That statement inserts the rows that it
  * sends, and deletes the rows that it receives. The rows of a link are numbered, and are never sent twice. A missing
  * row or a failed statement breaks the link, like a reset in TCP, and the client connects again.
  */
@@ -24,12 +24,12 @@ import type { MessageTable, OutgoingRow } from "./messages.ts";
 
 /** The interval of polls if notifications work. Only keep-alive messages then wait for a poll. */
 const NOTIFIED_POLL_MS = 1_000;
-/** Without notifications, a relay waits between polls for as long as it has been idle, within these bounds. */
+/** Without notifications, an endpoint waits between polls for as long as it has been idle, within these bounds. */
 const MIN_POLL_MS = 2;
 const MAX_POLL_MS = 500;
 /** Once a statement has this many bytes, further messages wait for the next statement. */
 const MAX_STATEMENT_BYTES = 1024 * 1024;
-/** The listening relay deletes rows of this age, at this interval, because their receivers must have ended. */
+/** The listening endpoint deletes rows of this age, at this interval, because their receivers must have ended. */
 const MAX_ROW_AGE_MS = 30_000;
 /** The longest time that `close` waits for the remaining rows to be inserted. */
 const MAX_CLOSE_MS = 1_000;
@@ -67,8 +67,8 @@ interface Packet {
 
 const keyOf = (peer: string, link: number): string => `${peer} ${link}`;
 
-export class PostgresRelay implements Network {
-  /** Other relays pass this address to `connect`. It is also the name of the channel for this relay's notifications. */
+export class TableNetwork implements Network {
+  /** Other endpoints pass this address to `connect`. It is also the name of the channel for its notifications. */
   readonly address: string;
   readonly #table: MessageTable;
   readonly #clock: Clock;
@@ -84,7 +84,7 @@ export class PostgresRelay implements Network {
   #activeMs = 0;
   #cleanedMs = Number.NEGATIVE_INFINITY;
   #timer: Timer | null = null;
-  /** The loop that runs statements; null while the relay is idle. */
+  /** The loop that runs statements; null while the endpoint is idle. */
   #running: Promise<void> | null = null;
 
   constructor(table: MessageTable, { clock, random }: Pick<Environment, "clock" | "random">) {
@@ -103,7 +103,7 @@ export class PostgresRelay implements Network {
     return end;
   };
 
-  /** Closing the listener closes this relay. */
+  /** Closing the listener closes this endpoint. */
   readonly listen: Network["listen"] = async (options, accept) => {
     this.#listener = { options, accept };
     this.#wake();
@@ -316,7 +316,7 @@ function encodePacket({ sender, link, number, messages, closing }: Packet): Uint
   return writer.finish();
 }
 
-/** Returns null for a row that no relay has written. */
+/** Returns null for a row that no endpoint has written. */
 function decodePacket(bytes: Uint8Array): Packet | null {
   try {
     const reader = new ByteReader(bytes);
