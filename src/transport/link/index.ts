@@ -5,6 +5,7 @@ export { describeRevocation } from "./delegation.ts";
 export { DEFAULT_BACKOFF, Dialer, type RedialDelays, type Routes } from "./dialer.ts";
 export { isTransferring, TRANSFER_GAP_MS } from "./flow-control.ts";
 export { beginFrame, endFrame, FIRST_FREE_KIND, type Frame, isKeepAlive, TrafficClass } from "./frame.ts";
+export { type LinkAdmission, MAX_HANDSHAKE_MESSAGE_BYTES } from "./handshake.ts";
 export {
   ANY_CLUSTER,
   CLUSTER_VERSIONS,
@@ -15,5 +16,5 @@ export {
   type Watermark,
 } from "./hello.ts";
 export { DEFAULT_LINK_LIMITS, type LinkLimits } from "./limits.ts";
-export { Link, type LinkAdmission, type LinkOwner, MAX_HANDSHAKE_MESSAGE_BYTES } from "./link.ts";
+export { Link, type LinkOwner } from "./link.ts";
 export { Relay, type RelayRoute } from "./relay.ts";

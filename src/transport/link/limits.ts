@@ -7,7 +7,7 @@ export interface LinkLimits {
   readonly maxSendBufferBytes: number;
   /** The timeout for the TCP connection. A host that does not answer delays the next attempt by this time. */
   readonly connectTimeoutMs: number;
-  /** The timeout for TLS and the WebSocket upgrade. The link's own handshake (see `link.ts`) gets this time again. */
+  /** The timeout for TLS and the WebSocket upgrade. The link's own handshake (see `handshake.ts`) gets this time again. */
   readonly handshakeTimeoutMs: number;
   /** A ping is sent if nothing was received for this long. */
   readonly pingAfterMs: number;

@@ -81,9 +81,10 @@ export class Relay {
       clock,
       limits,
       // The node decides itself whether it accepts a client without a secret.
-      security: security && !this.#client.hasProof ? { ...security, authenticator: WITHOUT_SECRETS } : security,
+      security:
+        security && !this.#client.handshake.hasProof ? { ...security, authenticator: WITHOUT_SECRETS } : security,
       hello: { ...hello, url: null, target, isDelegated: true },
-      delegation: { identity: this.#client.identity, address: this.#client.remoteAddress },
+      delegation: { identity: this.#client.handshake.identity, address: this.#client.handshake.remoteAddress },
       verify: async () => null, // The client verifies the node.
       onOpen: (node) => this.#open(node),
       onFrames: () => {},
@@ -151,7 +152,9 @@ export class Relay {
   #handleNodeLost(node: Link, { code, reason, byUs }: Closing): void {
     const hasOpened = node.remote !== null;
     const isForClient = !byUs && CLIENT_CODES.includes(code);
-    const revokedId = this.#client.identity.secretIds.find((_, index) => reason === describeRevocation(index));
+    const revokedId = this.#client.handshake.identity.secretIds.find(
+      (_, index) => reason === describeRevocation(index),
+    );
     if (isForClient && code === CloseCode.secretExpired && revokedId !== undefined) this.#owner.onRevoked(revokedId);
     else if (isForClient) this.#client.close(code, reason);
     else {

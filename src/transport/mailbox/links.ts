@@ -253,7 +253,7 @@ export class Links {
     }
   }
 
-  #findRevocation({ identity, claimed }: Link): LinkRejection | null {
+  #findRevocation({ handshake: { identity, claimed } }: Link): LinkRejection | null {
     const index = identity.secretIds.findIndex((id) => this.#revokedIds.has(id));
     if (index === -1) return null;
     const isGateway = claimed !== null && ownField(claimed, "isDelegated");
@@ -350,7 +350,7 @@ export class Links {
     if (!this.#revokedIds.has(id)) this.revoke([{ id, expiresAt }]);
   }
 
-  #findShortage({ identity }: Link): LinkRejection | null {
+  #findShortage({ handshake: { identity } }: Link): LinkRejection | null {
     const isFull = this.#admitted.size >= this.#maxConnections * (1 - RESERVED_SHARE);
     if (!isFull || hasRight(identity, "admin")) return null;
     return { code: CloseCode.tryAgainLater, reason: "it has too many connections" };
@@ -404,7 +404,7 @@ export class Links {
     this.#relays.get(link)?.left.abort();
     this.#relays.delete(link);
     const endpoint = this.#openLinks.get(link)?.endpoint ?? null;
-    const peer = link.claimed?.name ?? dialedFor?.url ?? "an unknown process";
+    const peer = link.handshake.claimed?.name ?? dialedFor?.url ?? "an unknown process";
     const { code } = closing;
     const reason = reasonOf(closing);
     this.#reportLoss(link, { ...closing, reason }, peer, endpoint ?? dialedFor);
@@ -428,13 +428,13 @@ export class Links {
     const onEvent = (event: LinkEvent): void => {
       if (!isUnauthenticated || this.#canReportUnauthenticated()) this.#options.onEvent(event);
     };
-    const name = link.remoteAddress === null ? peer : `${peer} at ${link.remoteAddress}`;
+    const name = link.handshake.remoteAddress === null ? peer : `${peer} at ${link.handshake.remoteAddress}`;
     if (byUs && (code === CloseCode.protocolError || code === CloseCode.unsupportedData || code === CloseCode.tooBig)) {
       onEvent({ type: "protocol-error", peer: name, code, reason });
     }
     const hasFailed = code === CloseCode.internalError || code === CloseCode.tryAgainLater;
     if (isRejection({ code }) || (hasFailed && link.remote === null)) {
-      const key = endpoint?.url ?? link.claimed?.url ?? name;
+      const key = endpoint?.url ?? link.handshake.claimed?.url ?? name;
       if (this.#rejections.get(key) === reason) return;
       this.#rejections.set(key, reason);
       const [oldest] = this.#rejections.keys();

@@ -82,8 +82,8 @@ export class LinkPeer implements Peer {
     if (link.remote === null) throw new Error("the link has not opened");
     this.hello = link.remote;
     this.url = url;
-    this.identity = link.identity;
-    this.remoteAddress = link.remoteAddress;
+    this.identity = link.handshake.identity;
+    this.remoteAddress = link.handshake.remoteAddress;
     this.#link = link;
     this.#route = { ...shared, send: (frame) => (link.send(frame) ? link : null) };
   }

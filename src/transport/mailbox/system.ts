@@ -243,7 +243,7 @@ export class ActorSystem {
 
   /** Closes links, so that they are made and verified again. @param isAffected gets null if there is no hello yet */
   replaceLinks(isAffected: (remote: Hello | null) => boolean): void {
-    this.#links.replace((link) => isAffected(link.claimed));
+    this.#links.replace((link) => isAffected(link.handshake.claimed));
   }
 
   /** The number of open links. */

@@ -2,7 +2,7 @@
 
 import type { Mutant } from "./mutant.ts";
 
-const LINK = "transport/link/link.ts";
+const HANDSHAKE = "transport/link/handshake.ts";
 const DELEGATION = "transport/link/delegation.ts";
 const RELAY = "transport/link/relay.ts";
 const ADVERSARY = { profile: "calm", features: ["adversary"], gateways: true } as const;
@@ -15,7 +15,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     rule: "A client can't open a link on behalf of another client.",
     ...ADVERSARY,
     caughtBy: ["delegation-limited"],
-    edits: [{ file: LINK, find: RIGHT_TO_DELEGATE, replace: "" }],
+    edits: [{ file: HANDSHAKE, find: RIGHT_TO_DELEGATE, replace: "" }],
   },
   {
     name: "administrator-delegates",
@@ -24,7 +24,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     caughtBy: ["delegation-limited"],
     edits: [
       {
-        file: LINK,
+        file: HANDSHAKE,
         find: RIGHT_TO_DELEGATE,
         replace: 'if (!["admin", "node"].includes(identity.right)) return NO_DELEGATION;',
       },
@@ -49,7 +49,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     rule: "A relayed client has its own rights, and not those of its gateway.",
     ...ADVERSARY,
     caughtBy: ["access-limited", "log-protected", "secrets-kept"],
-    edits: [{ file: LINK, find: "url: null }, identity));", replace: "url: null }, UNRESTRICTED));" }],
+    edits: [{ file: HANDSHAKE, find: "url: null }, identity));", replace: "url: null }, UNRESTRICTED));" }],
   },
   {
     name: "delegation-drops-caller",
@@ -71,7 +71,11 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
     ...ADVERSARY,
     caughtBy: ["access-limited"],
     edits: [
-      { file: LINK, find: "url: null }, identity));", replace: "url: null }, { ...identity, expiresAt: Infinity }));" },
+      {
+        file: HANDSHAKE,
+        find: "url: null }, identity));",
+        replace: "url: null }, { ...identity, expiresAt: Infinity }));",
+      },
     ],
   },
   {

@@ -113,7 +113,7 @@ test("both sides use the highest cluster version and the features that they have
   const right = linkEnd("right", { hello: { versions: { lowest: 2, highest: 3 }, features: ["old", "zip"] } });
   await withLink(left, right, async () => {
     for (const link of await Promise.all([opened(left), opened(right)])) {
-      assert.equal(link.agreement, { version: 3, features: ["zip"] });
+      assert.equal(link.handshake.agreement, { version: 3, features: ["zip"] });
     }
   });
 });
@@ -337,7 +337,7 @@ test("a dialer that sends a message before it is accepted is closed with 1002", 
       peer.socket.send(message);
     }
     assert.is((await closed(peer)).code, CloseCode.protocolError);
-    await isClosedWith(right, CloseCode.protocolError, /before this side had answered/);
+    await isClosedWith(right, CloseCode.protocolError, /before this side had responded/);
   });
 });
 
@@ -345,7 +345,7 @@ test("an acceptor that sends a message before it gets the proof is closed with 1
   const left = linkEnd("left", { verify: () => new Promise(() => {}) });
   const { hand } = dialByHand(left);
   hand.last.handlers.onMessage(frame(MESSAGE, 1));
-  await isClosedWith(left, CloseCode.protocolError, /before this side had answered/);
+  await isClosedWith(left, CloseCode.protocolError, /before this side had responded/);
 });
 
 const invalidFrames: Record<string, { readonly message: Uint8Array; readonly reason: RegExp }> = {
