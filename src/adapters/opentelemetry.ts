@@ -107,7 +107,7 @@ export function recordSpans({ context, trace }: OpenTelemetryApi): () => void {
     recordChannel(tracing.command, "asyncEnd", (command) => {
       if (isInternal(command)) return null;
       const span = startSpan(nameOf(command), Kind.client, attributesOf(command));
-      // Only a sampled trace is passed on to the nodes, because the `traceparent` takes room in the log.
+      // Only a sampled trace is passed on to the nodes, because the `traceparent` takes up space in the log.
       if ((span.spanContext().traceFlags & SAMPLED) !== 0) command.traceparent = traceparentOf(span);
       return span;
     }),

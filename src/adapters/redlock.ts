@@ -261,7 +261,7 @@ export class Redlock extends EventEmitter {
         const released = release().catch(
           () => mayHold && void retryUntilAvailable(environment, release).catch(() => {}),
         );
-        // After other errors the cluster is not answering, so the release is not awaited.
+        // After other errors the cluster is not responding, so the release is not awaited.
         if (error instanceof ResourceLockedError) await released;
         throw error;
       }
@@ -287,7 +287,7 @@ export class Redlock extends EventEmitter {
     return this.#attempt(settings, async () => {
       const startMs = environment.clock.nowMs();
       if (startMs >= lock.expiresAtMs) throw new LostError();
-      // A shorter duration applies at once, because the cluster might shorten the lock even if its answer is lost.
+      // A shorter duration applies at once, because the cluster might shorten the lock even if its response is lost.
       if (startMs + ttlMs < lock.expiresAtMs) this.#restart(lock, startMs, ttlMs, settings);
       const { lockBackend } = this.#client;
       const extended = await Promise.all(lock.owners.map((owner) => lockBackend.extend({ ...owner, ttlMs })));
@@ -362,7 +362,7 @@ export class Redlock extends EventEmitter {
     lock.expiresAtMs = startMs + ttlMs * (1 - driftFactor);
     lock.onRestart?.();
     const leftMs = lock.expiresAtMs - environment.clock.nowMs();
-    if (leftMs <= 0) throw new Error("The answer of the cluster came after the lock had expired.");
+    if (leftMs <= 0) throw new Error("The cluster's response arrived after the lock had expired.");
     lock.expiration = environment.clock.timeMs() + Math.floor(leftMs);
     return lock;
   }

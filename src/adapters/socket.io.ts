@@ -24,7 +24,7 @@ const TIMEOUT_MS = 5_000;
 export interface AdapterOptions {
   /** Servers with the same name share their clients. Default "socket.io". */
   readonly name?: string;
-  /** The time that the other servers have to answer `fetchSockets` and `serverSideEmit`. Default 5,000 ms. */
+  /** How long to wait for the other servers to respond to `fetchSockets` and `serverSideEmit`. Default 5,000 ms. */
   readonly timeoutMs?: number;
 }
 

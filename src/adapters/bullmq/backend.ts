@@ -164,7 +164,7 @@ export class Backend extends Schedulers implements IQueueBackend {
   }
 
   /**
-   * Sends a command that ends an attempt, until the cluster answers.
+   * Sends a command that ends an attempt, until the cluster responds.
    *
    * @param send returns false if the cluster has refused
    * @param check throws if the job's children explain a refusal
@@ -192,7 +192,8 @@ export class Backend extends Schedulers implements IQueueBackend {
     if (held !== undefined && record?.taken?.token === held.attempt.token)
       throw bullError("pendingChildren", id, operation);
     if (this.#held.get(id)?.attempt.token === held?.attempt.token) this.#held.delete(id);
-    // The cluster refuses a repetition. Unless the job has stalled, the command without an answer has ended the attempt.
+    // The cluster rejects a retry. Unless the job has stalled, the command whose response was lost has ended the
+    // attempt.
     if (isDone || (isResponseLost && (record === null || record.stalls === held?.stalls))) return;
     const lock = record?.taken !== undefined ? "otherLock" : label === ANY_TOKEN ? "otherState" : "noLock";
     throw bullError(record === null ? "noJob" : lock, id, operation);

@@ -5,7 +5,7 @@ import { isRetryable } from "../../platform/retry.ts";
 const MAX_OPEN = 64;
 
 export class CallWindow {
-  /** The calls without an answer, by their number. Each waits for the call that is `MAX_OPEN` before it. */
+  /** The calls in flight, keyed by number. Each waits for the call that is `MAX_OPEN` before it. */
   readonly #open = new Map<number, Promise<unknown>>();
   #count = 0;
 

@@ -132,7 +132,7 @@ export class QueueLink {
     return waitForPayloads(environment, () => window.run(() => translateRejections(query(machine()))));
   }
 
-  /** Repeats a call of a worker until the cluster answers, or the signal is aborted. It must be safe to repeat. */
+  /** Retries a worker's call until the cluster responds, or the signal is aborted. The call must be idempotent. */
   insist<T>(call: (machine: Machine) => Promise<T>, signal = this.closed): Promise<T> {
     const { environment, machine } = this.queues;
     return retryUntilAvailable(environment, () => translateRejections(call(machine())), signal);
@@ -163,7 +163,7 @@ export class QueueLink {
   }
 }
 
-/** The value with which a worker or listener is present. */
+/** The presence value of a worker or listener. */
 interface Appearance {
   readonly name: string;
   readonly address: string;

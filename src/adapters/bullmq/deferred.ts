@@ -79,7 +79,7 @@ export class DeferredBackend extends BackendBase {
   async #close(force: boolean): Promise<void> {
     await this.#shared.settle();
     await this.#backend?.close(force);
-    // Redis answers the calls that came before `close`, even if the program has not awaited them.
+    // Redis completes the calls that came before `close`, even if the program has not awaited them.
     if (!force && this.#role === "producer" && this.#openCalls > 0) {
       await new Promise<void>((resolve) => (this.#onIdle = resolve));
     }

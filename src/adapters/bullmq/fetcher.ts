@@ -96,7 +96,7 @@ export class Fetcher implements Supply {
   readonly #options: Options;
   readonly #add: (request: Request, bytes: number) => void;
   readonly #ahead: JobsAhead;
-  /** The number of requests without an answer. */
+  /** The number of requests in flight. */
   #open = 0;
   #wait: Wait | null = null;
   /** Aborted by `interrupt`, and then replaced. */
@@ -157,7 +157,7 @@ export class Fetcher implements Supply {
   }
 
   /**
-   * Ends the wait and the requests that the cluster has failed to answer, and gives back the jobs that were taken
+   * Ends the wait and the requests that got no response from the cluster, and gives back the jobs that were taken
    * ahead.
    */
   interrupt(): void {
@@ -189,7 +189,7 @@ export class Fetcher implements Supply {
     return wait;
   }
 
-  /** Answers requests, with as many commands as the size of the jobs requires. */
+  /** Serves requests, with as many commands as the size of the jobs requires. */
   async #serve(given: readonly Request[]): Promise<void> {
     const requests = [...given];
     const { signal } = this.#interrupted;
@@ -202,9 +202,10 @@ export class Fetcher implements Supply {
         const ahead =
           filling === undefined ? [] : this.#ahead.tokensAfter(filling.label, MAX_TAKE_COUNT - labels.length);
         const wanted = [...labels, ...ahead].slice(0, Math.max(share, labels.length));
-        const { jobs: answered, hasMore, throttledMs } = await this.#take(consumer, wanted, signal);
-        const jobs = answered.map((job) => ({ job, consumer: consumer.receive() }));
-        // One message can answer this and the `add` of the job. Programs expect `add` to resolve before the job starts.
+        const { jobs: taken, hasMore, throttledMs } = await this.#take(consumer, wanted, signal);
+        const jobs = taken.map((job) => ({ job, consumer: consumer.receive() }));
+        // One message can carry the responses to this request and to the job's `add`. Programs expect `add` to resolve
+        // before the job starts.
         await new Promise<void>(this.#link.defer);
         this.#link.defer(() => (this.drained = null));
         for (const [i, request] of requests.splice(0, jobs.length).entries())

@@ -302,7 +302,9 @@ export abstract class Getters extends BackendConnection {
     return counts.active >= (limits.concurrency ?? Number.POSITIVE_INFINITY);
   }
 
-  /** Returns the time until the rate limit has room. As in Redis, -2 means that no period of any limit runs. */
+  /**
+   * Returns the time until the rate limit allows another job. As in Redis, -2 means that no limit has an active period.
+   */
   async getRateLimitTtl(maxJobs?: number): Promise<number> {
     const { throttle, limits, limitedMs } = await this.tally();
     const max = maxJobs || limits.rateLimit?.max;

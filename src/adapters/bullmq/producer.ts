@@ -152,7 +152,7 @@ export abstract class Producer extends Getters {
     return this.isWorker ? { timeoutMs: Number.POSITIVE_INFINITY } : {};
   }
 
-  /** Sends a command for one job. If it answers false or null, throws the error that the job's state explains. */
+  /** Sends a command for one job. If the result is false or null, throws the error that the job's state explains. */
   async #edit<T>(id: string, operation: string, command: (machine: Machine) => Promise<T>, state?: string) {
     const response = isJobId(id) && (await this.link.send(command));
     if (response) return response;

@@ -1,5 +1,5 @@
 /**
- * Stands in for the client that BullMQ's backend for Redis offers. It answers only `INFO`, because the page of
+ * Stands in for the client that BullMQ's backend for Redis offers. It supports only `INFO`, because the page of
  * bull-board becomes blank if its "Redis details" fail.
  */
 

@@ -110,7 +110,7 @@ export function extendAdapter(Adapter: LocalAdapterClass): new (namespace: Names
     override broadcastWithAck(packet: Packet, target: Target, onCount: OnCount, onAck: OnAck): void {
       const onResponse = ([clients = 0]: readonly unknown[]): void => onCount(clients as number);
       const request = { type: "broadcast-with-ack", target: encodeTarget(target), data: packet.data } as const;
-      // Ignores the timeout, because Socket.IO has the same time limit, and reports missing answers itself.
+      // Ignores the timeout, because Socket.IO has the same time limit, and reports missing responses itself.
       this.#ask(request, { timeoutMs: target.flags?.timeout, onResponse, onAck }).catch(() => {});
       super.broadcastWithAck(packet, target, onCount, onAck);
     }

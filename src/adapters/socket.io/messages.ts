@@ -49,9 +49,9 @@ export interface SessionChange {
 
 /** Sent to the server whose request has the same id. */
 type Reply =
-  /** The answer of a server, or a part of it. */
+  /** A server's response, or a part of it. */
   | { readonly type: "response"; readonly values: readonly unknown[]; readonly isLast: boolean }
-  /** The answer of a client to a broadcast. */
+  /** A client's acknowledgement of a broadcast. */
   | { readonly type: "ack"; readonly value?: unknown };
 
 export type Message = (Request | SessionChange | Reply) & {

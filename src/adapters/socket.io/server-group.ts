@@ -25,14 +25,14 @@ interface Envelope {
   readonly content: Encoded;
 }
 
-/** Sends the answers to one request. */
+/** Sends the responses to one request. */
 export interface Replies {
   respond(values: readonly unknown[]): void;
   ack(value: unknown): void;
 }
 
 export interface ResponseHandlers {
-  /** Called with the answer of each server, or with parts of it. A server that has failed answers with nothing. */
+  /** Called with each server's response, or with parts of it. The response of a failed server is empty. */
   onResponse(values: readonly unknown[]): void;
   onAck?(value: unknown): void;
   readonly timeoutMs?: number | undefined;
@@ -41,7 +41,7 @@ export interface ResponseHandlers {
 interface PendingRequest extends ResponseHandlers {
   /** The other servers that were in the group when the request was sent. */
   readonly asked: Set<string>;
-  /** The servers that have not answered yet. */
+  /** The servers that have not responded yet. */
   readonly missing: Set<string>;
   end(): void;
 }
@@ -106,7 +106,7 @@ export class ServerGroup {
     return ids.filter((id): id is string => typeof id === "string" && id !== this.#id);
   }
 
-  /** Sends a request that has no answers. */
+  /** Sends a request that expects no response. */
   send(namespace: string, request: Request | SessionChange): void {
     if (!isLocal(request)) this.#publish(this.#topic, encode({ ...request, namespace, id: "" }));
   }
@@ -137,9 +137,9 @@ export class ServerGroup {
   }
 
   /**
-   * Sends a request, and resolves when all other servers have answered.
+   * Sends a request, and resolves when all other servers have responded.
    *
-   * @throws Error if some have not answered in time
+   * @throws Error if some have not responded in time
    */
   ask(namespace: string, request: Request, handlers: ResponseHandlers): Promise<void> {
     if (isLocal(request)) return Promise.resolve();
@@ -235,7 +235,7 @@ export class ServerGroup {
     }
   }
 
-  /** Sends an answer, in several parts if it is too large for one message. */
+  /** Sends a response, in several parts if it is too large for one message. */
   async #respond(topic: string, request: Message, values: readonly unknown[], isLast = true): Promise<void> {
     const { namespace, id } = request;
     try {

@@ -68,13 +68,13 @@ export interface CallUsage {
   addBytes(bytes: number): void;
   /** The estimated memory that the method of this call was given. */
   readonly memoryBytes: number;
-  /** Adds to `memoryBytes`, which counts toward `TOKEN_LIMITS.methodBytes` until the call is answered. */
+  /** Adds to `memoryBytes`, which counts toward `TOKEN_LIMITS.methodBytes` until the response is sent. */
   addMemory(bytes: number): void;
   /** Counts a result that is about to be saved. Returns false if the call has to be saved with `OMITTED_RESULT`. */
   reserveResult(bytes: number): boolean;
 }
 
-/** Is saved in place of a result for which its user has no room. No encoded value is empty. */
+/** Saved in place of a result that exceeds its user's limit. It is unambiguous, because no encoded value is empty. */
 export const OMITTED_RESULT: Uint8Array = new Uint8Array();
 
 /**
@@ -83,7 +83,7 @@ export const OMITTED_RESULT: Uint8Array = new Uint8Array();
  */
 export type CallPlace = readonly [position: number, first: number, after: string | null];
 
-/** The maximum number of calls that one caller sends to one actor before the first of them has its answer. */
+/** The maximum number of calls that one caller sends to one actor before the first of them has its response. */
 export const SEQUENCE_WINDOW = 256;
 
 /**
@@ -170,8 +170,8 @@ export interface FailedCall {
 export class InvalidCall extends ConclaveError {}
 
 /**
- * Returns the answer for an error. An error that is neither a `Rejection` nor a `ConclaveError` becomes `ACTOR_FAILED`,
- * and this process warns of it.
+ * Returns the response for an error. An error that is neither a `Rejection` nor a `ConclaveError` becomes
+ * `ACTOR_FAILED`, and this process warns of it.
  */
 export function failed(error: unknown, where = ""): ActorResponse {
   const message = messageOf(error);
@@ -236,7 +236,7 @@ export function readBody<T>(schema: v.GenericSchema<unknown, T>, body: Uint8Arra
   }
 }
 
-/** The present work of an actor. */
+/** The current activity of an actor. */
 export interface AwakeActorStatus {
   readonly name: string;
   /** The name of the running method; null if no method is running. */
@@ -258,7 +258,7 @@ const urgencyOf = ({ running, lastError }: AwakeActorStatus): number =>
 export const sortByWork = (all: readonly AwakeActorStatus[]): AwakeActorStatus[] =>
   [...all].sort((a, b) => b.waiting - a.waiting || urgencyOf(b) - urgencyOf(a) || b.calls - a.calls);
 
-/** The answer of an executor to the request `ask-executor`, which `client.actors.status` sends. */
+/** An executor's response to the request `ask-executor`, which `client.actors.status` sends. */
 export interface StatusResponse {
   readonly executor: string;
   readonly awake: number;
@@ -293,7 +293,7 @@ export const RESPONSE = v.variant("type", [
   }),
 ]);
 
-/** Executors are other processes, so their answers are checked like all input. */
+/** Executors are other processes, so their responses are checked like all input. */
 const responseSchema = v.object({
   call: v.string(),
   attempt: COUNT,

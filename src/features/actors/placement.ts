@@ -74,8 +74,8 @@ export class Placement {
   }
 
   /**
-   * Returns the error because of which the owners of a type are unknown or might be outdated. Returns null before the
-   * cluster's first answer, and undefined while the watch works.
+   * Returns the error that explains why the owners of a type are unknown or possibly outdated. Returns null before the
+   * cluster's first response, and undefined while the watch works.
    */
   errorOf(type: string): unknown {
     return this.#errors.get(type);

@@ -1,9 +1,9 @@
 /**
- * The messages of streams. The executor, which is the process that runs the actor, answers the call of a streaming
+ * The messages of streams. The executor, which is the process that runs the actor, responds to the call of a streaming
  * method with `STREAM`, before the method's code runs. The caller then asks that executor for items, and the executor
  * sends them as they are produced. Both sides count the items. If the caller sees a gap, it starts a new *round*, in
- * which the executor sends the missing items again. It keeps each item until it is consumed, so that a page can continue
- * a stream through another gateway, which starts with a higher round.
+ * which the executor sends the missing items again. It keeps each item until it is consumed, so that a page can
+ * continue a stream through another gateway, which starts with a higher round.
  */
 
 import * as v from "valibot";

@@ -39,7 +39,9 @@ const DEPARTURE_BYTES = 128;
 class State extends Tables {
   /** The waiting clients, by the name of their barrier. A barrier exists while a client waits at it. */
   readonly waiting = this.addTable<WaitingRow>();
-  /** The clients that have recently passed or left. A client that has missed its notification finds the answer here. */
+  /**
+   * The clients that have recently passed or left. A client that has missed its notification finds the outcome here.
+   */
   readonly departed: Table<DepartureRow> = this.addTable({
     sizeOf: ({ id }) => DEPARTURE_BYTES + sizeOfText(id),
     isExempt: true,

@@ -13,7 +13,7 @@ import { CUSTOM_MACHINE } from "../../transport/protocol/machine-calls.ts";
 import { invalid } from "../shared/checks.ts";
 import type { StateMachine } from "./state-machine.ts";
 
-/** Leaves room for the status and the length that precede a result. */
+/** Leaves space for the status and the length that precede a result. */
 const MAX_RESULT_BYTES = MAX_RESPONSE_BYTES - 64;
 
 /** A state without tables. Its snapshot is that of the `StateMachine`, and it does not count towards the quota. */

@@ -46,7 +46,7 @@ export interface StateMachine {
    * a command before you change the state.
    */
   apply(command: Uint8Array): Uint8Array;
-  /** Returns the answer for `client.query`. Only one node runs a query, so it must not change the state. */
+  /** Returns the result of `client.query`. Only one node runs a query, so it must not change the state. */
   query(query: Uint8Array): Uint8Array;
   /** Encodes the whole state. Equal states must give equal bytes, because the nodes compare their snapshots. */
   snapshot(): Uint8Array;

@@ -1,4 +1,4 @@
-/** The client of a key space: checks arguments, encodes commands and queries, and decodes the answers. */
+/** The client of a key space: checks arguments, encodes commands and queries, and decodes the responses. */
 
 import { decodeResponse } from "../../client/errors.ts";
 import type { Leases } from "../../client/leases.ts";
@@ -110,7 +110,7 @@ export class KeyValueClient implements KeySpace {
     this.#checks.watch(prefix, options);
     const source: WatchSource<Change> = {
       id: JSON.stringify([this.#space, prefix]),
-      // Uses `get` only for the store's revision in its answer. The key is the prefix, because the client's secret
+      // Uses `get` only for the store's revision in its response. The key is the prefix, because the client's secret
       // might allow no other key.
       newestQuery: encodeQuery({ op: "get", key: prefix }, this.#space),
       newest: (response) => decodePage(response).revision,
@@ -185,7 +185,7 @@ export class KeyValueClient implements KeySpace {
 
 const readPage = (response: Uint8Array): KeyValuePage => decodeResponse("BAD_MESSAGE", () => decodePage(response));
 
-/** Returns a function that decodes the answer to a command, and throws a ConclaveError if it is a rejection. */
+/** Returns a function that decodes the response to a command, and throws a ConclaveError if it is a rejection. */
 const decoder =
   <Result extends object>(decode: (response: Uint8Array) => Result | Rejected<string>) =>
   (response: Uint8Array): Result => {

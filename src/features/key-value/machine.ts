@@ -152,24 +152,24 @@ export class KeyValueMachine implements NamedMachine {
       case "put":
         return encodeResult("put", { revision: this.#put(command, this.#find(command.key, context), context) });
       case "delete": {
-        const present = this.#find(command.key, context);
-        if (present !== undefined) this.#delete(present, context);
-        return encodeResult("delete", { existed: present !== undefined, revision: this.#revision });
+        const current = this.#find(command.key, context);
+        if (current !== undefined) this.#delete(current, context);
+        return encodeResult("delete", { existed: current !== undefined, revision: this.#revision });
       }
       case "cas": {
         const { key, expected } = command;
-        const present = this.#find(key, context);
-        const swapped = holds({ key, relation: "equal", ...expected }, present);
-        if (swapped) this.#put(command, present, context);
+        const current = this.#find(key, context);
+        const swapped = holds({ key, relation: "equal", ...expected }, current);
+        if (swapped) this.#put(command, current, context);
         return encodeResult("cas", { swapped, revision: this.#revision });
       }
       case "increment":
       case "append": {
-        const present = this.#find(command.key, context);
+        const current = this.#find(command.key, context);
         const maxValueBytes = command.op === "append" ? command.maxValueBytes : 0;
-        const write = planWrite(command, present, maxValueBytes, { nowMs: context.elapsedMs, work: this.#work });
+        const write = planWrite(command, current, maxValueBytes, { nowMs: context.elapsedMs, work: this.#work });
         if ("code" in write) return encodeRejected(write);
-        this.#put(write, present, context);
+        this.#put(write, current, context);
         // `write.result` has all fields of the result except the revision.
         return encodeResult(command.op, { ...write.result, revision: this.#revision } as KeyValueResults["append"]);
       }
@@ -214,14 +214,14 @@ export class KeyValueMachine implements NamedMachine {
       case "changes":
         return encodeChanges(this.#state.changes.read(feedQueryOf(query)));
       case undefined:
-        // Answers an invalid query with revision 0, so that it reveals nothing.
+        // Responds to an invalid query with revision 0, so that it reveals nothing.
         return encodePage({ entries: [], more: false, revision: 0 });
     }
   }
 
   /**
-   * Answers a query for changes, or returns null if there are none yet. @throws ConclaveError `BAD_MESSAGE` for other
-   * queries
+   * Returns the changes that a query asks for, or null if there are none yet. @throws ConclaveError `BAD_MESSAGE` for
+   * other queries
    */
   poll(bytes: Uint8Array, quietUntil?: number): Uint8Array | null {
     const query = this.#tryDecodeQuery(bytes);
@@ -287,9 +287,9 @@ export class KeyValueMachine implements NamedMachine {
     return undefined;
   }
 
-  /** Makes a single change, if the quota has room. @returns the revision */
-  #put(write: Write, present: StoredEntry | undefined, context: ApplyContext): number {
-    const replacement = this.#prepare(write, present, context);
+  /** Makes a single change, if it fits into the quota. @returns the revision */
+  #put(write: Write, current: StoredEntry | undefined, context: ApplyContext): number {
+    const replacement = this.#prepare(write, current, context);
     this.#admit(replacement.growth, write.key, context);
     this.#replace(replacement, write.expiry, context);
     return this.#revision;
@@ -321,19 +321,19 @@ export class KeyValueMachine implements NamedMachine {
    *
    * @param position the number of earlier changes in the same transaction
    */
-  #prepare(write: Write, present: StoredEntry | undefined, { elapsedMs }: ApplyContext, position = 0): Replacement {
+  #prepare(write: Write, current: StoredEntry | undefined, { elapsedMs }: ApplyContext, position = 0): Replacement {
     const { key, value, expiry, bytes, isTwoByte } = write;
-    if (value === null) return this.#state.usage.measure(key, present, undefined);
+    if (value === null) return this.#state.usage.measure(key, current, undefined);
     const revision = this.#revision + 1 + position;
-    const due = dueAfter(expiry, present, elapsedMs);
+    const due = dueAfter(expiry, current, elapsedMs);
     // To save memory, one object serves as both the entry and its change in the history, unless the key expires.
     const put = { type: "put", key, value: copyValue(value), revision } as const;
     const entry = due === undefined ? put : { key, value: put.value, revision, due };
     if (bytes !== undefined) rememberValueBytes(entry, bytes, isTwoByte);
-    return this.#state.usage.measure(key, present, entry);
+    return this.#state.usage.measure(key, current, entry);
   }
 
-  /** Checks that the quota has room. @throws OverQuota */
+  /** Checks that the bytes fit into the quota. @throws OverQuota */
   #admit(bytes: number, key: string, { quota }: ApplyContext, kind: WorkKind = "new"): void {
     const { name: machine, isCache = false } = this.#space;
     if (bytes <= 0 || isCache) return; // A cache evicts entries instead.

@@ -60,7 +60,7 @@ export interface PlanContext {
   /** The current entries of the command's keys, without expired keys. */
   readonly entries: { get(key: string): StoredEntry | undefined };
   readonly revision: number;
-  /** The present time, on the scale of `StoredEntry.due`. */
+  /** The current time, on the scale of `StoredEntry.due`. */
   readonly nowMs: number;
   readonly work: Work;
 }
@@ -70,26 +70,26 @@ type ChangingOperation = Exclude<Operation, { readonly op: "get" }>;
 /** Returns the change of an operation, and its result without the revision. */
 export function planWrite(
   operation: ChangingOperation,
-  present: StoredEntry | undefined,
+  current: StoredEntry | undefined,
   maxValueBytes: number,
   { nowMs, work }: Pick<PlanContext, "nowMs" | "work">,
 ): (Write & { readonly result: object }) | Rejected {
   const { op, key } = operation;
-  const kept = present?.due === undefined ? undefined : "keep";
+  const kept = current?.due === undefined ? undefined : "keep";
   switch (op) {
     case "put":
       return { key, value: operation.value, expiry: operation.expiry, result: {} };
     case "delete":
-      return { key, value: null, result: { existed: present !== undefined } };
+      return { key, value: null, result: { existed: current !== undefined } };
     case "increment": {
-      const sum = addToValue(key, present?.value, operation.by);
+      const sum = addToValue(key, current?.value, operation.by);
       if (typeof sum !== "number") return sum;
       const expiry = kept ?? operation.expiry;
-      const result = { value: sum, ...ttlOf(dueAfter(expiry, present, nowMs), nowMs) };
+      const result = { value: sum, ...ttlOf(dueAfter(expiry, current, nowMs), nowMs) };
       return { key, value: String(sum), expiry, result };
     }
     case "append": {
-      const appended = appendToValue(key, present, operation.value, maxValueBytes, work);
+      const appended = appendToValue(key, current, operation.value, maxValueBytes, work);
       if ("code" in appended) return appended;
       return { ...appended, key, expiry: kept, result: { bytes: appended.bytes } };
     }
@@ -146,17 +146,17 @@ export class TransactionPlan {
       const message = `A transaction can change a key only once, but this one changes ${quoteKey(key)} twice.`;
       return { code: "INVALID_ARGUMENT", message };
     }
-    const present = this.#entry(key) ?? undefined;
-    const write = planWrite(operation, present, this.#command.maxValueBytes, this.#context);
+    const current = this.#entry(key) ?? undefined;
+    const write = planWrite(operation, current, this.#command.maxValueBytes, this.#context);
     if ("code" in write) return write;
     const { value, expiry, result, isTwoByte, bytes = valueBytes(value ?? "") } = write;
-    if (value !== null || present !== undefined) {
+    if (value !== null || current !== undefined) {
       this.#revision++;
       this.#writtenBytes += valueBytes(key) + bytes;
       this.writes.push({ key, value, expiry, bytes, isTwoByte });
     }
     if (this.#writtenBytes > this.#maxBytes) return tooLarge("TOO_LARGE", "write", this.#maxBytes);
-    const due = dueAfter(expiry, present, this.#context.nowMs);
+    const due = dueAfter(expiry, current, this.#context.nowMs);
     const entry = value === null ? null : { key, value, revision: this.#revision, due };
     if (entry !== null) rememberValueBytes(entry, bytes);
     this.#changed.set(key, entry);
@@ -217,7 +217,7 @@ export function entryValueBytes(entry: StoredEntry): number {
 }
 
 /**
- * Returns true if the value is a string that takes two bytes for each character. Uses a cached answer if there is one,
+ * Returns true if the value is a string that takes two bytes for each character. Uses a cached result if there is one,
  * because scanning a string that `append` has built makes the engine copy it.
  */
 export function hasTwoByteText(entry: StoredEntry): boolean {

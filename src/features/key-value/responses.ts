@@ -1,4 +1,4 @@
-/** The answers of the key-value machine to commands and queries, and their encoding. */
+/** The key-value machine's responses to commands and queries, and their encoding. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 import type { ErrorCode } from "../../platform/errors.ts";
@@ -75,7 +75,7 @@ export interface Rejected<Code = ErrorCode> {
   readonly message: string;
 }
 
-/** The first byte of the answer to a command. */
+/** The first byte of the response to a command. */
 const Status = { done: 0, rejected: 1 } as const;
 
 export function encodeRejected({ code, message }: Rejected<string>): Uint8Array {
@@ -84,7 +84,7 @@ export function encodeRejected({ code, message }: Rejected<string>): Uint8Array 
 
 /**
  * @returns the result, or why the command was rejected
- * @throws RangeError, TypeError if the bytes are not a valid answer
+ * @throws RangeError, TypeError if the bytes are not a valid response
  */
 function decodeResponse<Result>(bytes: Uint8Array, read: (reader: ByteReader) => Result): Result | Rejected<string> {
   const reader = new ByteReader(bytes);

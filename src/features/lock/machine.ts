@@ -99,7 +99,7 @@ const MAX_HOLDERS_SHOWN = 10;
 /** The maximum number of a lock's holders, and of its waiting owners, that the query `owners` returns. */
 const MAX_OWNERS_SHOWN = 1_000;
 /**
- * The largest value of a holder. It is so small that a client can always decode an answer with `MAX_HOLDERS_SHOWN`
+ * The largest value of a holder. It is so small that a client can always decode a response with `MAX_HOLDERS_SHOWN`
  * values, however many objects they contain.
  */
 const MAX_VALUE_BYTES = 16 * 1024;
@@ -189,7 +189,7 @@ export const locks = defineMachine({
     /** The locks whose names start with `name`, each with its first `count` holders and waiting owners. */
     owners: (state, { name: prefix, count, ...request }: Pick<LockOwner, "name"> & PageRequest & { count: number }) =>
       pageOf(summariesOf(state), prefix, request, (name, summary) => {
-        // Only the first holder keeps its value, because the values of many owners would not fit into one answer.
+        // Only the first holder keeps its value, because the values of many owners would not fit into one response.
         const owners = [...firstOf(state.holders, name, count), ...firstOf(state.waiting, name, count)].map(
           ({ token, value, process, caller, startedAt }, i): OwnerDescription => ({
             token,
@@ -208,7 +208,7 @@ function isStorable(value: unknown): boolean {
   if (value === null) return true;
   try {
     encodeValue(value, { maxBytes: MAX_VALUE_BYTES });
-    // Checks the depth too: the state and the answers nest the value in up to six more levels.
+    // Checks the depth too: the state and the responses nest the value in up to six more levels.
     encodeValue([[[[[[value]]]]]]);
     return true;
   } catch {

@@ -42,7 +42,7 @@ interface OtherEvent extends BaseEvent {
 }
 
 /**
- * A step in the life of a job. A job ends with `completed`, `failed`, `removed` or `skipped`. The guide "Queues" has a
- * table of all types.
+ * An event in the lifecycle of a job. A job ends with `completed`, `failed`, `removed` or `skipped`. The guide "Queues"
+ * has a table of all types.
  */
 export type QueueEvent = CompletedEvent | FailureEvent | ProgressEvent | OtherEvent;

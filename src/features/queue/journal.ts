@@ -73,7 +73,7 @@ export interface JournalRequest extends OfSerial {
   readonly withValues: boolean;
 }
 
-/** The answer to a `JournalRequest`. It has messages only after the last step. */
+/** The response to a `JournalRequest`. It has messages only after the last step. */
 export interface JournalPage extends Pick<Journal, "waits"> {
   readonly steps: StoredStep[];
   readonly messages: Message[];

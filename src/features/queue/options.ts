@@ -60,7 +60,7 @@ export interface JobOptions {
    * remove it. A number, or `{ count, ageMs }`, keeps the newest jobs that have this same option. A job that is kept
    * because of this option counts toward the quotas, and is never deleted early.
    *
-   * Default: the newest 10,000 jobs are kept for 24 hours, as far as there is spare room.
+   * Default: the newest 10,000 jobs are kept for 24 hours, as long as the cluster has spare capacity.
    */
   readonly removeOnComplete?: boolean | number | KeepJobs;
   /** Like `removeOnComplete`, for failed jobs. The default keeps the newest 10,000 jobs for 14 days. */

@@ -52,7 +52,7 @@ export interface SentOptions {
   readonly removeOnComplete?: KeepJobs | undefined;
   readonly removeOnFail?: KeepJobs | undefined;
   /**
-   * The client's default for those two options. It applies as far as there is spare room. Without a default, as in
+   * The client's default for those two options. It applies only while there is spare capacity. Without a default, as in
    * BullMQ, the job counts as data, and stays until the limit of a later job or of a worker removes it.
    */
   readonly retention?: DefaultRetention | undefined;
@@ -184,7 +184,7 @@ interface Attempt extends AttemptOptions {
 }
 
 /**
- * Returns true if the consumer, which is the client's request that has got the job, must confirm the start of a job
+ * Returns true if the consumer, which is the client's request that received the job, must confirm the start of a job
  * with `extend`, before the attempt counts.
  *
  * When a consumer goes silent, the cluster can't know whether the job had started. Normally it assumes so and counts
@@ -435,7 +435,9 @@ export const isInFlow = ({ parent, children }: JobRecord): boolean => (parent ??
 export const keepOf = ({ options }: JobRecord, state: JobResult["state"]): KeepJobs | undefined =>
   state === "completed" ? options.removeOnComplete : options.removeOnFail;
 
-/** Returns true if a job that ends in this state is kept even without spare room. It then counts toward the quota. */
+/**
+ * Returns true if a job that ends in this state is kept even without spare capacity. It then counts toward the quota.
+ */
 export function isKeptAsData(job: JobRecord, state: JobResult["state"]): boolean {
   const keep = keepOf(job, state);
   return keep === undefined ? job.options.retention === undefined : keep.count !== 0;
@@ -570,7 +572,7 @@ export const EARLIER = "earlier:";
 /** Returns the id under which a finished job is kept after a new job has taken its id. */
 export const earlierIdOf = (id: string, serial: number): string => `${EARLIER}${serial}:${id}`;
 
-/** Returns a copy without the properties that are undefined, which would take room in each job and message. */
+/** Returns a copy without the properties that are undefined, which would take up space in each job and message. */
 export function withoutUndefined<T extends object>(object: T): T {
   const copy = {} as T;
   for (const key in object) if (object[key] !== undefined) copy[key] = object[key];

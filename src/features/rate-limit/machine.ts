@@ -19,7 +19,7 @@ export interface RateLimit {
   readonly windowMs: number;
 }
 
-/** The answer of a rate limiter. */
+/** The decision of a rate limiter. */
 export interface RateLimitResult {
   readonly allowed: boolean;
   /** The number of further calls with a cost of 1 that would be allowed right now. */
@@ -75,7 +75,7 @@ const MAX_LEVEL = 2 ** 52;
  * most calls need not move a timer.
  */
 const CLEANUP_MS = 10_000;
-/** All values are padded to this length, so that a key that exists never needs more room in the quota. */
+/** All values are padded to this length, so that a key that exists never uses more of the quota. */
 export const VALUE_LENGTH = 36;
 
 const TTL = integer(1, MAX_KEY_TTL_MS);
@@ -102,41 +102,41 @@ function checkRequest(args: unknown): RateLimitRequest {
 }
 
 /**
- * Computes the answer to a request, and the new value of its key.
+ * Computes the decision for a request, and the new value of its key.
  *
  * @param isShared true if several keys share this entry. A request must then not lower its count or shorten its window
  */
 export function updateRateLimit(
-  present: StoredEntry | undefined,
+  current: StoredEntry | undefined,
   args: unknown,
   nowMs: number,
   isShared = false,
 ): RateLimitUpdate {
-  if (present !== undefined && present.value.length > VALUE_LENGTH) {
+  if (current !== undefined && current.value.length > VALUE_LENGTH) {
     throw invalid("The key has a value that is neither a bucket nor a window.");
   }
   const request = checkRequest(args);
   switch (request.type) {
     case "take": {
-      const outcome = take(present, request, Math.floor(nowMs));
+      const outcome = take(current, request, Math.floor(nowMs));
       return request.cost === 0 ? outcome : { ...outcome, call: "counts" };
     }
     case "level":
-      return { result: levelOf(present, request.limit, Math.floor(nowMs)) };
+      return { result: levelOf(current, request.limit, Math.floor(nowMs)) };
     case "fill": {
-      const level = Math.max(request.level, levelOf(present, request.limit, Math.floor(nowMs)));
+      const level = Math.max(request.level, levelOf(current, request.limit, Math.floor(nowMs)));
       if (level / request.limit > 2 * MAX_WINDOW_MS) throw invalid("The level is above that of a full bucket.");
       return { result: null, next: toBucket(level, request.limit, Math.floor(nowMs)), call: "sets" };
     }
     case "prolong":
-      return prolong(present, request.ttlMs, nowMs);
+      return prolong(current, request.ttlMs, nowMs);
     case "add":
     case "set":
-      return (request.type === "add" ? add : set)(toWindow(present, nowMs), request.count, request.ttlMs, isShared);
+      return (request.type === "add" ? add : set)(toWindow(current, nowMs), request.count, request.ttlMs, isShared);
     case "read":
-      return { result: toWindow(present, nowMs) };
+      return { result: toWindow(current, nowMs) };
     case "takeBack":
-      return takeBack(toWindow(present, nowMs));
+      return takeBack(toWindow(current, nowMs));
   }
 }
 

@@ -1,6 +1,6 @@
 /**
  * Decides in which entry a call is counted, so that a flood of keys takes bounded memory, and no call fails. The keys
- * of one limiter form a `Group` of the key space. If there is no room for a new key, one of two things happens:
+ * of one limiter form a `Group` of the key space. If a new key does not fit, one of two things happens:
  *
  * - The oldest key that had only one call is evicted. A flood of distinct keys therefore does not lock out new keys.
  * - If most keys had several calls, the new key is counted in an entry that several keys share. A flood therefore never
@@ -49,7 +49,7 @@ function update(key: string, args: unknown, context: UpdateContext): unknown {
 
   const sharedCount = Math.ceil(context.quota.bytes / QUOTA_BYTES_PER_SHARED);
   const sharedKey = `${group}#${(Number.parseInt(key.slice(-8), 16) || 0) % sharedCount}`;
-  const lastKey = `${group}#`; // The fallback entry for all keys, if the quota has no room even for their shared entry.
+  const lastKey = `${group}#`; // The fallback entry for all keys, if not even their shared entry fits into the quota.
   const shared = context.find(sharedKey) ?? context.find(lastKey);
   const outcome = updateRateLimit(shared, args, context.nowMs);
   if (outcome.next === undefined || outcome.call === undefined) return outcome.result;
@@ -62,13 +62,13 @@ function update(key: string, args: unknown, context: UpdateContext): unknown {
     const { value, ttlMs = endlessMs } = target === shared?.key ? next : inherit(next, shared, context.nowMs);
     return [toWrite(target, { value, ttlMs }, false)];
   };
-  // The last room is for the own keys of other limiters.
+  // The remaining capacity is reserved for the individual keys of other limiters.
   const mayShare = shared?.key === sharedKey || !isNearlyFull(context.quota);
   if (!mayShare || !tryWrite(writeTo(sharedKey), context)) context.write(writeTo(lastKey), "accepted");
   return result;
 }
 
-/** Gives a key an entry of its own. Returns false if there is no room, and no key to evict. */
+/** Gives a key an entry of its own. Returns false if the entry does not fit, and no key can be evicted. */
 function tryAdd(
   key: string,
   next: Next,
@@ -85,7 +85,7 @@ function tryAdd(
   return tryWrite([{ key: oldest, value: null }, write], context);
 }
 
-/** Returns false if the quota has no room. */
+/** Returns false if the quota is full. */
 function tryWrite(writes: readonly Write[], context: UpdateContext): boolean {
   try {
     context.write(writes, "new");

@@ -178,7 +178,7 @@ class ActiveRegistration implements Registration {
         await leases.acquire(options, (lease, signal) => this.#write(lease, { signal }));
       } catch (error) {
         if (hasCode(error, "CLOSED")) await this.#end(error);
-        // Keeps trying after any error. For example, the quota might have room again later.
+        // Keeps trying after any error. For example, the quota might have free capacity later.
         else await backoff.wait(error, this.signal);
       }
     }
@@ -202,16 +202,16 @@ class ActiveRegistration implements Registration {
     const { store } = this.#client;
     for (;;) {
       const entry = await store.get(this.#key, options);
-      const present = entry === null ? undefined : decodeInstance(entry);
-      this.#checkNotReplaced(present);
-      const token = lease === this.#lease && present?.author === this.#author ? present.fencingToken : null;
+      const current = entry === null ? undefined : decodeInstance(entry);
+      this.#checkNotReplaced(current);
+      const token = lease === this.#lease && current?.author === this.#author ? current.fencingToken : null;
       const meta = this.#meta;
       const expected = { revision: entry?.revision ?? 0 };
       const result = await store.cas(this.#key, expected, this.#encode(meta, token), { ...options, lease });
       // Writes again if `meta` has changed during the write. An `update` without a lease has already resolved, and
       // relies on this loop to store its value.
       if (!result.swapped || !Object.is(meta, this.#meta)) continue;
-      // A late answer must not overwrite a newer lease.
+      // A late response must not overwrite a newer lease.
       if (lease.isHeld) [this.#lease, this.#token] = [lease, token ?? result.revision];
       return;
     }

@@ -10,7 +10,7 @@ interface RunPage {
   readonly more: boolean;
 }
 
-/** Keeps a record of the most recent run of each job, see `LastRun`. All calls are safe to repeat. */
+/** Keeps a record of the most recent run of each job, see `LastRun`. All calls are idempotent. */
 export interface RunBackend {
   /** Applies `claimRun` to the record of a job. */
   claim(request: ClaimRequest): Promise<TickClaim>;

@@ -257,12 +257,12 @@ export class ScheduledJob {
     throw error;
   }
 
-  /** Repeats a call for a run until the cluster answers. Returns undefined if the client is closed. */
+  /** Repeats a call for a run until the cluster responds. Returns undefined if the client is closed. */
   async #retry<T>(timeMs: number, call: () => Promise<T>): Promise<T | undefined> {
     try {
       return await retryUntilAvailable(this.#environment, call);
     } catch (error) {
-      // `LOST` means that the lease of `tryLock` expired before the answer came. A new attempt gets a new lease.
+      // `LOST` means that the lease of `tryLock` expired before the response came. A new attempt gets a new lease.
       return hasCode(error, "LOST") ? this.#retry(timeMs, call) : this.#giveUp(timeMs, error);
     }
   }

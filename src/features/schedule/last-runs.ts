@@ -75,7 +75,7 @@ export class LastRuns {
     for (const maxCount = maxRecentCount(MAX_JOBS, name, context); this.#bySerial.size > maxCount; ) {
       const oldest = this.#bySerial.get(this.#bySerial.minKey() as number) as RunRow;
       this.#runs.delete(NO_NAME, oldest.id);
-      // Caps the time at the present, because a record with a future time would otherwise block all new jobs.
+      // Caps the time at the current time, because a record with a future time would otherwise block all new jobs.
       const forgottenMs = Math.max(this.forgottenMs, Math.min(oldest.doneMs, context.loggedAt));
       this.#forgotten.put(NO_NAME, { id: "", doneMs: forgottenMs });
     }

@@ -54,7 +54,7 @@ export function claimRun(
 ): { readonly result: TickClaim; readonly next?: LastRun } {
   // A run can't be claimed early. Otherwise a process whose clock is a year ahead would stop the job for a year.
   if (timeMs > nowMs) return { result: { type: "early", leftMs: timeMs - nowMs } };
-  // The same owner claims again if it has not received the first answer.
+  // The same owner claims again if it has not received the first response.
   if (owner !== null && job?.owner === owner) return { result: { type: "due", doneMs: timeMs - 1 } };
   const doneMs = job?.doneMs ?? Math.max(mayBeFirst ? timeMs - 1 : timeMs, forgottenMs);
   const isDue = timeMs > doneMs;

@@ -8,8 +8,8 @@ import { formatStack } from "../../platform/stack.ts";
 
 /** The messages. Each completes the sentence `The run of the job "name" for <time> …`. */
 const PROBLEMS = {
-  late: "is late in this process, because the cluster does not answer.",
-  unanswered: "is skipped in this process, because the cluster has not answered.",
+  late: "is late in this process, because the cluster does not respond.",
+  unanswered: "is skipped in this process, because the cluster has not responded.",
   closed: "is skipped in this process, because its client is closed. Stop the job before you close the client.",
   rejected: "is skipped in this process, because the cluster has rejected a request.",
   early: "is late or skipped in this process, whose clock is ahead of the cluster's. Correct the clocks.",

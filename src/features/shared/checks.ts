@@ -13,7 +13,7 @@ export const invalid = (message: string): Rejection => new Rejection("INVALID_AR
 
 /** Returns the rejection `BUSY` for a limit that is reached. */
 export const full = (what: string, details: Readonly<Record<string, number>>, remedy = "Try again later."): Rejection =>
-  new Rejection("BUSY", details, `There is no room for more ${what}. ${remedy}`);
+  new Rejection("BUSY", details, `There is no capacity for more ${what}. ${remedy}`);
 
 /** @throws Rejection `INVALID_ARGUMENT` */
 export function checkInteger(name: string, value: number, min: number, max: number): void {

@@ -1,5 +1,6 @@
 /**
- * The bound for results that a machine remembers, so that a client whose answer was lost can get the same one again.
+ * The bound for results that a machine remembers, so that a client whose response was lost can get the same result
+ * again.
  */
 
 import { sizeOfText } from "../../machine/size.ts";

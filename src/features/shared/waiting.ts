@@ -22,7 +22,7 @@ export function withTimeout<T>(
   { timeoutMs = Number.POSITIVE_INFINITY, signal }: WaitOptions,
   what: string,
   wait: (signal: AbortSignal | undefined) => Promise<T>,
-  why = "Other clients took too long, or the cluster did not answer. Try again, or raise `timeoutMs`.",
+  why = "Other clients took too long, or the cluster did not respond. Try again, or raise `timeoutMs`.",
 ): Promise<T> {
   if (timeoutMs === Number.POSITIVE_INFINITY) return wait(signal);
   if (!(timeoutMs >= 0)) {

@@ -235,8 +235,7 @@ export function checkArguments(
   known: readonly string[],
 ): void {
   const wrong = strings.findIndex((one) => typeof one !== "string");
-  if (wrong >= 0)
-    throw invalidArgument(`${title} needs a string, and has got a value of the type ${typeof strings[wrong]}.`);
+  if (wrong >= 0) throw invalidArgument(`${title} needs a string, but got a value of type ${typeof strings[wrong]}.`);
   if (typeof options !== "object" || options === null)
     throw invalidArgument(`The options of ${title} must be an object.`);
   const [name] = Object.entries(options).find(([one, value]) => value !== undefined && !known.includes(one)) ?? [];

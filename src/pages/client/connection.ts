@@ -77,7 +77,7 @@ interface Attempt {
   /** The time at which the silence of the server leads to a probe, or after a probe to a new connection. */
   silentAtMs: number;
   isProbing: boolean;
-  /** The next token while it is fetched, and then until the gateway has answered. */
+  /** The next token while it is fetched, and then until the gateway has responded. */
   renewal: Token | "fetching" | null;
 }
 
@@ -222,7 +222,7 @@ export class Connection {
       try {
         messages = inbox.add(chunk as Uint8Array);
       } catch {
-        fail("BAD_MESSAGE", `The server at ${url} is not Conclave. Check that no other code answers at this path.`);
+        fail("BAD_MESSAGE", `The server at ${url} is not Conclave. Check that no other handler serves this path.`);
         return;
       }
       if (inbox.isReceiving) this.transferMs = this.#nowMs;
@@ -329,7 +329,7 @@ export class Connection {
     if (attempt === null && nowMs >= this.#dialAtMs) void this.#dial();
     else if (attempt === null) this.#alarm.setFor(this.#dialAtMs);
     else if (attempt.isProbing && nowMs >= attempt.silentAtMs) {
-      this.#fail(attempt, new ConclaveError("UNREACHABLE", "The server does not answer. Check the network."));
+      this.#fail(attempt, new ConclaveError("UNREACHABLE", "The server does not respond. Check the network."));
     } else this.#maintain(attempt, nowMs);
   }
 

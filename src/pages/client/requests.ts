@@ -285,7 +285,7 @@ export class Requests implements ConnectionUser {
       }
       const { code = "UNREACHABLE", message = "The server or the network is slow." } =
         request.refusal ?? this.connection.error ?? {};
-      const text = `${handler.title} has got no ${wasOpen ? "item" : "response"} within ${timeoutMs} ms. ${message}`;
+      const text = `${handler.title} got no ${wasOpen ? "item" : "response"} within ${timeoutMs} ms. ${message}`;
       this.cancel(
         request,
         new ConclaveError(wasOpen ? "UNKNOWN_OUTCOME" : code === "UNREACHABLE" ? "TIMEOUT" : code, text),

@@ -119,7 +119,7 @@ export function startRequest(page: Requester, user: User, request: PageRequest):
 
 type Outcome = { readonly type: "result" | "failed"; readonly value: Uint8Array };
 
-/** Reads from the cluster until it answers. Returns a function after which `onOutcome` is not called. */
+/** Reads from the cluster until it responds. Returns a function after which `onOutcome` is not called. */
 function read(
   page: Requester,
   query: (signal: AbortSignal) => Promise<unknown>,

@@ -49,7 +49,7 @@ export function checkContinues({ clusterId, index }: BackupHead, earlier: readon
   throw new ConclaveError(
     "WRONG_CLUSTER",
     `Nothing is saved or removed: ${conflict.file} ${problem}. If the cluster has lost its data, restore that ` +
-      "backup. To go on with the present data, move the old backups to another folder.",
+      "backup. To continue with the current data, move the old backups to another folder.",
   );
 }
 

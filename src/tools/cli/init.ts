@@ -60,7 +60,7 @@ const TARGETS: Readonly<Record<string, Target>> = {
 
 /** The name of the cluster in the templates. */
 const TEMPLATE_NAME = /\bshop\b/g;
-/** A name that Kubernetes accepts for a service, with room for the numbers of pods. */
+/** A name that Kubernetes accepts for a service, and that leaves space for a pod's number. */
 const NAME = /^[a-z]([a-z0-9-]{0,38}[a-z0-9])?$/;
 
 export async function run(command: ReturnType<typeof define>): Promise<void> {

@@ -228,7 +228,7 @@ export const JOB_LIFE_MUTANTS: readonly Mutant[] = [
     rule: "A schedule adds at most `limit` jobs, also if it is set again.",
     ...SCHEDULES,
     caughtBy: ["schedule-exact"],
-    edits: [{ file: "features/queue/machine/schedules.ts", find: "isSame ? present.count : 0", replace: "0" }],
+    edits: [{ file: "features/queue/machine/schedules.ts", find: "isSame ? current.count : 0", replace: "0" }],
   },
   {
     name: "schedule-ignores-end",

@@ -305,7 +305,7 @@ export class ActorCalls implements CallOwner {
     for (const call of [...this.#open.values()]) if (call.isWaiting) this.#send(call);
   }
 
-  /** Subscribes to the answers of executors. The signal only cancels the setup, and does not end the subscription. */
+  /** Subscribes to the responses of executors. The signal only cancels the setup, and does not end the subscription. */
   async #subscribe(signal: AbortSignal): Promise<void> {
     const receive = (message: unknown): void => {
       if (isResponseMessage(message)) this.#receive(message);
@@ -389,15 +389,15 @@ export class ActorCalls implements CallOwner {
     const call = this.#open.get(id);
     if (call === undefined) return;
     if (response.type === "moved" && response.isLost !== true) call.receivedBy = null;
-    // Ignores the answer to an earlier attempt, because the latest attempt might still take effect. A saved result is
+    // Ignores the response to an earlier attempt, because the latest attempt might still take effect. A saved result is
     // final, because every attempt gets the same result.
     const isSaved = response.type === "done" && response.isSaved;
     if (!isSaved && attempt !== call.attempt) return;
     const { name, conversation } = call.fields;
     if (response.type === "moved") {
-      const present = this.#options.placement.find(name);
+      const current = this.#options.placement.find(name);
       if (call.isWaiting) return;
-      if (present !== null && present.token !== call.token) this.#send(call);
+      if (current !== null && current.token !== call.token) this.#send(call);
       else this.#repeatSoon(call, call.attempt);
       return;
     }
@@ -414,7 +414,7 @@ export class ActorCalls implements CallOwner {
       if (response.type === "done" && response.isStream === true) this.#read(call);
       // See `OMITTED_RESULT`.
       else if (isSaved && response.result.byteLength === 0)
-        call.rejectAsUnknown("its answer was lost, and its user had no room to save the result");
+        call.rejectAsUnknown("its response was lost, and its user had no capacity left to save the result");
       else if (call.forPage !== null) call.resolve(response);
       else if (response.type === "failed") call.reject(errorOfResponse(response.error));
       else call.resolve(decodeValue(response.result));
@@ -460,13 +460,13 @@ export class ActorCalls implements CallOwner {
     this.#missingExecutors.forget((type) => this.#options.placement.find(`${type}/`)?.owner != null);
     for (const [executor, probe] of this.#probes) if (probe.isReleased) this.#probes.delete(executor);
     for (const call of [...this.#open.values()]) {
-      const present = this.#options.placement.find(call.fields.name);
-      if (present?.owner == null && !call.hasEnded) this.#missingExecutors.check(call.fields.name);
-      if (call.receivedBy !== null && call.receivedBy !== present?.token) {
+      const current = this.#options.placement.find(call.fields.name);
+      if (current?.owner == null && !call.hasEnded) this.#missingExecutors.check(call.fields.name);
+      if (call.receivedBy !== null && call.receivedBy !== current?.token) {
         call.receivedBy = null;
         if (isAfterCrash && !call.countCrash()) continue;
       }
-      if (present !== null && present.owner !== null && present.token !== call.token) this.#restart(call);
+      if (current !== null && current.owner !== null && current.token !== call.token) this.#restart(call);
     }
   }
 

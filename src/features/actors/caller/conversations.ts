@@ -49,8 +49,8 @@ export class Conversations {
   }
 
   /**
-   * Lets a later call reuse the conversation of a call that has its answer. The conversation of a call without an
-   * answer is not reused, because that call might still run, and saving a higher number in its conversation would
+   * Lets a later call reuse the conversation of a call that has its response. The conversation of a call without a
+   * response is not reused, because that call might still run, and saving a higher number in its conversation would
    * reject it.
    */
   free(conversation: string): void {

@@ -1,7 +1,7 @@
 /**
  * One open call to an actor, on the caller's side. If the caller gives up after an attempt was sent, the call turns
- * into a request to cancel it. Once the executor, which is the process that runs the actor, has answered that request,
- * the method has ended, and no attempt can take effect any longer.
+ * into a request to cancel it. Once the executor, which is the process that runs the actor, has responded to that
+ * request, the method has ended, and no attempt can take effect any longer.
  */
 
 import { type CallStart, OpenCall } from "../../../client/call.ts";
@@ -82,7 +82,7 @@ export class Call extends OpenCall<unknown> {
   deadExecutor: string | null = null;
   /** The number of attempts that might have reached an actor. */
   sent = 0;
-  /** The fencing token of an owner that has received an attempt, and has not answered; otherwise null. */
+  /** The fencing token of an owner that has received an attempt, and has not responded; otherwise null. */
   receivedBy: number | null = null;
   #crashes = 0;
   /** Cancels the sending of the latest attempt, if that is still in progress. */
@@ -110,7 +110,7 @@ export class Call extends OpenCall<unknown> {
       from && [from.getLostSignal(), from.signal].map((ended) => onAbort(ended, () => this.#abort(ended)));
   }
 
-  /** Whether the call waits to be sent to the actor's present owner. */
+  /** Whether the call waits to be sent to the actor's current owner. */
   get isWaiting(): boolean {
     return this.token === null;
   }
@@ -151,9 +151,9 @@ export class Call extends OpenCall<unknown> {
     }
     const hasGivenUp = (reason === "expired" || reason.code === "ABORTED") && !this.#isLost;
     if (hasGivenUp) this.fields = { ...this.fields, kind: "cancel", args: new Uint8Array() };
-    if (reason !== "expired") this.rejectAsUnknown(`it has ended without an answer (${reason.code})`, reason);
+    if (reason !== "expired") this.rejectAsUnknown(`it ended without a response (${reason.code})`, reason);
     else {
-      const why = `there was no answer within ${Math.round(this.timeoutMs)} ms`;
+      const why = `there was no response within ${Math.round(this.timeoutMs)} ms`;
       this.rejectAsUnknown(why, undefined, this.#owner.describeTransfer());
     }
   }

@@ -1,7 +1,7 @@
 /**
- * The caller's side of the order of calls. The open calls from one client, method or page to one actor form a sequence. The
- * calls are sent without waiting for answers, and each call names the previous call. See `call-sequencer.ts` for the
- * actor's side.
+ * The caller's side of the order of calls. The open calls from one client, method or page to one actor form a sequence.
+ * The calls are sent without waiting for responses, and each call names the previous call. See `call-sequencer.ts` for
+ * the actor's side.
  */
 
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";

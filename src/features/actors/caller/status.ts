@@ -24,7 +24,7 @@ export interface ActorProcess {
   readonly zone: string | null;
   /** The names of the types that it can run. */
   readonly types: readonly string[];
-  /** The number of actors in its memory; null if it does not answer. */
+  /** The number of actors in its memory; null if it does not respond. */
   readonly awake: number | null;
   /**
    * Up to 100 actors, sorted by their waiting calls. Among equals, running actors come first, then actors with an
@@ -50,7 +50,7 @@ export interface SetAsideCall {
   readonly setAsideAt: number;
 }
 
-/** The existing actors and their present work, as returned by `client.actors`. */
+/** The existing actors and their current activity, as returned by `client.actors`. */
 export interface ActorsStatus {
   /** Yields the ids of all actors of a type that have saved their state, in no particular order. */
   list(definition: AnyActor, options?: ReadOptions): AsyncGenerator<string, void, undefined>;
@@ -79,7 +79,7 @@ export interface ActorsStatusOptions {
   machine(): ClientOf<typeof actors>;
 }
 
-/** A process that has not answered within this time counts as unreachable. */
+/** A process that has not responded within this time counts as unreachable. */
 const MAX_RESPONSE_MS = 1_000;
 
 export const actorsStatus = ({ environment, messenger, machine, abort }: ActorsStatusOptions): ActorsStatus => ({
@@ -144,7 +144,7 @@ function decodeArgs(bytes: Uint8Array | null): readonly unknown[] {
   }
 }
 
-/** Returns the answers that arrive in time, by executor. */
+/** Returns the responses that arrive in time, keyed by executor. */
 async function askExecutors(
   { clock }: ClientEnvironment,
   messenger: Messenger,

@@ -3,7 +3,7 @@
  * reconnect, perhaps at another gateway, while this gateway still sends its own attempts. Three rules make the call take
  * effect once and in order:
  *
- * - Each repetition has higher attempt numbers than all earlier ones, so its answer closes those (`attempts.ts`).
+ * - Each repetition has higher attempt numbers than all earlier ones, so its response closes those (`attempts.ts`).
  * - A repetition has a generation from before the page's first attempt (`saved-calls.ts`).
  * - The call stays in its sequence until the page has its outcome. A later call thus saves that outcome with its own
  *   (`call-sequencer.ts`).
@@ -36,7 +36,7 @@ export interface UserCall
 
 export interface UserCallListener extends StreamSink {
   onStream(): void;
-  /** Gets the answer of the executor, or an error of this process. No attempt is sent afterwards. */
+  /** Receives the executor's response, or a local error. No attempt is sent afterwards. */
   onResponse(response: ActorResponse | Error): void;
 }
 

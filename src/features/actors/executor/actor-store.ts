@@ -1,7 +1,7 @@
 /**
  * The state and the rows of an awake actor: they are loaded once, and saved after the calls that change them.
  *
- * While a save is in progress, the next calls already run, and their changes go into the next save together. An answer
+ * While a save is in progress, the next calls already run, and their changes go into the next save together. A response
  * or a broadcast is sent only after all changes that it depends on are saved. A save contains only what has changed
  * since the previous save: see `changes.ts`.
  *
@@ -71,7 +71,7 @@ interface StoreOwner {
  */
 type StorePhase = "loading" | "unreadable" | "ready" | "rejected";
 
-/** A call that has ended, and whose answer waits until its changes and those of all earlier calls are saved. */
+/** A call that has ended, and whose response waits until its changes and those of all earlier calls are saved. */
 export interface PendingResponse {
   /** Null if the save stores no result, which is the case for a scheduled call, a one-way call, and a stream. */
   readonly call: ActorCall | null;
@@ -95,7 +95,7 @@ const sizeOfAttempt = ({ conversation, root = "" }: CallAttempt): number =>
  */
 const REJECTED_SAVE_MS = 250;
 const OVERTAKEN_MESSAGE =
-  "The call has changed nothing. Its answer was lost, and it can't run again after later calls. Make a new call.";
+  "The call has changed nothing. Its response was lost, and it can't run again after later calls. Make a new call.";
 /** A scheduled call that fails is repeated after 1 s. The delay doubles each time, up to an hour. */
 const repeatDelayMs = (failures: number): number => Math.min(1_000 * 2 ** failures, 3_600_000);
 
@@ -300,7 +300,7 @@ export class ActorStore {
   }
 
   /**
-   * Answers a call that has ended, as soon as everything before it is saved. @param accepted the sequence of calls to
+   * Responds to a finished call as soon as all earlier changes are saved. @param accepted the sequence of calls to
    * which it belongs
    */
   respond({ call, response: given, broadcasts, resolve }: PendingResponse, accepted?: AcceptedCalls): void {
@@ -318,7 +318,7 @@ export class ActorStore {
     this.#saveSoon();
   }
 
-  /** Returns the answer of a load with its position, and any other answer as it is. */
+  /** Adds the position to the response to a load. Returns any other response unchanged. */
   addPosition(call: ActorCall | null, response: ActorResponse, sequence: number): ActorResponse {
     if (call?.isLoad !== true || response.type !== "done" || response.isStream === true) return response;
     return { ...response, result: encodeValue([this.#options.token, sequence, response.result] satisfies Positioned) };
@@ -329,7 +329,7 @@ export class ActorStore {
     for (const message of messages) this.#options.broadcast([this.#options.token, sequence, message]);
   }
 
-  /** Answers `MOVED` to the calls whose save has not begun, so that their callers send them again. */
+  /** Responds with `MOVED` to the calls whose save has not begun, so that their callers send them again. */
   stop(): void {
     for (const { resolve } of this.#pendingResponses.splice(0)) resolve(MOVED);
   }
@@ -339,7 +339,7 @@ export class ActorStore {
     return isSameBytes(this.#encodeState(state), bytes);
   }
 
-  /** Starts the loop that saves and answers the finished calls, unless it is already running. */
+  /** Starts the loop that saves the finished calls and responds to them, unless it is already running. */
   #saveSoon(): void {
     this.saving ??= this.#saveAndRespond().finally(() => {
       this.saving = null;
@@ -348,8 +348,8 @@ export class ActorStore {
   }
 
   /**
-   * Saves the changes of all finished calls, and answers these calls. Repeats that for the calls that finish during the
-   * save.
+   * Saves the changes of all finished calls, and responds to them. Then does the same for the calls that finish during
+   * the save.
    */
   async #saveAndRespond(): Promise<void> {
     while (this.#pendingResponses.length > 0) {
@@ -375,7 +375,7 @@ export class ActorStore {
           return;
         }
       }
-      // If this process has lost the actor, a call that has only read gets `MOVED` instead of its answer, because
+      // If this process has lost the actor, a call that has only read gets `MOVED` instead of its response, because
       // another process may have changed the state.
       const isValid = !this.#owner.isLost();
       for (const { response, broadcasts, resolve, sequence } of ended) {

@@ -24,7 +24,7 @@ export interface ActorStreamsOptions {
 interface StreamingMethod {
   readonly from: MethodRun;
   readonly context: CallContext;
-  /** Sends the answer to the method's call. */
+  /** Sends the response to the method's call. */
   resolve(response: ActorResponse): void;
 }
 

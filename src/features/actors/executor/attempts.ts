@@ -27,7 +27,7 @@ export interface AttemptsOptions {
 
 /** A call that waits or runs. */
 interface OpenAttempt {
-  /** The attempt that has arrived most recently. Earlier attempts are answered with `MOVED`. */
+  /** The attempt that has arrived most recently. Earlier attempts get the response `MOVED`. */
   call: ActorCall;
   resolve(response: ActorResponse): void;
   /** Resolves when the call has been passed to its actor. Null after that. */
@@ -99,8 +99,8 @@ export class Attempts {
     if (call.kind === "cancel") this.#options.cancel(call);
     const recent = this.#recentResponses.get(call);
     if (recent !== null) return Promise.resolve(recent);
-    const present = this.#running.get(id);
-    if (present !== undefined) return this.#join(present, call);
+    const current = this.#running.get(id);
+    if (current !== undefined) return this.#join(current, call);
     if (call.kind === "cancel") return Promise.resolve(failed(givenUpError(call)));
     // A call caused by a user with an access token never counts as a first attempt, because such a user can send any
     // `attempt` and reuse an id. The method would then call other actors with the same ids as before.
@@ -166,7 +166,7 @@ export class Attempts {
   }
 
   /**
-   * Sends `closeCall` for a repeated call that has changed nothing, before the caller gets that answer. Otherwise an
+   * Sends `closeCall` for a repeated call that has changed nothing, before the caller gets that response. Otherwise an
    * earlier attempt could still be saved afterwards.
    */
   async #close(call: ActorCall, response: ActorResponse): Promise<ActorResponse> {
@@ -191,7 +191,7 @@ const orNull = <T>(request: Promise<T>): Promise<T | null> => request.catch(() =
 export const isUnsaved = (response: ActorResponse): boolean =>
   response.type === "failed" || (response.type === "done" && !response.isSaved);
 
-/** Returns the answer that follows from the status of a call; null if its method has to run. */
+/** Derives the response from the status of a call. Returns null if the method has to run. */
 function responseOf({ name, method }: ActorCall, status: CallStatus | null): ActorResponse | null {
   if (status === null || status.type === "closed") return MOVED;
   if (status.type === "new") return null;

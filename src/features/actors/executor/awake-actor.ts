@@ -271,7 +271,7 @@ export class AwakeActor {
 
   /**
    * Stops the actor as soon as no method runs and all changes are saved, so that another process can run it. Until
-   * then, the actor still answers the calls that do not delay the stop.
+   * then, the actor still handles the calls that do not delay the stop.
    *
    * @param isClosing true if this process closes, see `Phase`
    */

@@ -3,8 +3,8 @@
  * accepts a call only directly after that previous call, and drops it if it has dropped the previous call. The caller
  * then sends both again. See `sequences.ts` for the caller's side.
  *
- * A call that has changed nothing is not saved. If its answer is lost, the call could run again, and this time take
- * effect after a later call. To prevent that, the save of the later call includes such answers, unless the caller is
+ * A call that has changed nothing is not saved. If its response is lost, the call could run again, and this time take
+ * effect after a later call. To prevent that, the save of the later call includes such responses, unless the caller is
  * known to have them.
  */
 
@@ -39,13 +39,14 @@ const NONE: readonly OvertakenCall[] = [];
 export class AcceptedCalls {
   readonly actor: symbol;
   readonly user: string | null;
-  /** The number of calls in this sequence that have no answer yet. */
+  /** The number of calls in this sequence that have no response yet. */
   open = 0;
   /**
-   * True if the actor has dropped one of the calls, or too many answers are unsaved. The later calls must then not run.
+   * True if the actor has dropped one of the calls, or too many responses are unsaved. The later calls must then not
+   * run.
    */
   isBroken = false;
-  /** The number of sweeps since a call was answered. */
+  /** The number of sweeps since the last response. */
   idleSweeps = 0;
   readonly #unsaved: UnsavedResponse[] = [];
   /** The calls up to this position have run. */
@@ -60,7 +61,7 @@ export class AcceptedCalls {
     return this.#unsaved.length;
   }
 
-  /** Returns the function that answers a call, whether or not it has run. */
+  /** Returns the function that responds to a call, whether or not the call has run. */
   watch(call: ActorCall, resolve: (response: ActorResponse) => void): (response: ActorResponse) => void {
     this.open++;
     return (response) => {
@@ -129,14 +130,14 @@ export class CallSequencer {
   }
 
   /**
-   * Forgets idle sequences. A sequence is kept after all its calls are answered, because its next call might still be
-   * crossing a slow link, and would have to be sent again.
+   * Forgets idle sequences. A sequence is kept after its last response, because its next call might still be crossing a
+   * slow link, and would have to be sent again.
    */
   #sweep(): void {
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#sweptMs < SWEEP_MS) return;
     this.#sweptMs = nowMs;
-    // A malicious user might never acknowledge an answer.
+    // A malicious user might never acknowledge a response.
     const unsaved = new TokenLimit(TOKEN_LIMITS.unsavedResponses);
     for (const [id, accepted] of this.#accepted) {
       const maxSweeps = this.#accepted.size > MAX_KEPT_SEQUENCES ? 1 : MAX_IDLE_SWEEPS;

@@ -30,7 +30,7 @@ export class CallingMethod {
   readonly getLostSignal: () => AbortSignal;
   readonly call: ActorCall;
   /**
-   * The names of the actors whose answers it waits for, by the id of the call. Null until the method makes its first
+   * The names of the actors whose responses the method awaits, keyed by call id. Null until the method makes its first
    * call.
    */
   openCalls: Map<string, string> | null = null;

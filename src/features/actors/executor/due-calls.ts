@@ -39,7 +39,7 @@ export class DueCalls {
   /** The number of actors whose due calls are running. */
   #running = 0;
   #maxActors = FIRST_ACTORS;
-  /** True if the most recent answer to `takeCalls` has left due calls in the cluster. */
+  /** True if the most recent response to `takeCalls` has left due calls in the cluster. */
   #hasMore = false;
   #isAdjusting = false;
   /** Wakes `#waitForCalls`. Aborted when the calls of an actor have ended, or `#maxActors` has grown. */

@@ -83,7 +83,7 @@ export class ActorExecutor {
     this.#start();
   }
 
-  /** The present id of this process as an executor. It changes with each new lease. */
+  /** The current id of this process as an executor. It changes with each new lease. */
   get id(): string | null {
     return this.#registration?.id ?? null;
   }
@@ -259,7 +259,7 @@ class ExecutorRegistration {
     }
   }
 
-  /** Hands the actors over to other processes, each after its present call. Does not wait for the cluster. */
+  /** Hands the actors over to other processes, each after its current call. Does not wait for the cluster. */
   async leave(): Promise<void> {
     // Joining with no types marks this executor as closing, so that it gets no new slots.
     if (this.#hasJoined) this.#join([]).catch(() => {});
@@ -304,7 +304,7 @@ class ExecutorRegistration {
     return this.#wake(call.name, slot).handle(call);
   }
 
-  /** Aborts the running methods of an actor, even while the actor moves. Answers with the number of aborted methods. */
+  /** Aborts the running methods of an actor, even while the actor moves. Responds with their number. */
   #abort({ name, token }: ActorCall): ActorResponse {
     if (this.#slots.find(name)?.token !== token) return MOVED;
     return { type: "done", result: encodeValue(this.#findAwake(name)?.abort() ?? 0), isSaved: false };
@@ -369,8 +369,8 @@ class ExecutorRegistration {
   }
 
   /**
-   * Delays the move of an actor after an answer could not be delivered. The caller will repeat the call, and only this
-   * process knows an answer that was not saved.
+   * Delays the move of an actor after a response could not be delivered. The caller will repeat the call, and only this
+   * process has the unsaved response.
    */
   async #waitForRepetition(response: ActorResponse): Promise<void> {
     if (isUnsaved(response)) await sleep(this.#options.environment.clock, KEEP_ALIVE_MS, this.#lease.signal);
@@ -380,8 +380,8 @@ class ExecutorRegistration {
   #wake(name: string, slot: RunningSlot): AwakeActor {
     const { actors, token } = slot;
     const [type, id] = splitName(name);
-    const present = actors.get(id);
-    if (present !== undefined) return present;
+    const current = actors.get(id);
+    if (current !== undefined) return current;
     const { environment, machine, getActor, sendProbe } = this.#options;
     const known = this.#types.get(type);
     if (known === undefined) throw new TypeError(`this process can't run "${name}"`);
@@ -415,7 +415,7 @@ class ExecutorRegistration {
 
   /**
    * Sends an actor's message to its subscribers. If the message might be lost, they get `GAP` as soon as the cluster
-   * answers again.
+   * responds again.
    */
   async #broadcast(name: string, message: Positioned | typeof GAP, earlier?: Backoff): Promise<void> {
     const { environment, messenger } = this.#options;

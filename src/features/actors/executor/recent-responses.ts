@@ -1,7 +1,7 @@
 /**
- * The recent answers of calls that have changed nothing, and that are therefore not saved. If such an answer is late or
- * lost, the caller sends its call again. The process that runs the actor then repeats the answer, instead of running
- * the method a second time.
+ * The recent responses to calls that have changed nothing, and that are therefore not saved. If such a response is late
+ * or lost, the caller sends its call again. The process that runs the actor then repeats the response, instead of
+ * running the method a second time.
  */
 
 import { encodeValue } from "../../../platform/codec/value-codec.ts";
@@ -18,12 +18,12 @@ interface RecentResponse {
 }
 
 /**
- * How long an answer is kept. It covers the longest delay before a caller repeats a call, plus a pause of either
+ * How long a response is kept. It covers the longest delay before a caller repeats a call, plus a pause of either
  * process.
  */
 const KEPT_MS = 4 * MAX_KEEP_ALIVE_MS;
 const MAX_BYTES = 16 * 1024 * 1024;
-/** About the memory that an answer takes without its result. */
+/** The approximate memory of a response, excluding its result. */
 const RESPONSE_BYTES = 500;
 
 const sizeOf = (response: ActorResponse): number =>
@@ -31,7 +31,7 @@ const sizeOf = (response: ActorResponse): number =>
 
 /**
  * If a scheduled or one-way method has made the call, the key includes how often that method has failed. Its next run
- * must not get the answers of the failed run.
+ * must not get the responses of the failed run.
  */
 const keyOf = ({ conversation, timer }: ActorCall): string =>
   timer === null ? conversation : `${conversation}.${timer.failures}`;
@@ -39,8 +39,8 @@ const keyOf = ({ conversation, timer }: ActorCall): string =>
 export class RecentResponses {
   readonly #clock: Clock;
   /**
-   * The most recent answer of each conversation (see `saved-calls.ts`), oldest first. Older answers are never requested
-   * again, because a caller reuses a conversation only after it has the answer.
+   * The most recent response of each conversation (see `saved-calls.ts`), oldest first. Older responses are never
+   * requested again, because a caller reuses a conversation only after it has the response.
    */
   readonly #responses = new SeededMap<RecentResponse>();
   #bytes = 0;
@@ -52,8 +52,8 @@ export class RecentResponses {
   }
 
   /**
-   * Returns the answer to an earlier attempt of this call, or null. An attempt whose number is not higher than the
-   * answered one comes from a second run of the calling method, and needs a new answer.
+   * Returns the response to an earlier attempt of this call, or null. An attempt whose number is not higher than that
+   * of the cached response comes from a second run of the calling method, and needs a new response.
    */
   get(call: ActorCall): ActorResponse | null {
     const recent = this.#responses.get(keyOf(call));

@@ -90,7 +90,7 @@ class Period {
 
   /**
    * Checks the limit again, because many methods might have started before the first of them returned. A small result
-   * always has room.
+   * always fits.
    */
   reserveResult(call: ActorCall, bytes: number): boolean {
     if (bytes > MAX_OVERTAKEN_BYTES && !this.#resultBytes.hasRoom(call.user)) return false;
@@ -99,7 +99,8 @@ class Period {
   }
 
   /**
-   * Counts every answer, because an answer that is not saved now can be saved with a later call (`call-sequencer.ts`).
+   * Counts every response, because a response that is not saved now can be saved with a later call
+   * (`call-sequencer.ts`).
    */
   addResponse(call: ActorCall, response: ActorResponse): void {
     if (response.type === "done") this.#addResult(call, Math.min(response.result.byteLength, MAX_OVERTAKEN_BYTES));
@@ -218,7 +219,7 @@ export class RemoteCalls {
   }
 }
 
-/** Returns the answer for a user, who gets only the code of an error that might reveal details of the program. */
+/** Returns the response for a user, who gets only the code of an error that might reveal details of the program. */
 export function withoutInternals(response: ActorResponse, { name, method }: ActorCall): ActorResponse {
   if (response.type !== "failed" || response.error.isPublic) return response;
   const code = isErrorCode(response.error.code) ? response.error.code : "ACTOR_FAILED";

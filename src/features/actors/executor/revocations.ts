@@ -4,7 +4,7 @@
  * and before each item of a stream.
  *
  * The executor asks the cluster, because a notification could be lost. A secret can still be revoked just after the
- * answer, so the machine also checks each save.
+ * response, so the machine also checks each save.
  */
 
 import type { ClientOf } from "../../../client/machine-client.ts";
@@ -40,7 +40,7 @@ export class Revocations {
 
   /**
    * Returns null if the list is fresh enough for `check`. Otherwise returns a promise, after which this function has to
-   * be called again. A call waits for only one query, because on a busy executor each answer could be outdated before
+   * be called again. A call waits for only one query, because on a busy executor each response could be outdated before
    * the call has its turn.
    */
   wait(call: ActorCall): Promise<void> | null {

@@ -30,7 +30,7 @@ export interface RunningSlotsOptions {
 export interface RunningSlot extends OwnedSlot {
   /** The awake actors, by id. */
   readonly actors: SeededMap<AwakeActor>;
-  /** A promise for each call whose answer is not sent yet, with the id of the call's actor. */
+  /** A promise for each call whose response has not been sent yet, with the id of the call's actor. */
   readonly replies: Map<Promise<unknown>, string>;
   /** In a `moving` slot, no further actor is loaded. A `drained` slot has no actors left. */
   phase: "open" | "moving" | "drained";
@@ -58,10 +58,10 @@ export class RunningSlots {
     const [type, id] = splitName(name);
     // A caller can name any type, and `placement.find` would start to watch each of these types forever.
     if (!this.#options.definitions.some((definition) => definition.name === type)) return undefined;
-    const present = this.#options.placement.find(name);
+    const current = this.#options.placement.find(name);
     // This process already keeps an actor before the state machine has recorded that.
-    const kept = present?.isMoving === true ? this.#slots.get(`${type}/${keptSlotOf(id)}`) : undefined;
-    return kept ?? this.#slots.get(`${type}/${present?.slot}`);
+    const kept = current?.isMoving === true ? this.#slots.get(`${type}/${keptSlotOf(id)}`) : undefined;
+    return kept ?? this.#slots.get(`${type}/${current?.slot}`);
   }
 
   /** Returns the slot of an actor if this process may run the actor. @param chain see `CallMessage.chain` */
@@ -82,7 +82,7 @@ export class RunningSlots {
 
   /**
    * Delays the release of an actor's slot until a reply is sent. A caller repeats its call when the actor gets a new
-   * owner, and a method whose answer was not saved would then run again.
+   * owner, and a method whose response was not saved would then run again.
    */
   keepUntil<T>(name: string, reply: Promise<T>): Promise<T> {
     const replies = this.find(name)?.replies;

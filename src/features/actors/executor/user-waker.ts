@@ -35,7 +35,7 @@ export class UserWaker {
     this.#options = options;
   }
 
-  /** Has to be called when this process might have got slots. */
+  /** Must be called whenever this process may have acquired slots. */
   wakeAll(): void {
     this.#isDue = this.#options.types.length > 0;
     if (!this.#isRunning) void this.#run();

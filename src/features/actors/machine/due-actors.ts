@@ -27,10 +27,10 @@ type Context = CommandContext<DueNotice>;
 
 /** The maximum number of actors whose due calls one executor runs at a time. */
 export const MAX_TAKEN_ACTORS = 256;
-/** Once the answer to `takeCalls` has about this size, no further batch of calls is added to it. */
+/** Once the response to `takeCalls` reaches about this size, no more batches of calls are added. */
 const MAX_TAKEN_BYTES = 1024 * 1024;
 /**
- * The maximum number of calls in one actor's batch. This many calls fit into one answer even if all have the largest
+ * The maximum number of calls in one actor's batch. This many calls fit into one response even if all have the largest
  * arguments.
  */
 export const MAX_TAKEN_CALLS = 100;
@@ -188,7 +188,7 @@ export function takeBackCalls(state: State, executor: string): void {
 }
 
 /**
- * Moves each actor that `ready` lists under this key to the key of its present slot. An actor's slot changes when a
+ * Moves each actor that `ready` lists under this key to the key of its current slot. An actor's slot changes when a
  * former owner keeps or releases that actor.
  */
 export function regroupWaiting(state: State, key: string): void {

@@ -86,7 +86,7 @@ export interface SaveRequest extends Pick<LastSave, "saveId"> {
   /** The calls that have made the changes, with their encoded results. */
   readonly results: readonly (readonly [call: CallAttempt, result: Uint8Array])[];
   /**
-   * Earlier calls of the same callers that have changed nothing. Saving their answers keeps them from running again,
+   * Earlier calls of the same callers that have changed nothing. Saving their responses keeps them from running again,
    * and from taking effect out of order.
    */
   readonly overtaken?: readonly OvertakenCall[] | undefined;

@@ -22,7 +22,9 @@ export const DELETED: Uint8Array = new Uint8Array();
 export const MAX_ROW_KEY_LENGTH = 1_024;
 /** The most that one call writes, by `bytesOfRow`. Therefore also the size of the largest row. */
 export const MAX_WRITTEN_BYTES = 256 * 1024;
-/** The most bytes of pages in one answer. It fits into the smallest message that a configuration allows. */
+/**
+ * The maximum total size of the pages in one response. It fits into the smallest message that a configuration allows.
+ */
 export const MAX_LOADED_BYTES = 512 * 1024;
 
 /** Only a page with a single row is larger. */
@@ -106,7 +108,9 @@ export function changeRows(pages: Pages, changes: readonly EncodedRow[], put: Pu
   return growth;
 }
 
-/** Joins a small page with a neighbour that has room, so that deleting rows also frees the memory of their pages. */
+/**
+ * Merges a small page into a neighbour that has free space, so that deleting rows also frees the memory of their pages.
+ */
 function joinIfSmall(pages: Pages, firstKey: string, put: PutPage): void {
   const page = pages.get(firstKey);
   if (page === undefined || page.length >= SMALL_PAGE_BYTES) return;

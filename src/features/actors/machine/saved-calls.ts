@@ -48,7 +48,7 @@ export interface CallAttempt {
 }
 
 /**
- * A call that has changed nothing, and after which a later call from the same caller is saved. Its encoded answer is
+ * A call that has changed nothing, and after which a later call from the same caller is saved. Its encoded response is
  * saved too, because the caller might not have received it. See `call-sequencer.ts`.
  */
 export type OvertakenCall = readonly [call: CallAttempt, response: Uint8Array];
@@ -118,7 +118,7 @@ function moveToYoung({ calls, conversationsByRoot, generations }: State, root: s
   }
 }
 
-/** Keeps a long call valid after the present generation, unless the call has ended. */
+/** Keeps a long call valid after the current generation, unless the call has ended. */
 export function keepCall(state: State, name: string, call: CallAttempt): void {
   if (call.root === undefined || statusOf(state, name, call).type !== "new") return;
   const ids = isRoot(call) ? [`${call.root}/`, call.root] : [`${call.root}/`];
@@ -142,7 +142,7 @@ function findLast(state: State, name: string, { conversation, timer }: CallAttem
 }
 
 /**
- * Saves the answer of an overtaken call, unless its conversation already has a result for that call, or has a later
+ * Saves the response of an overtaken call, unless its conversation already has a result for that call, or has a later
  * call.
  */
 export function saveOvertaken(state: State, name: string, [call, response]: OvertakenCall): void {

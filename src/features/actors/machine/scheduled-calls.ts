@@ -10,7 +10,7 @@ import { MAX_CRASHES, removeDueCalls, setCallAside } from "./due-actors.ts";
 import { releaseTimerCalls } from "./saved-calls.ts";
 import { type ActorTimer, type DueCall, findActor, findSentCall, type State } from "./state.ts";
 
-/** The maximum number of calls in a page of `listSetAside`, so that their arguments fit into one answer. */
+/** The maximum number of calls in a page of `listSetAside`, so that their arguments fit into one response. */
 const MAX_SET_ASIDE_PAGE = 100;
 
 export const timerOf = (name: string, id: string): string => `call ${joinNames(name, id)}`;

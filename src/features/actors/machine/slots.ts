@@ -53,13 +53,13 @@ export function deleteUnusedTypes({ executors, types, slots, kept, actors }: Sta
 /** Releases a slot, unless it has another owner by now. */
 export function releaseSlot(state: State, executor: string, released: OwnedSlot, context: Context): void {
   const { type, slot, token, kept = [] } = released;
-  const present = (isKeptSlot(slot) ? state.kept : state.slots).get(type, `${slot}`);
-  if (present?.owner !== executor || present.token !== token) return;
+  const current = (isKeptSlot(slot) ? state.kept : state.slots).get(type, `${slot}`);
+  if (current?.owner !== executor || current.token !== token) return;
   if (isKeptSlot(slot)) {
     state.kept.delete(type, slot);
-    context.emit(encodeSlots([{ ...present, owner: null, token: 0 }]), `${type}/`);
+    context.emit(encodeSlots([{ ...current, owner: null, token: 0 }]), `${type}/`);
   } else {
-    state.slots.put(type, { ...present, owner: null });
+    state.slots.put(type, { ...current, owner: null });
     const added = kept
       .filter((id) => id.startsWith(`${slot}-`) && state.kept.get(type, id) === undefined)
       .map((id) => ({ id, slot: id, owner: executor, token, isMoving: true }));

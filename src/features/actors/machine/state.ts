@@ -126,8 +126,8 @@ export interface SavedCall {
   readonly failures: number;
   readonly attempt: number;
   /**
-   * Set only if this call has changed nothing, and a later call from its caller was saved. It is the encoded answer, or
-   * an encoded null if the answer was too large.
+   * Set only if this call has changed nothing, and a later call from its caller was saved. It is the encoded response,
+   * or an encoded null if the response was too large.
    */
   readonly response?: Uint8Array;
 }

@@ -30,11 +30,11 @@ interface PageRecord {
 export const NO_ROWS = 0;
 /** The maximum number of pages that one command deletes. That takes about 10 ms. */
 export const MAX_DELETED_PAGES = 2_000;
-/** The memory of a record with its entries in the table and in the tree, without its texts and its page. */
+/** The memory of a record with its entries in the table and in the tree, excluding its strings and its page. */
 const RECORD_BYTES = 160;
 /** The memory of an actor's tree of pages. */
 const TREE_BYTES = 450;
-/** An upper bound for the bytes that an answer adds to each page. */
+/** An upper bound for the bytes that a response adds to each page. */
 const PAGE_OVERHEAD_BYTES = 16;
 const NO_PAGES: Pages = emptyTree();
 

@@ -17,7 +17,7 @@ export class JobBatch<Job extends Entry> {
   #count = 0;
   #bytes = 0;
 
-  /** Returns false if the batch has no room for the job and its descendants. An empty batch always has room. */
+  /** Returns false if the job and its descendants don't fit into the batch. An empty batch accepts any job. */
   add(job: Job): boolean {
     const { descendants = [], parent, deduplication } = job;
     const count = this.#count + 1 + descendants.length;

@@ -11,9 +11,9 @@ import { toPartialError } from "./batches.ts";
 const EXPIRED = "The call was interrupted for so long that it may have changed only some of its jobs. Repeat it.";
 
 /**
- * Returns the last answer, with the `ids` of all answers.
+ * Returns the last response, with the `ids` of all responses.
  *
- * @param first the answer to the command that has begun the operation
+ * @param first the response to the command that has begun the operation
  * @throws ConclaveError `JOB_NOT_FOUND` if a flow can't resume, `UNKNOWN_OUTCOME`
  */
 export async function finishOperation(

@@ -129,7 +129,8 @@ export class Pusher {
    * Adds the rejected follow-up work of a job, as capacity becomes free. Other calls for the queue overtake these jobs,
    * because they might free the capacity. The waiting calls of one job take turns, so that only one of them retries.
    *
-   * @param pushed has the answers for the first jobs, which were added. It gets the further answers, and is returned
+   * @param pushed the results of the jobs that are already added. The remaining results are appended, and the array is
+   *   returned
    * @throws the error, unless it is a lack of capacity for which the job may wait
    */
   async #waitToAdd(error: unknown, all: NewJob[], pushed: Pushed[], options: PushBulkOptions): Promise<Pushed[]> {

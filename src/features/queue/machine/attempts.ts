@@ -119,7 +119,7 @@ export const consumerCommands = {
       state.batch.checkOutput();
       const [queue, active] = findReported(state, name, ack, context);
       if (active === undefined) {
-        // If the answer to an acknowledgement was lost, the client repeats it. The repetition must succeed too.
+        // If the response to an acknowledgement was lost, the client retries, and the retry must succeed too.
         const finished = state.history.find({ queue: name, id, serial });
         return finished?.state === "completed" && finished.token === token;
       }

@@ -20,7 +20,7 @@ export const BATCH_SIZES: BatchSizes = { batchSize: 2_000, flowBatchSize: 2_000 
 /** The last job of a batch can add about 1.5 MB, if it fails 99 ancestors that have the longest names. */
 const BATCH_BYTES = 1_000_000;
 const MAX_ATOMIC_BYTES = 7_000_000;
-/** An upper bound for the numbers, states and field names of an event, a timer, or an element of an answer. */
+/** An upper bound for the numbers, states and field names of an event, a timer, or an element of a response. */
 export const ITEM_BYTES = 150;
 /** An upper bound for an event without an error or a value, with the change and the timer of its queue. */
 export const MAX_PLAIN_EVENT_BYTES = 8_000;
@@ -29,7 +29,7 @@ export class Batch {
   readonly sizes: BatchSizes = { ...BATCH_SIZES };
   /** The number of jobs that the running command has looked at. */
   visits = 0;
-  /** An upper bound for the encoded size of its events, its timers and its answer. */
+  /** An upper bound for the encoded size of its events, its timers and its response. */
   bytes = 0;
   readonly #tables: Tables;
 
@@ -50,9 +50,9 @@ export class Batch {
     return this.bytes >= BATCH_BYTES;
   }
 
-  /** Counts an event, a timer, or an element of the answer, by the texts in it. */
-  countOutput(...texts: readonly (string | undefined)[]): void {
-    this.bytes += ITEM_BYTES + sumOfBytes(...texts);
+  /** Counts an event, a timer, or an element of the response, by the size of its strings. */
+  countOutput(...strings: readonly (string | undefined)[]): void {
+    this.bytes += ITEM_BYTES + sumOfBytes(...strings);
   }
 
   /** Call this after each job of a command that can't stop halfway. @throws Rejection `TOO_LARGE` */

@@ -1,6 +1,7 @@
 /**
- * Decides what the end of an attempt can store while room is short. A result is never dropped: its command is rejected,
- * and its worker waits. An error is shortened instead, because a job that can't end would keep the queue from draining.
+ * Decides what the end of an attempt can store when a quota is nearly full. A result is never dropped: its command is
+ * rejected, and its worker waits. An error is shortened instead, because a job that can't end would keep the queue from
+ * draining.
  */
 
 import { type Growth, OverQuota, type WorkKind } from "../../../machine/quota.ts";
@@ -16,7 +17,7 @@ import type { Context, QueueState } from "./state.ts";
 import { transition } from "./transition.ts";
 
 const YIELDS =
-  "The quota of the cluster has no room for further flows until earlier flows have finished. Run workers for all " +
+  "The quota of the cluster has no capacity for more flows until earlier flows have finished. Run workers for all " +
   "queues of these flows.";
 /** A queue is crowded unless its children have this multiple of their own size as free capacity. */
 const CHILDREN_GROWTH = 3;
@@ -27,7 +28,7 @@ function claim(kind: WorkKind, queue: string, growth: Growth, context: Context):
   if (shortage !== null) throw new OverQuota(shortage);
 }
 
-/** The room that the results of one command need. The default history needs none, because it trims itself. */
+/** The capacity that the results of one command need. The default history needs none, because it trims itself. */
 export class ResultClaims {
   /** The queues that store a result: for a kept job, or for a parent. */
   readonly #queues = new Set<string>();
@@ -54,12 +55,12 @@ export class ResultClaims {
     const { state } = own;
     for (const queue of this.#queues) {
       const { bytes, payloadBytes } = state.growthOf();
-      // The end of an attempt makes no room, because the next attempt gets that memory even in a full queue.
+      // The end of an attempt frees no capacity, because the next attempt gets that memory even in a full queue.
       const growth = { bytes: bytes + this.#attemptBytes, payloadBytes };
       claim("accepted", queue, growth, context);
       const [job] = this.#yielding.values();
       if (job === undefined) continue;
-      // The results of the flows that have begun must have room to double.
+      // The results of the flows that have begun need enough capacity to double.
       if (growth.bytes > 0) growth.bytes += state.childResultBytes;
       if (growth.payloadBytes > 0) growth.payloadBytes += state.childPayloadBytes;
       if (context.findShortage("accepted", queue, growth) !== null && !findHeldUp(own, job, this.#yielding))
@@ -106,7 +107,7 @@ export function withFittingError({ name }: QueueState, job: OpenJob, context: Co
   return { ...job, reason: job.reason?.slice(0, BRIEF_REASON_LENGTH).toWellFormed(), stack: undefined };
 }
 
-/** Drops the error of a job that will run again, if the error would take the room that results need. */
+/** Drops the error of a job that will run again, if the error would use the capacity that results need. */
 export function dropErrorIfFull({ state, name }: QueueState, job: OpenJob, context: Context): void {
   if (!canStoreError("follow-up", name, job, context))
     state.jobs.put(name, { ...job, reason: undefined, stack: undefined });

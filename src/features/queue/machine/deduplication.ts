@@ -40,7 +40,7 @@ export interface Pushed {
   readonly problem?: "no-parent" | "other-parent";
 }
 
-/** The answer for the client, and whether the caller has to add the job. */
+/** The result for the client, and whether the caller has to add the job. */
 export interface Verdict extends Pushed {
   readonly isAdded: boolean;
 }

@@ -1,4 +1,4 @@
-/** Follows the links between the parents and children of a flow, and decides which flows get room for results. */
+/** Follows the links between the parents and children of a flow, and decides which flows may store results. */
 
 import {
   type Children,
@@ -65,15 +65,16 @@ export function* ancestorsOf(state: State, job: StoredJob) {
 }
 
 /**
- * Returns true while the stored results of children exceed the room of a history. Flows that have begun then go first.
+ * Returns true while the stored results of children exceed the capacity of a history. Flows that have begun then go
+ * first.
  */
 export const hasManyResults = (state: State, context: Context): boolean =>
   state.childResultBytes > context.historyBytes ||
   (state.childPayloadBytes > 0 && state.childPayloadBytes > context.historyPayloadBytes);
 
 /**
- * Returns true if the result of a child has to leave room for other flows, because it would be the first result of its
- * flow. Otherwise a fast queue could fill a quota with the results of flows that a slow queue can't finish. A child
+ * Returns true if the result of a child has to leave capacity for other flows, because it would be the first result of
+ * its flow. Otherwise a fast queue could fill a quota with the results of flows that a slow queue can't finish. A child
  * that has gone first never yields, because the other flows wait behind it.
  */
 export const yieldsToOtherFlows = (state: State, job: OpenJob, context: Context): boolean =>
@@ -104,8 +105,8 @@ export function findHeldUp(queue: QueueState, active: OpenJob, begun?: ReadonlyM
 }
 
 /**
- * Returns true if a queue is too full for new work. The children that a running job adds to its own queue then
- * start first. Otherwise the children of all parents would use up the room that is needed to finish any of them.
+ * Returns true if a queue is too full for new work. The children that a running job adds to its own queue then start
+ * first. Otherwise the children of all parents would use up the capacity that is needed to finish any of them.
  */
 export const startsChildrenFirst = ({ name }: QueueState, context: Context): boolean =>
   context.findShortage("new", name, { bytes: 1, payloadBytes: 0 }) !== null;

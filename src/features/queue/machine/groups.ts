@@ -35,7 +35,7 @@ export function limitsOf({ row }: QueueState, { id, limits: own }: GroupRow): Jo
 
 /**
  * Recomputes how many jobs of a group may start, and stores its row. Call this after the group's jobs or limits have
- * changed, or when its rate limit might have room again. Deletes the row if the group has no jobs, pause, recent
+ * changed, or when its rate limit might allow another job. Deletes the row if the group has no jobs, pause, recent
  * starts or limits of its own.
  */
 export function updateGroup(queue: QueueState, group: GroupRow, context: Context): void {

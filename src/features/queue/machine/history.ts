@@ -76,13 +76,13 @@ const NO_LIMIT = Number.POSITIVE_INFINITY;
 const UNLIMITED_LISTS = { completed: "unlimited completed", failed: "unlimited failed" };
 const REMOVED_LIST = { count: 10_000, ageMs: 60_000 };
 /** Bounds the search for the rank of a job among all jobs of its state. */
-const MAX_RANK_STEPS = 1_000;
+const MAX_RANK_VISITS = 1_000;
 /** The list `completed` has at most this size of payloads, so that a drained backlog gives its disk space back. */
 const MAX_COMPLETED_PAYLOAD_BYTES = 32 * 1024 * 1024;
 /** The number of jobs that one command deletes, so that it does not block the node. A timer continues the work. */
-const MAX_STEPS = 500;
-/** The number of further jobs that it deletes to free its own growth. They have the size of the largest message. */
-const MAX_EXTRA_STEPS = 16_000;
+const MAX_DELETIONS = 500;
+/** The extra deletions that may offset a command's own growth. This many jobs add up to the largest message. */
+const MAX_EXTRA_DELETIONS = 16_000;
 /** The expiry timer of a list fires at most this often, so that many jobs expire with one log entry. */
 const EXPIRY_INTERVAL_MS = 1_000;
 /** Memory estimates: the smallest job, the row of a list with its indexes, and the timer and table entries of a list. */
@@ -109,7 +109,7 @@ export class JobHistory {
   readonly #journals: JournalTables;
   readonly #batch: Batch;
   /** The number of jobs that the running command may still delete. Each job that it adds allows more. */
-  #stepsLeft = MAX_STEPS;
+  #deletionsLeft = MAX_DELETIONS;
   readonly #queues = new Map<string, QueueHistory>();
   /** The optional lists, by each of their two sizes. */
   readonly #byMemory = new ListsBySize("bytes");
@@ -161,7 +161,7 @@ export class JobHistory {
 
   /** Adds a job that has just finished, and removes the jobs that then exceed the limits of its list. */
   add(queue: string, job: FinishedJob, context: Context): void {
-    this.#stepsLeft += 2; // One for its own list, and one for the list `removed`.
+    this.#deletionsLeft += 2; // One for its own list, and one for the list `removed`.
     if (keepOf(job, job.state)?.count === 0) {
       this.#unlink(queue, job, context);
       this.#keepOutcome(queue, job, context);
@@ -188,7 +188,7 @@ export class JobHistory {
   }
 
   /**
-   * Makes room for an unfinished job with this id. A finished job that counts as data stays, under another id.
+   * Frees an id for a new job. A finished job that counts as data stays, under another id.
    *
    * @param isRetry true if the unfinished job is the finished job, which is added again
    */
@@ -227,7 +227,7 @@ export class JobHistory {
   }
 
   /**
-   * Removes the oldest jobs of the largest optional lists, until these lists fit into their room.
+   * Removes the oldest jobs of the largest optional lists, until these lists fit into their share of the quota.
    *
    * The disk quota can fall for a moment, as when another program fills the disk. That must not delete failed jobs, so
    * the disk quota only keeps the lists from growing. The memory quota also shrinks them.
@@ -239,7 +239,7 @@ export class JobHistory {
     const maxBytes = Math.min(context.historyBytes, Math.max(historyBytesOnDisk(context), before.bytes));
     const maxPayloadBytes = Math.max(context.historyPayloadBytes, before.payloadBytes);
     const growth = Math.max(0, this.bytes - before.bytes) + Math.max(0, this.payloadBytes - before.payloadBytes);
-    this.#stepsLeft += Math.min((2 * growth) / MIN_JOB_BYTES, MAX_EXTRA_STEPS);
+    this.#deletionsLeft += Math.min((2 * growth) / MIN_JOB_BYTES, MAX_EXTRA_DELETIONS);
     for (;;) {
       const largest = this.#byMemory.largestAbove(maxBytes) ?? this.#byPayloads.largestAbove(maxPayloadBytes);
       if (largest === undefined) return;
@@ -255,11 +255,11 @@ export class JobHistory {
   reset(): void {
     this.evictions.clear();
     this.awaited.length = 0;
-    this.#stepsLeft = MAX_STEPS;
+    this.#deletionsLeft = MAX_DELETIONS;
   }
 
   get #mayDelete(): boolean {
-    return this.#stepsLeft > 0 && !this.#batch.isOutputFull;
+    return this.#deletionsLeft > 0 && !this.#batch.isOutputFull;
   }
 
   /** Takes a job that is deleted out of its flow, and discards its journal. */
@@ -315,12 +315,12 @@ export class JobHistory {
   #exceeds({ queue, jobs }: List, oldest: FinishedJob, { count, after }: Limit): boolean {
     if (oldest.finishedAt <= after || jobs.size > count) return true;
     const all = this.listOf(queue, oldest.state) as JobList<FinishedJob>;
-    return all.size > count && all.size - all.countAfter(oldest, MAX_RANK_STEPS) > count;
+    return all.size > count && all.size - all.countAfter(oldest, MAX_RANK_VISITS) > count;
   }
 
   /** Removes a job, but keeps its result if it is recent. */
   #removeOldest({ queue, id, jobs }: List, context: Context): void {
-    this.#stepsLeft--;
+    this.#deletionsLeft--;
     const job = jobs.last as FinishedJob;
     if (id === "failed" && context.elapsedMs - job.sinceMs < (limitsOf(jobs).ageMs ?? 0)) {
       this.evictions.set(queue, (this.evictions.get(queue) ?? 0) + 1);

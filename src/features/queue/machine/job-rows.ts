@@ -30,7 +30,7 @@ export type JobSettings = Omit<StoredOptions, "epochMs" | "text">;
  */
 const EPOCH_MS = 2 ** 30;
 
-/** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal texts. */
+/** Returns the options as JSON with a fixed order of fields, so that jobs with equal options have equal strings. */
 export function toOptionsText(settings: JobSettings, createdAt: number): string {
   const { name, group, ordered, attempts, backoff, maxRunMs, removeOnComplete, removeOnFail } = settings;
   const { schedule, mayOverlap, metadata, retention } = settings;
@@ -66,8 +66,9 @@ export function newJob(
 /** The memory of a job with the five basic fields and a delay, including its entries in its table and in one list. */
 const JOB_BYTES = 124;
 /**
- * The extra memory of a job with any optional field, and of an active job. The counters and times that an attempt leaves
- * in an unfinished job are not charged, so that giving a job back never needs room. `MEMORY_PER_QUOTA` allows for them.
+ * The extra memory of a job with any optional field, and of an active job. The counters and times that an attempt
+ * leaves in an unfinished job are not charged, so that giving a job back never needs capacity. `MEMORY_PER_QUOTA`
+ * allows for them.
  */
 const DETAILS_BYTES = 120;
 const ATTEMPT_BYTES = 200;

@@ -1,4 +1,4 @@
-/** The room that each command of a queue gets in the quotas. A command that is not listed brings new work. */
+/** The share of the quotas that each queue command may use. An unlisted command counts as new work. */
 
 import type { CommandKinds } from "../../../machine/typed/definition.ts";
 import type { OfJob } from "../records.ts";

@@ -23,7 +23,7 @@ export interface WaitRequest extends Report {
  * Adds children to a job, and gives the job back until its children have finished. The attempt does not count. Both
  * happen in one command, so that a job which runs again after a crash has either all these children or none.
  *
- * The consumer keeps the job if the answer is `no-children` (none is unfinished) or `aborted` (see `OnFailure`).
+ * The consumer keeps the job if the result is `no-children` (none is unfinished) or `aborted` (see `OnFailure`).
  */
 export function waitForChildren(
   state: State,

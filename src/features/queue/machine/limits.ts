@@ -11,7 +11,7 @@ export type Starts = readonly (readonly [atMs: number, count: number])[];
 
 export const NO_STARTS: Starts = [];
 /** The number of entries into which one `durationMs` is divided. Merging starts lowers the rate by at most 1/20. */
-const STEPS = 20;
+const BUCKETS = 20;
 
 const expiryOf = ([atMs]: Starts[number], { durationMs }: JobRateLimit): number => atMs + durationMs + 1;
 
@@ -26,10 +26,10 @@ export function recentStarts(starts: Starts, { rateLimit }: JobLimits, nowMs: nu
 export function addStart(starts: Starts, limits: JobLimits, nowMs: number): Starts {
   if (!limits.rateLimit) return NO_STARTS;
   const recent = recentStarts(starts, limits, nowMs);
-  const stepMs = limits.rateLimit.durationMs / STEPS;
+  const bucketMs = limits.rateLimit.durationMs / BUCKETS;
   const [atMs = Number.NaN, count = 0] = recent.at(-1) ?? [];
-  const isSameStep = Math.floor(atMs / stepMs) === Math.floor(nowMs / stepMs);
-  return isSameStep ? recent.with(-1, [nowMs, count + 1]) : [...recent, [nowMs, 1]];
+  const isSameBucket = Math.floor(atMs / bucketMs) === Math.floor(nowMs / bucketMs);
+  return isSameBucket ? recent.with(-1, [nowMs, count + 1]) : [...recent, [nowMs, 1]];
 }
 
 const concurrencyCapacity = ({ concurrency }: JobLimits, active: number): number =>

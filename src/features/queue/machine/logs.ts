@@ -7,7 +7,7 @@ import { openQueue } from "./settle.ts";
 import type { Context, State } from "./state.ts";
 import { amend } from "./transition.ts";
 
-/** The maximum memory of one job's log. A whole log also fits into one answer. */
+/** The maximum memory of one job's log. A whole log also fits into one response. */
 const MAX_LOG_BYTES = 256 * 1024;
 /** Memory estimates: an empty log, and the entry of a line in it. */
 const NO_LINES: JobLog = { lines: [], bytes: 80 };

@@ -79,7 +79,7 @@ export const queues = defineMachine({
         state.history.expire(queue, list, context);
       },
 
-      /** Needs no code of its own, because `settling` makes room in the history after every command. */
+      /** Needs no code of its own, because `settling` trims the history after every command. */
       historyFull(): void {},
     },
     releaseWaitingParents,

@@ -12,7 +12,7 @@ const newGauges = () => ({
   paused: 0,
 });
 
-/** Returns the present values for each label. */
+/** Returns the current values for each label. */
 function gaugesOf(state: State) {
   const all = new Map(Array.from(state.statistics.rows(), ({ id }) => [id, newGauges()]));
   for (const name of namesOf(state)) {

@@ -1,4 +1,4 @@
-/** The jobs that clients send, and the steps that add a job or a tree of jobs. `producers.ts` has the command. */
+/** The jobs that clients send, and the functions that add a job or a tree of jobs. `producers.ts` has the command. */
 
 import { Rejection } from "../../../machine/typed/definition.ts";
 import { full, invalid } from "../../shared/checks.ts";
@@ -61,9 +61,9 @@ export function withinBounds<T>(queue: QueueState, { maxItems, maxBytes }: Bound
 /** Returns the next number of a queue as an id. Uses it up even if an id is given, so that the numbers count the jobs. */
 export function takeNumber({ state, name }: QueueState, given: string | undefined): string {
   let last = (state.numbers.get(name, "")?.last ?? 0) + 1;
-  // A program can have chosen numbers as ids. The steps grow, because it can have chosen millions in a row.
+  // A program may have used numbers as ids. The stride grows, because it may have used millions in a row.
   const isUsed = (): boolean => state.findJob({ queue: name, id: `${last}` })?.data !== undefined;
-  for (let step = 1; given === undefined && isUsed(); step++) last += step;
+  for (let stride = 1; given === undefined && isUsed(); stride++) last += stride;
   state.numbers.put(name, { id: "", last });
   return given ?? `${last}`;
 }

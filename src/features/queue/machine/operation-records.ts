@@ -1,4 +1,4 @@
-/** The records of operations: what a client asks for, what the machine stores, and what it answers. */
+/** The records of operations: the client's request, the stored state, and the machine's response. */
 
 import type { Children, JobState, OfJob, OfSerial } from "../records.ts";
 import type { Cursor } from "./job-list.ts";
@@ -44,7 +44,7 @@ export interface RetryOptions {
 }
 
 /**
- * - `drain` removes the jobs as one step would: no job of the queue starts in between. Otherwise an ordered job could
+ * - `drain` removes the jobs as if atomically: no job of the queue starts in between. Otherwise an ordered job could
  *   run although the jobs before it were removed.
  * - `clean` removes the oldest jobs first, lets the workers continue, and returns the ids.
  * - `promote` ends delays.
@@ -103,7 +103,7 @@ export type Operation = Action &
     readonly sweep: Sweep | null;
   };
 
-/** The answer to each command of an operation. */
+/** The response to each command of an operation. */
 export interface OperationStatus {
   readonly id: string;
   readonly isDone: boolean;

@@ -30,7 +30,7 @@ export interface QueuesOverview {
 
 /** The number of different results of `rankOf`. */
 const RANKS = 5;
-const RECENT_MS = SCALES.recent.stepMs * SCALES.recent.steps;
+const RECENT_MS = SCALES.recent.bucketMs * SCALES.recent.buckets;
 
 export const sumOf = (series: readonly Ends[]): Ends =>
   series.reduce<Ends>((sum, ends) => [sum[0] + ends[0], sum[1] + ends[1], sum[2] + ends[2]], [0, 0, 0]);

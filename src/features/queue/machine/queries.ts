@@ -44,8 +44,8 @@ export interface PauseStatus {
 /** The status of a queue. */
 export interface QueueStatus extends PauseStatus {
   /**
-   * The number of clients that wait for jobs. Each client counts once, whatever its `concurrency`. Only the leader knows
-   * them, so this is 0 if another node answers.
+   * The number of clients that wait for jobs. Each client counts once, whatever its `concurrency`. Only the leader
+   * knows them, so this is 0 if another node responds.
    */
   readonly idleWorkers: number;
   /** The size of the ids and the data of all unfinished jobs. */
@@ -72,9 +72,9 @@ export interface QueueSummary extends QueueStatus {
 export type JobView = ReturnType<typeof viewOf>;
 
 export interface JobRequest extends OfSerial {
-  /** If true, the answer leaves out the job's data and progress. */
+  /** If true, the response leaves out the job's data and progress. */
   readonly isBrief?: boolean | undefined;
-  /** If true, the answer also leaves out the job's result and stack. */
+  /** If true, the response also leaves out the job's result and stack. */
   readonly isForFlow?: boolean | undefined;
 }
 

@@ -43,18 +43,18 @@ export const scheduleCommands = {
     checkBytes("data", data, MAX_ITEM_BYTES);
     const repetition = toRepetition(request);
     const queue = openQueue(state, name);
-    const present = state.schedules.get(name, id);
+    const current = state.schedules.get(name, id);
     // Accepts an earlier next time, because the stored time might come from a client whose clock was ahead.
-    const isEarlier = present?.isAdded === false && timeMs < present.timeMs && timeMs > context.loggedAt;
-    const isSame = present !== undefined && JSON.stringify(present.repetition) === JSON.stringify(repetition);
-    const isKept = isSame && (present.isAdded ? queue.job(jobIdOf(id, present.timeMs)) !== undefined : !isEarlier);
+    const isEarlier = current?.isAdded === false && timeMs < current.timeMs && timeMs > context.loggedAt;
+    const isSame = current !== undefined && JSON.stringify(current.repetition) === JSON.stringify(repetition);
+    const isKept = isSame && (current.isAdded ? queue.job(jobIdOf(id, current.timeMs)) !== undefined : !isEarlier);
     const doneMs = state.lastRuns.doneUntil(joinNames(name, id));
     if (!isKept && timeMs <= doneMs) return doneMs;
-    if (present === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
+    if (current === undefined && state.schedules.countOf(name) >= MAX_SCHEDULES) {
       throw full("schedules", { schedules: MAX_SCHEDULES }, "Delete some with `unschedule`, or use another queue.");
     }
-    const time = isKept ? { timeMs: present.timeMs, isAdded: present.isAdded } : { timeMs, isAdded: false };
-    const count = isSame ? present.count : 0;
+    const time = isKept ? { timeMs: current.timeMs, isAdded: current.isAdded } : { timeMs, isAdded: false };
+    const count = isSame ? current.count : 0;
     state.schedules.put(name, { id, repetition, missed, data, options, endAt, limit, count, ...time });
     addJobWhenDue(queue, id, context);
     return null;

@@ -131,8 +131,8 @@ function warnOfFailures({ name, transitions }: QueueState, context: Context): vo
 }
 
 /**
- * Returns the time for the queue's timer: when a delay or a pause ends, a rate limit has room again, or groups still need
- * new limits.
+ * Returns the time for the queue's timer: when a delay or a pause ends, a rate limit allows another job, or groups
+ * still need new limits.
  */
 function nextWakeMs({ row, lists, sleeping }: QueueState): number {
   if ((row.staleAfter ?? row.waking) !== null) return 0;

@@ -13,10 +13,10 @@ export const OTHER_QUEUES = "(other)";
 const MAX_QUEUES = 100;
 
 /** The periods of the two series of each row: five minutes, and an hour. */
-export const SCALES = { recent: { stepMs: 10_000, steps: 30 }, hour: { stepMs: 60_000, steps: 60 } } as const;
+export const SCALES = { recent: { bucketMs: 10_000, buckets: 30 }, hour: { bucketMs: 60_000, buckets: 60 } } as const;
 type Scale = keyof typeof SCALES;
 /** An empty queue can lose its row after this time without a finished job. */
-const IDLE_MS = SCALES.hour.stepMs * SCALES.hour.steps;
+const IDLE_MS = SCALES.hour.bucketMs * SCALES.hour.buckets;
 
 /** The ends of jobs and attempts within a period. `failed` leaves out cancelled jobs. */
 export type Ends = readonly [completed: number, failed: number, retried: number];
@@ -31,8 +31,8 @@ export interface StatisticsRow extends Readonly<Record<FailureCause, number>> {
   readonly retried: number;
   readonly evicted: number;
   /**
-   * The totals of `Ends` at the start of each step, up to the step of `atMs`, three numbers for each step. Totals do not
-   * change within a step, so most commands reuse these arrays.
+   * The totals of `Ends` at the start of each bucket, up to the bucket of `atMs`, three numbers for each bucket. Totals
+   * do not change within a bucket, so most commands reuse these arrays.
    */
   readonly recent: readonly number[];
   readonly hour: readonly number[];
@@ -49,7 +49,8 @@ export class Statistics {
   readonly #rows: Table<StatisticsRow>;
 
   constructor(tables: Tables) {
-    // The rows take no room in the quota, so that counting can't make a command fail. Together they stay below 400 KB.
+    // The rows don't count toward the quota, so that counting can't make a command fail. Together they stay below 400
+    // KB.
     this.#rows = tables.addTable({ sizeOf: () => 0, isExempt: true });
   }
 
@@ -62,7 +63,7 @@ export class Statistics {
   }
 
   /**
-   * Counts the transitions and evictions of one command in a queue. Gives the queue a row if there is room.
+   * Counts the transitions and evictions of one command in a queue. Gives the queue a row unless the table is full.
    *
    * @param inUse has the names of the queues that must keep their rows
    */
@@ -81,8 +82,8 @@ export class Statistics {
 
   #assignRow(queue: string, nowMs: number, inUse: InUse): StatisticsRow {
     const others = this.get(OTHER_QUEUES);
-    // Searches for idle rows only once in each step, because every command of a queue without a row comes here.
-    const isSearchDue = others === undefined || stepOf(others.atMs, "recent") !== stepOf(nowMs, "recent");
+    // Searches for idle rows only once in each bucket, because every command of a queue without a row comes here.
+    const isSearchDue = others === undefined || bucketOf(others.atMs, "recent") !== bucketOf(nowMs, "recent");
     if (this.#isFull && isSearchDue) {
       for (const { id, atMs } of this.rows()) {
         if (id !== OTHER_QUEUES && nowMs - atMs >= IDLE_MS && !inUse.has(id)) this.#rows.delete(NO_NAME, id);
@@ -103,7 +104,7 @@ type InUse = Pick<ReadonlySet<string>, "has">;
 
 const isCounted = ([type]: Transition): boolean =>
   type === "completed" || type === "failed" || type === "attempt-failed";
-const stepOf = (ms: number, scale: Scale): number => Math.floor(ms / SCALES[scale].stepMs);
+const bucketOf = (ms: number, scale: Scale): number => Math.floor(ms / SCALES[scale].bucketMs);
 const totalsOf = (row: StatisticsRow): Ends => [
   row.completed,
   row.error + row.timeout + row.stalled + row.child,
@@ -115,21 +116,21 @@ function advanced(row: StatisticsRow, nowMs: number): { -readonly [Key in keyof 
   return { ...row, atMs: nowMs, recent: startsAt(row, "recent", nowMs), hour: startsAt(row, "hour", nowMs) };
 }
 
-/** Returns a series of a row, with the steps that have begun since its most recent change. */
+/** Returns a series of a row, with the buckets that have begun since its most recent change. */
 function startsAt(row: StatisticsRow, scale: Scale, nowMs: number): readonly number[] {
-  const { steps } = SCALES[scale];
-  const passed = Math.min(stepOf(nowMs, scale) - stepOf(row.atMs, scale), steps);
+  const { buckets } = SCALES[scale];
+  const passed = Math.min(bucketOf(nowMs, scale) - bucketOf(row.atMs, scale), buckets);
   if (passed <= 0) return row[scale];
-  return row[scale].concat(...new Array<Ends>(passed).fill(totalsOf(row))).slice(-3 * steps);
+  return row[scale].concat(...new Array<Ends>(passed).fill(totalsOf(row))).slice(-3 * buckets);
 }
 
-/** Returns the ends in each step of a scale, the oldest first. The last step has not ended yet. */
+/** Returns the ends in each bucket of a scale, the oldest first. The last bucket has not ended yet. */
 export function seriesOf(row: StatisticsRow, scale: Scale, nowMs: number): Ends[] {
   const totals = [...startsAt(row, scale, nowMs), ...totalsOf(row)];
-  const { steps } = SCALES[scale];
+  const { buckets } = SCALES[scale];
   const growthAt = (i: number): number => (i < 0 ? 0 : (totals[i + 3] as number) - (totals[i] as number));
-  return Array.from({ length: steps }, (_, step) => {
-    const i = totals.length - 3 * (steps - step + 1);
+  return Array.from({ length: buckets }, (_, bucket) => {
+    const i = totals.length - 3 * (buckets - bucket + 1);
     return [growthAt(i), growthAt(i + 1), growthAt(i + 2)];
   });
 }

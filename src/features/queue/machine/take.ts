@@ -21,8 +21,8 @@ import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 
 /**
- * The maximum of `bytesOf` for the jobs of one answer. A larger job is sent in an answer of its own. This also bounds
- * the events, which have only ids and names.
+ * The maximum of `bytesOf` for the jobs of one response. A larger job is sent in a response of its own. This also
+ * bounds the events, which have only ids and names.
  */
 const MAX_RESPONSE_BYTES = 256 * 1024;
 
@@ -37,7 +37,7 @@ const JOURNALS_GO_FIRST =
 export interface TakeRequest extends OfConsumer, Omit<Start, "label">, Throttled {
   /** The `label` for each of the jobs. */
   readonly labels?: readonly string[] | undefined;
-  /** If true, each job of the answer has its `record`. */
+  /** If true, each job in the response includes its `record`. */
   readonly needsRecords?: boolean | undefined;
   /** The maximum number of jobs to take. */
   readonly count: number;
@@ -55,7 +55,7 @@ export interface JobInResponse extends AssignedJob {
 
 export interface TakeResponse {
   readonly jobs: readonly JobInResponse[];
-  /** The time for which the request's throttle lets no further job start; 0 if it has room. */
+  /** How long the request's throttle blocks more jobs, or 0 if a job may start now. */
   readonly throttledMs: number;
   /** True if a further request would get jobs. */
   readonly hasMore: boolean;
@@ -77,7 +77,7 @@ export function take(state: State, request: TakeRequest, context: Context): Take
   return { jobs, throttledMs, hasMore, revision: context.revision };
 }
 
-/** Assigns jobs to a consumer, as many as fit into one answer. */
+/** Assigns jobs to a consumer, as many as fit into one response. */
 function takeJobs(queue: QueueState, request: TakeRequest, context: Context): JobInResponse[] {
   const { consumer: requester, first, count } = request;
   // A client repeats these numbers only if it never received their jobs. If such a job has stalled in the meantime, it
@@ -89,7 +89,7 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
     const consumer = consumerOf(requester, first + jobs.length);
     // Ending a cancelled job can end all its ancestors, which is much work.
     if (endIfCancelled(queue, consumer, context) && queue.state.batch.isFull) break;
-    const held = heldJob(queue, consumer); // The answer with this job was lost.
+    const held = heldJob(queue, consumer); // The response with this job was lost.
     const next = held ?? (getThrottledMs(queue, request, context) === 0 ? nextJob(queue, context) : undefined);
     const job = held ?? (next && admit(queue, next, jobs.length, context));
     if (job === undefined) break;
@@ -111,8 +111,8 @@ function takeJobs(queue: QueueState, request: TakeRequest, context: Context): Jo
 }
 
 /**
- * Returns true if the memory quota has room for one more active job. Each queue can always have one active job, because
- * only finishing jobs frees memory.
+ * Returns true if the memory quota has capacity for one more active job. Each queue can always have one active job,
+ * because only finishing jobs frees memory.
  *
  * @param count the number of jobs that the running command has taken so far
  * @throws OverQuota instead of letting the command take no job
@@ -146,7 +146,7 @@ function admit(queue: QueueState, next: OpenJob, count: number, context: Context
   return undefined;
 }
 
-/** Returns the encoded size of the texts and bytes that an answer has for a job. The other fields are small. */
+/** Returns the encoded size of a job's strings and bytes in a response. The other fields are small. */
 function bytesOf(job: OpenJob, request: TakeRequest & Start): number {
   const { id, data, options, progress, reason, stack, parent, children } = job;
   const bytes = sumOfBytes(id, data, options.name, options.group, options.schedule);

@@ -19,8 +19,8 @@ interface Cause extends Pick<TransitionDetails, "isIncidental"> {
  * Stores the next version of a job, and records the event, which `settle.ts` emits at the end of the command. Also
  * updates the job's group, and the jobs that wait behind it. Does not update its parent: see `reportToParent`.
  *
- * @param job the next version. For a transition that deletes the job, its present version
- * @param cause what the job itself does not tell
+ * @param job the next version. For a transition that deletes the job, its current version
+ * @param cause details that can't be derived from the job
  */
 export function transition(
   queue: QueueState,

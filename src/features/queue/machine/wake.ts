@@ -9,7 +9,7 @@ import { openQueue } from "./settle.ts";
 import type { Context, QueueState, State } from "./state.ts";
 import { transition } from "./transition.ts";
 
-/** Ends the delays and pauses that are over, and updates the groups whose rate limits have room again. */
+/** Ends the delays and pauses that are over, and updates the groups whose rate limits allow jobs again. */
 export function wake(state: State, { queue: name }: Pick<OfJob, "queue">, context: Context): void {
   const queue = openQueue(state, name);
   const { limits, starts, pause, throttle, timerMs, waking } = queue.row;

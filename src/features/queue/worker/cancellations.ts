@@ -122,8 +122,8 @@ export class Cancellations {
   }
 
   /**
-   * Reads a job whose cancellation the watch might have missed. An extension would answer that too, but it would
-   * postpone the visibility timeout of a job of `take` that the program has forgotten.
+   * Reads a job whose cancellation the watch might have missed. An extension would reveal a cancellation too, but it
+   * would postpone the visibility timeout of a job of `take` that the program has forgotten.
    */
   #check(reservation: Reservation, signal: AbortSignal): void {
     const { queue, id, serial } = reservation.job;

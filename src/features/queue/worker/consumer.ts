@@ -3,7 +3,7 @@
  * and one notification for all of them.
  *
  * A call joins a consumer that has not sent its request yet, or that waits for a notification. It never joins a
- * consumer whose request is in flight, because it would have to wait for that answer. While the queue is empty, a new
+ * consumer whose request is in flight, because it would have to wait for that response. While the queue is empty, a new
  * call needs no request at all.
  */
 
@@ -164,7 +164,7 @@ class Consumer {
     }
     this.#ended.signal.throwIfAborted();
     if (!outcomes.includes("lost") && environment.clock.nowMs() <= deadlineMs) return true;
-    const text = `Jobs can't start, because the cluster's answers are too slow for a \`visibilityTimeoutMs\` of ${visibilityTimeoutMs}.`;
+    const text = `Jobs can't start, because the cluster responds too slowly for a \`visibilityTimeoutMs\` of ${visibilityTimeoutMs}.`;
     warnOfQueue(environment, "worker-too-slow", queue, `${text} Raise it, or check the network and the event loop.`);
     await this.#requests.returnUnanswered(); // Gives faster clients a chance to take the jobs.
     return false;

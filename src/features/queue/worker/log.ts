@@ -12,7 +12,7 @@ const TOO_FAST = "logs faster than the cluster stores the lines, so some are dro
 const NOT_STORED = "has logged a line that might not be stored.";
 
 /** Bounds the memory of calls that are not awaited, and the delay that they cause for the client's other commands. */
-const MAX_UNANSWERED_LINES = 1_000;
+const MAX_PENDING_LINES = 1_000;
 /** Shorter than `MAX_STOP_MS`, so that a function which logs during an outage still ends in time after an abort. */
 const MAX_WAIT_MS = 500;
 
@@ -27,7 +27,7 @@ export interface LogOptions {
 export class LogSender {
   readonly #options: LogOptions;
   readonly #warnings = new Set<string>();
-  #unanswered = 0;
+  #pending = 0;
 
   constructor(options: LogOptions) {
     this.#options = options;
@@ -35,19 +35,19 @@ export class LogSender {
 
   /** Sends the line at once, so that it comes before a later command that ends the attempt. Never rejects. */
   async add(line: string): Promise<void> {
-    if (this.#unanswered === MAX_UNANSWERED_LINES) this.#warn(TOO_FAST);
+    if (this.#pending === MAX_PENDING_LINES) this.#warn(TOO_FAST);
     else await waitAtMost(this.#options, MAX_WAIT_MS, this.#send(messageOf(line)));
   }
 
   async #send(line: string): Promise<void> {
-    this.#unanswered++;
+    this.#pending++;
     try {
       const shortened = line.length > MAX_LINE_LENGTH ? shorten(line, MAX_LINE_LENGTH - 1) : line;
       if (await this.#options.store(shortened)) this.#warn(LOG_IS_FULL);
     } catch (error) {
       this.#warn(NOT_STORED, messageOf(error));
     }
-    this.#unanswered--;
+    this.#pending--;
   }
 
   #warn(text: string, detail?: string): void {

@@ -21,7 +21,7 @@ export class OpenJobs {
   readonly holders = new ShortLivedSet<{ release(): unknown }>();
   /** The consumers that further calls of `take` can join, by queue and options. See `consumer.ts`. */
   readonly consumers = new Map<string, { add(pusher: object, signal: AbortSignal | undefined): Promise<unknown> }>();
-  /** The `giveBack` commands that the cluster has not answered yet. */
+  /** The `giveBack` commands that are still in flight. */
   readonly #releases = new Set<Promise<unknown>>();
 
   constructor(client: QueueAccess) {

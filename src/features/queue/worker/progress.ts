@@ -5,7 +5,7 @@ import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 
 const INTERVAL_MS = 250;
-/** `set` waits at most this long for the cluster's answer, and at most once in each interval. */
+/** `set` waits at most this long for the cluster's response, and at most once in each interval. */
 const MAX_WAIT_MS = 50;
 
 export interface ProgressOptions {
@@ -20,8 +20,8 @@ export class ProgressSender {
   /** The latest value, until the cluster has stored it. */
   #unstored: Uint8Array | undefined;
   #isSending = false;
-  /** Aborted when the cluster has answered the current `store` call. Null while no such call is in progress. */
-  #answered: AbortController | null = null;
+  /** Aborted when the cluster has responded to the current `store` call. Null while no such call is in progress. */
+  #responded: AbortController | null = null;
   #waitedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: ProgressOptions) {
@@ -38,7 +38,7 @@ export class ProgressSender {
     if (!this.#isSending && !signal.aborted) void this.#send();
     else if (clock.nowMs() - this.#waitedMs < INTERVAL_MS) return;
     this.#waitedMs = clock.nowMs();
-    await sleep(clock, this.#answered === null ? 0 : MAX_WAIT_MS, this.#answered?.signal);
+    await sleep(clock, this.#responded === null ? 0 : MAX_WAIT_MS, this.#responded?.signal);
   }
 
   /** The latest value if the cluster might not have stored it yet. The command that ends the attempt carries it. */
@@ -52,15 +52,15 @@ export class ProgressSender {
     let rejected: Uint8Array | undefined;
     while (!signal.aborted && this.#unstored !== undefined && this.#unstored !== rejected) {
       const progress = this.#unstored;
-      this.#answered = new AbortController();
+      this.#responded = new AbortController();
       try {
         await store(progress);
         if (this.#unstored === progress) this.#unstored = undefined;
       } catch (error) {
         if (!isRetryable(error)) rejected = progress;
       }
-      this.#answered.abort();
-      this.#answered = null;
+      this.#responded.abort();
+      this.#responded = null;
       await sleep(clock, INTERVAL_MS, signal);
     }
     this.#isSending = false;

@@ -1,4 +1,4 @@
-/** The time for which a client has a job: from the cluster's answer until the attempt ends, or the job is lost. */
+/** The period in which a client holds a job: from the cluster's response until the attempt ends, or the job is lost. */
 
 import { URGENT_COMMAND } from "../../../client/call.ts";
 import { released, safeTtlMs } from "../../../client/lease.ts";
@@ -16,12 +16,12 @@ const EXTENSION_AT_REMAINING = 2 / 3;
 /** `released` means that the job was given back without a call of the program. `finished` is any call that ends it. */
 type End = "lost" | "released" | "finished";
 
-/** The request with which a client has got a job. */
+/** The request that delivered a job to a client. */
 export interface Delivery {
   readonly visibilityTimeoutMs: number;
   /** The time at which the request was sent. */
   readonly requestedMs: number;
-  /** The revision of the answer. A cancellation of the job has a later revision. */
+  /** The revision of the response. A cancellation of the job has a later revision. */
   readonly revision: number;
 }
 
@@ -102,8 +102,8 @@ export class Reservation {
     if (this.end !== null || this.#isCancelled) return;
     const { environment } = this.#client;
     const timeoutMs = this.delivery.visibilityTimeoutMs;
-    // The visibility timeout counts from when the most recent `take` or `extend` was sent. After a slow answer, less of
-    // it is left.
+    // The visibility timeout counts from when the most recent `take` or `extend` was sent. After a slow response, less
+    // of it is left.
     const delayMs = Math.max(0, this.remainingMs - timeoutMs * EXTENSION_AT_REMAINING);
     this.#extensionTimer = environment.clock.setTimer(delayMs, () => {
       const signal = this.ended;

@@ -15,24 +15,24 @@ const NO_MEMORY = "A worker gets no further job until an earlier job has ended."
 type Terms = Omit<TakeRequest, "queue" | "consumer" | "first" | "count" | "process">;
 
 /**
- * The state of the one rule that avoids requests which would only waste a log entry: after an answer that leaves no
+ * The state of the one rule that avoids requests which would only waste a log entry: after a response that leaves no
  * job, a worker waits for a notification before it asks again. An acknowledgement ends that state, because the next
  * request shares its log entry.
  */
 export interface Supply {
-  /** The most recent answer, if it has left no job. */
+  /** The most recent response, if it has left no job. */
   drained: Pick<TakeResponse, "throttledMs"> | null;
 }
 
 export class TakeRequests {
-  /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost answer again. */
+  /** Stays the same when a request is repeated, so that the cluster returns the jobs of a lost response again. */
   readonly id: string;
   readonly #client: QueueClientOptions;
   readonly #queue: string;
   readonly #supply: Supply;
   /** The number of jobs that this consumer has delivered or given back. It is also the number of its next job. */
   #received = 0;
-  /** The number of jobs that the cluster might have assigned to this consumer, and that no call has got yet. */
+  /** The number of jobs that the cluster might have assigned to this consumer, and that no call has received yet. */
   #unanswered = 0;
 
   constructor(client: QueueClientOptions, queue: string, supply: Supply) {
@@ -42,7 +42,7 @@ export class TakeRequests {
     this.#supply = supply;
   }
 
-  /** See `Supply`. A request without an answer is always repeated, because the cluster might have assigned jobs. */
+  /** See `Supply`. A request without a response is always repeated, because the cluster might have assigned jobs. */
   get mustWait(): boolean {
     return this.#supply.drained !== null && this.#unanswered === 0;
   }
@@ -53,7 +53,7 @@ export class TakeRequests {
   }
 
   /**
-   * Asks for jobs once. It is safe to repeat. Afterwards, call `receive` for each job that is used, and then
+   * Sends one request for jobs, which is idempotent. Afterwards, call `receive` for each job that is used, and then
    * `returnUnanswered`.
    *
    * @throws ConclaveError `BUSY` if no job can start because of the quota; the errors of a command
@@ -78,7 +78,7 @@ export class TakeRequests {
     }
   }
 
-  /** Confirms the start of jobs by extending them, see `needsConfirmation`. A job without an answer counts as lost. */
+  /** Confirms the start of jobs by extending them, see `needsConfirmation`. A job without a response counts as lost. */
   confirm({ jobs }: TakeResponse, options: CallOptions = {}): Promise<("extended" | "cancelled" | "lost")[]> {
     const { environment, machine } = this.#client;
     const extensions = jobs.map(({ id, token, hasStalled, isLast }, i) => {
@@ -90,15 +90,17 @@ export class TakeRequests {
     return Promise.all(extensions);
   }
 
-  /** Hands the next job of the answer to the caller, which has to end its attempt. Returns the consumer of that job. */
+  /**
+   * Hands the next job of the response to the caller, which has to end its attempt. Returns the consumer of that job.
+   */
   receive(): OfConsumer {
     this.#unanswered--;
     return this.#consumerOf(this.#received++);
   }
 
   /**
-   * Gives back the jobs that no call has got. The last job goes first, because each returns to the front of its group,
-   * and this keeps their order.
+   * Gives back the jobs that no call has received. The last job goes first, because each returns to the front of its
+   * group, and this keeps their order.
    */
   returnUnanswered(): Promise<unknown> {
     const length = this.#unanswered;

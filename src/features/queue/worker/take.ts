@@ -80,7 +80,7 @@ async function probeResults({ machine }: QueueClientOptions, queue: string, job:
 
 /**
  * If a schedule has added this job, computes the schedule's next time and sends it to the cluster. Returns false if the
- * cluster answers that the job is skipped.
+ * cluster responds that the job is skipped.
  */
 async function continueSchedule(client: QueueClientOptions, queue: string, job: UnstartedJob): Promise<boolean> {
   if (job.schedule === undefined) return true;

@@ -338,7 +338,7 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Gives the job back between two steps. Without a suspension, the job returns to its position. */
   suspend(suspension: Suspension | undefined): Promise<void> {
-    // If the cluster does not answer, another worker gets the job after its visibility timeout.
+    // If the cluster does not respond, another worker gets the job after its visibility timeout.
     return this.#return({ suspension }, { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs });
   }
 
@@ -521,13 +521,13 @@ export class TakenJob<T> implements Job<T>, Origin {
   }
 
   /**
-   * Sends the children until the cluster answers, or the job is lost. The command is idempotent, because the attempt's
+   * Sends the children until the cluster responds, or the job is lost. The command is idempotent, because the attempt's
    * token is no longer valid once the children are added.
    */
   async #addChildren(descendants: readonly Descendant[], mayWait: boolean): Promise<void> {
     if (this.failIfStopped() !== null || this.isAbandoned || this.hasEnded) return this.#rejectLateCall();
     const { environment, machine } = this.#client;
-    // A call that times out would lose its answer, so this call outlasts the reservation.
+    // A call that times out would lose its response, so this call outlasts the reservation.
     const options = { signal: this.ended, timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
     const send = () => machine().waitForChildren({ ...this.#toReport(), descendants, mayWait }, options);
     this.#signal.suspend();
@@ -645,11 +645,11 @@ export class TakenJob<T> implements Job<T>, Origin {
 
   /** Returns true if it has reported the failure. A cancellation is not reported. */
   async #failAndReport(thrown: Thrown): Promise<boolean> {
-    // If the cluster does not answer, another worker gets the job after its visibility timeout.
+    // If the cluster does not respond, another worker gets the job after its visibility timeout.
     const options = { timeoutMs: this.#reservation.delivery.visibilityTimeoutMs };
     const state = await this.#sendFailure(thrown, options, this.isCancelled ? 0 : undefined).catch(() => null);
     if (this.isCancelled) return false;
-    // Without an answer, the error might not be stored, and the attempt might have been the final one.
+    // Without a response, the error might not be stored, and the attempt might have been the final one.
     this.#getFailures().reportAttempt(this, thrown, state === "failed" || state === null);
     return true;
   }

@@ -157,7 +157,7 @@ export class FunctionWorker<T> implements QueueWorker {
     return this.close();
   }
 
-  /** Gives all jobs back. A job whose completion is on its way first gets a moment for the answer. */
+  /** Gives all jobs back. First waits briefly for the responses to completions that are in flight. */
   async #releaseJobs(): Promise<void> {
     const releases = Array.from(this.#jobs.entries(), async ([job, completed]) => {
       if (completed !== null) await waitAtMost(this.#source.environment, MAX_STOP_MS, completed);
@@ -198,7 +198,7 @@ export class FunctionWorker<T> implements QueueWorker {
   async #runSlot(): Promise<void> {
     this.#slots++;
     this.#unfinishedSlots++;
-    /** The completions of this slot that the cluster has not answered yet. There are at most two. */
+    /** The completions of this slot that are still in flight. There are at most two. */
     const completions = new ShortLivedSet<Promise<void>>();
     while (this.#slots <= this.#wantedSlots) {
       const job = await this.#take();
@@ -216,7 +216,7 @@ export class FunctionWorker<T> implements QueueWorker {
       this.#jobs.set(job, completed);
       completions.add(completed);
       // Asks for the next job in the same tick as the acknowledgement, so that both share one commit. That job can run
-      // while a result waits for room, which matters if it is the parent that makes the room.
+      // while a result waits for capacity, which matters if that job is the parent that frees the capacity.
       if (completions.size > 1) await Promise.race(completions);
     }
     this.#slots--;

@@ -138,7 +138,7 @@ function setAsideTable({ items, more }: Page<SetAsideCall>, context: ConsoleCont
 
 function processTable(processes: readonly ActorProcess[], executors: readonly ExecutorRequest[]): Table {
   const rows = processes.map((one) => {
-    const awake = one.awake ?? { text: "does not answer", isBad: true };
+    const awake = one.awake ?? { text: "does not respond", isBad: true };
     const types = executors.find(({ executor }) => executor === one.id)?.types ?? [];
     const versions = types.map(({ name, version }) => `${name} (version ${version})`).join(", ");
     return row([processText(one), one.zone ?? NOTHING, textOf(versions, MAX_TEXT_LENGTH), awake]);

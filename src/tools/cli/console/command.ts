@@ -134,7 +134,7 @@ export function splitPartialLine(line: string): { readonly words: string[]; read
   return { words, openQuote: quote };
 }
 
-/** The option of commands that any single node can answer. */
+/** The option of commands that any single node can serve. */
 export const NODE_OPTION = { "--node": "the id of a node" } as const;
 const MEMBERS_TIMEOUT_MS = 2_000;
 
@@ -150,7 +150,7 @@ export async function nodeOption(
   const node = options.get("--node");
   if (node === undefined) return {};
   if (nodes.includes(node)) return { node };
-  // Without a leader, the members are unknown. The id is accepted then, because the node might still answer.
+  // Without a leader, the members are unknown. The id is accepted then, because the node might still respond.
   const members = await client.cluster.members({ signal, timeoutMs: MEMBERS_TIMEOUT_MS }).catch(() => null);
   if (members === null || members.some(({ id }) => id === node)) return { node };
   throw invalidArgument(`There is no node "${node}". The members are ${members.map(({ id }) => id).join(", ")}.`);

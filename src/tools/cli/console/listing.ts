@@ -23,7 +23,7 @@ export const listingCommand = (command: Omit<ListingCommand, "run">): ListingCom
 });
 
 function tableText({ title, columns, rows, note, next }: Table, hasTitle: boolean): string {
-  const texts = rows.flatMap(({ cells }) => {
+  const lines = rows.flatMap(({ cells }) => {
     const lines = cells.map(linesOf);
     const length = Math.max(...lines.map((ofCell) => ofCell.length));
     return Array.from({ length }, (_, i) => lines.map((ofCell) => ofCell[i] ?? ""));
@@ -31,7 +31,7 @@ function tableText({ title, columns, rows, note, next }: Table, hasTitle: boolea
   const notes = [note, next && `The next ones: ${joinLine(next)}`].filter((text) => text !== undefined);
   return [
     ...(hasTitle ? [colours.bold(onOneLine(title))] : []),
-    ...(rows.length > 0 ? [table([columns, ...texts])] : []),
+    ...(rows.length > 0 ? [table([columns, ...lines])] : []),
     ...notes.map((text) => colours.dim(onOneLine(text))),
   ].join("\n");
 }

@@ -16,14 +16,14 @@ export const isAwaited = ({ type, state }: StepInfo): boolean => state === "wait
 /** Returns one sentence for each message and sleep that a job waits for. Messages are first, because they need a sender. */
 export function describeWaits(steps: readonly StepInfo[], context: ConsoleContext): string[] {
   const waits = ["receive", "sleep"].flatMap((type) => steps.filter((step) => isAwaited(step) && step.type === type));
-  const texts = waits.slice(0, MAX_SHOWN_WAITS).map(({ type, name, dueAt }) => {
+  const lines = waits.slice(0, MAX_SHOWN_WAITS).map(({ type, name, dueAt }) => {
     const until = dueAt === null || isNever(dueAt) ? null : ` until ${timeText(dueAt, context)}`;
     return type === "receive"
       ? `it needs the message "${textOf(name)}", and waits${until ?? " without a timeout"}`
       : `its sleep "${textOf(name)}" lasts${until ?? " forever"}`;
   });
-  const rest = waits.length - texts.length;
-  return rest === 0 ? texts : [...texts, `it has ${rest} more ${rest === 1 ? "wait" : "waits"}`];
+  const rest = waits.length - lines.length;
+  return rest === 0 ? lines : [...lines, `it has ${rest} more ${rest === 1 ? "wait" : "waits"}`];
 }
 
 function stateCell({ type, state, error, hasTimedOut }: StepInfo): Cell {

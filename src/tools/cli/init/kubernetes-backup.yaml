@@ -12,7 +12,7 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   resources:
-    # Room for 29 backups is needed, and each contains all waiting jobs. For a large backlog, raise this or lower --keep.
+    # This must hold 29 backups, each with all waiting jobs. For a large backlog, raise this or lower --keep.
     requests: { storage: 10Gi }
 ---
 apiVersion: batch/v1

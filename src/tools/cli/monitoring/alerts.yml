@@ -7,7 +7,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ with $labels.instance }}{{ . }} knows no leader{{ else }}No node answers{{ end }}"
+          summary: "{{ with $labels.instance }}{{ . }} knows no leader{{ else }}No node responds{{ end }}"
           runbook: >-
             Start nodes until a majority runs, and check that they can reach each other:
             `npx --no-install conclave client status` shows the connections.
@@ -17,7 +17,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} does not respond"
           runbook: >-
             Start the node again with its data directory; if its host is lost for good, start a replacement and remove the old node with
             `npx --no-install conclave client remove-node`.
@@ -142,7 +142,7 @@ groups:
         expr: increase(conclave_state_quota_rejections_total[5m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} rejects writes, because the memory quota has no room for them"
+          summary: "{{ $labels.instance }} rejects writes, because the memory quota is full"
           runbook: >-
             The event `quota-exceeded` in the log names the data: delete some of it, or restart the nodes one by one with more memory.
 
@@ -160,7 +160,7 @@ groups:
         expr: increase(conclave_disk_quota_rejections_total[5m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} rejects jobs, because the disk quota has no room for them"
+          summary: "{{ $labels.instance }} rejects jobs, because the disk quota is full"
           runbook: >-
             The event `disk-quota-exceeded` in the log names the queue: run or remove its jobs. Or give the nodes more disk space,
             and raise `diskQuotaBytes` if it is set or you use PostgreSQL.

@@ -62,7 +62,7 @@ export const withLocalUrls = (members: readonly RecordedMember[]): readonly Reco
   members.map((member) => ({ ...member, recordingUrl: `recording?node=${encodeURIComponent(member.id)}` }));
 
 /**
- * Without these headers, another web site in the same browser could load an answer as a script, and learn its values.
+ * Without these headers, another web site in the same browser could load a response as a script, and learn its values.
  */
 const ONLY_THIS_SITE = { "cross-origin-resource-policy": "same-origin", "x-content-type-options": "nosniff" };
 

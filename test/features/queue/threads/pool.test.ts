@@ -243,7 +243,7 @@ test.slow("a push with `from` waits in a thread too, until the worker closes", a
   await (await mails.take()).ack();
   assert.is((await mails.take()).data, 2);
   await worker.close();
-  assert.match((await queue.getJob(id))?.failedReason ?? "", 'no room for more jobs in the queue "mails"');
+  assert.match((await queue.getJob(id))?.failedReason ?? "", 'no capacity for more jobs in the queue "mails"');
 });
 
 test.run();

@@ -35,7 +35,7 @@ export const bullmqCommands = {
     checkBytes("progress", progress, MAX_PROGRESS_BYTES);
     const job = state.findJob(request);
     if (job?.data === undefined) return false;
-    // An error would keep a running job from ending, and so from making room.
+    // An error would keep a running job from ending, and thus from freeing memory.
     if (state.isActive(request) && !canStoreProgress(name, progress, context)) return true;
     transition(openQueue(state, name), "progress", { ...job, progress }, context);
     return true;
@@ -58,7 +58,7 @@ export const bullmqCommands = {
 export const bullmqQueries = { ...inspectQueries, ...jobSchedulerQueries };
 
 /**
- * Deletes a paused queue with all its jobs, schedules, job schedulers and limits. The answer `more` asks for another
+ * Deletes a paused queue with all its jobs, schedules, job schedulers and limits. The response `more` asks for another
  * command. The pause ends last, so that no job starts in between.
  */
 function obliterate(state: State, request: { readonly queue: string; readonly force: boolean }, context: Context) {

@@ -60,7 +60,7 @@ export const inspectQueries = {
       ),
       isPaused: pause !== null,
       limits,
-      /** The time until the rate limit of the queue has room again. */
+      /** The time until the rate limit of the queue allows another job. */
       limitedMs: Number.isFinite(limitEndMs) ? Math.max(0, limitEndMs - nowMs) : 0,
       throttle:
         throttle !== null && throttle.untilMs > nowMs

@@ -19,7 +19,7 @@ export interface Throttled {
 const currentPeriod = ({ row }: QueueState, { elapsedMs }: Context): Throttle | null =>
   row.throttle !== null && row.throttle.untilMs > elapsedMs ? row.throttle : null;
 
-/** Returns the time for which the throttle lets a worker start no job; 0 if it has room. */
+/** Returns how long the throttle blocks new jobs, or 0 if a job may start now. */
 export function getThrottledMs(queue: QueueState, request: Throttled, context: Context): number {
   const period = currentPeriod(queue, context);
   if (period === null || request.throttle === undefined) return 0;
@@ -34,7 +34,10 @@ export function countThrottledStart(queue: QueueState, { throttle: limit }: Thro
   queue.update({ throttle: { untilMs, starts: starts + 1, isFull: starts + 1 >= limit.max } });
 }
 
-/** Begins a period without room. A duration of 0 only ends the current period. Returns whether there was a period. */
+/**
+ * Begins a period in which no job may start. A duration of 0 only ends the current period. Returns whether there was a
+ * period.
+ */
 export function throttle(
   state: State,
   request: Pick<OfJob, "queue"> & { readonly durationMs: number },

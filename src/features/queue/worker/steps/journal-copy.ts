@@ -33,7 +33,7 @@ export class JournalCopy {
     return !this.#unreplayed.has(this.#newestKey);
   }
 
-  /** Answers can arrive in any order. */
+  /** Responses can arrive in any order. */
   updateStatus({ elapsedMs, messageCount }: JournalStatus): void {
     this.#elapsedMs = Math.max(this.#elapsedMs, elapsedMs);
     this.#messageCount = Math.max(this.#messageCount, messageCount);

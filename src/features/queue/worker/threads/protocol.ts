@@ -15,7 +15,7 @@ export const ABORTED: Readonly<Record<Interruption, bigint>> = { LOST: -1n, RELE
 export const NO_EXPIRY = 2n ** 62n;
 
 /**
- * How far a job has got in its thread. `interrupted` means that leftovers of an earlier job, such as a timer, have
+ * The progress of a job in its thread. `interrupted` means that leftovers of an earlier job, such as a timer, have
  * ended the thread. `endedInTime` means that the function has ended before `maxRunMs`.
  */
 export const Stage = { sent: 0, started: 1, interrupted: 2, endedInTime: 3 } as const;
@@ -95,7 +95,7 @@ export type WorkerFunctions = {
   waitForChildren(fencingToken: number, children: readonly ChildJob[]): Promise<void>;
   children(fencingToken: number): Promise<readonly SentChild[]>;
   updateData(fencingToken: number, data: Uint8Array, options: object): Promise<void>;
-  /** Calls `begin` of the job's `JournalAccess`. It has no answer, so that each step needs only one open call. */
+  /** Calls `begin` of the job's `JournalAccess`. It has no response, so that each step needs only one open call. */
   beginStep(fencingToken: number, step: Step): void;
   /** Calls another method of the job's `JournalAccess`. */
   journal(fencingToken: number, method: keyof JournalAccess, args: readonly unknown[]): Promise<unknown>;
