@@ -31,7 +31,12 @@ const values = createCommand("npm run bench:actors --")
   )
   .option("--seconds <n>", "the duration of each measurement of speed", integer(1, 1_000), 3)
   .option("--rounds <n>", "how often the transfers are measured, and their actor is moved", integer(1, 1_000), 5)
-  .option("--warm-up <n>", "the longest warm-up of the transfers, in seconds", integer(1, 1_000), 25)
+  .option(
+    "--warm-up <n>",
+    "the number of transfers with which one caller warms a bank up",
+    integer(0, 1_000_000),
+    5_000,
+  )
   .option("--save <file>", "also write the results of the transfers to a file, as JSON")
   .option("--failures <n>", "how often a process with 10,000 awake actors is killed", integer(1, 1_000), 5)
   .option("--sleeping <n>", "the number of actors that sleep", integer(1, 100_000_000), 1_000_000)

@@ -9,9 +9,9 @@ import { checkSave, warnAboutMemoryDisk } from "./plan.ts";
 import { backendsText, report } from "./ratios.ts";
 import { runProgram, withSystems } from "./systems.ts";
 
-const options = createComparison("npm run bench:bullmq --", { rounds: 3, warmUp: 15 })
+const options = createComparison("npm run bench:bullmq --", { rounds: 3, warmUp: 2_000 })
   .description(
-    'Runs one BullMQ program on each backend, in about eight minutes. It needs "redis-server" on the PATH, and the ' +
+    'Runs one BullMQ program on each backend, in about 15 minutes. It needs "redis-server" on the PATH, and the ' +
       "programs of PostgreSQL. The data is in the temporary folder, which should be on a real disk.",
   )
   .addOption(new Option("--only <work...>", "only these kinds of work").choices(Object.keys(WORKS)))

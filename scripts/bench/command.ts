@@ -81,13 +81,13 @@ async function measureAll(benchRun: BenchRun, plan: BenchPlan, results: Results)
   if (isChosen("growth")) results.growth = await measureGrowth(benchRun, plan);
 }
 
-function emptyResults({ nodes, valueBytes, seconds, warmUpSeconds }: BenchPlan): Results {
+function emptyResults({ nodes, valueBytes, seconds, warmUpCalls }: BenchPlan): Results {
   const [{ model: cpu = "unknown" } = {}] = os.cpus();
   return {
     nodes,
     value_bytes: valueBytes,
     seconds,
-    warm_up_seconds: warmUpSeconds,
+    warm_up_calls: warmUpCalls,
     started: new Date().toISOString(),
     machine: {
       runtime: runtimeName(),

@@ -36,9 +36,9 @@ const WORKS = {
 
 const CLIENTS = { etcd: [], "redis-server": [REDIS_CLIENTS] };
 
-const options = createComparison("npm run bench:compare --", { rounds: 5 })
+const options = createComparison("npm run bench:compare --", { rounds: 5, warmUp: 10_000 })
   .description(
-    'Compares Conclave with etcd and Redis on this host, in about twelve minutes. It needs "etcd" and "redis-server" ' +
+    'Compares Conclave with etcd and Redis on this host, in about 15 minutes. It needs "etcd" and "redis-server" ' +
       "on the PATH. The data is in the temporary folder, which should be on a real disk: TMPDIR=DIR selects another one.",
   )
   .addOption(new Option("--only <work...>", "only these kinds of work").choices(Object.keys(WORKS)))

@@ -15,15 +15,15 @@ import { usageOf } from "./usage.ts";
 /** Creates a command with the options of all comparisons of speed. */
 export const createComparison = (
   typed: string,
-  { rounds, seconds = 1.5, warmUp = 25 }: { rounds: number; seconds?: number; warmUp?: number },
+  { rounds, seconds = 1.5, warmUp }: { rounds: number; seconds?: number; warmUp: number },
 ) =>
   createCommand(typed)
     .option("--rounds <n>", "how often each speed is measured", integer(1, 1_000), rounds)
-    .option("--seconds <n>", "the duration of each measurement", duration({ canBeZero: false }), seconds)
+    .option("--seconds <n>", "the duration of each measurement", duration, seconds)
     .option(
       "--warm-up <n>",
-      "the longest warm-up of each measurement, in seconds",
-      duration({ canBeZero: false }),
+      "the number of calls with which one caller warms a system up",
+      integer(0, 1_000_000),
       warmUp,
     )
     .option("--save <file>", "also write the results of all rounds to a file, as JSON");
@@ -66,18 +66,14 @@ export interface Measurement extends Load {
   readonly system: string;
   /** The calls per second when the servers were new. */
   readonly cold: number;
-  /** The seconds until the rate was steady. Null if it still rose at the end of the warm-up. */
-  readonly steady_s: number | null;
   readonly rounds: Round[];
 }
 
 interface SpeedOptions {
   readonly rounds: number;
   readonly seconds: number;
-  /** The longest time, in seconds, for which a warm-up waits for a steady rate. */
+  /** The number of calls before the first round with one caller. See `warmUpSystem`. */
   readonly warmUp: number;
-  /** The number of calls that each system makes before that time, so that V8 has optimized a slow system too. */
-  readonly warmUpCalls?: number;
 }
 
 /**
@@ -90,43 +86,30 @@ export async function measureSpeed(
   work: string,
   loads: readonly Load[],
   contenders: readonly Contender[],
-  { rounds, seconds, warmUp, warmUpCalls = 0 }: SpeedOptions,
+  { rounds, seconds, warmUp }: SpeedOptions,
 ): Promise<Measurement[]> {
-  const stepSeconds = warmUp / MAX_STEPS;
   const rows = loads.flatMap((load) =>
     contenders.map((contender) => ({
       title: `${work}, ${load.callers} callers, ${contender.name}`,
-      measure: (duration: number) => measureRound(contender, load, duration),
-      result: {
-        work,
-        system: contender.name,
-        ...load,
-        cold: 0,
-        steady_s: null as number | null,
-        rounds: [] as Round[],
-      },
+      contender,
+      load,
+      result: { work, system: contender.name, ...load, cold: 0, rounds: [] as Round[] },
     })),
   );
   // The cold rates start with few callers, because these hardly warm a system up. The warm-up starts with many callers.
-  for (const { title, measure, result } of rows) {
+  for (const { title, contender, load, result } of rows) {
     onProgress(`cold: ${title}`);
-    result.cold = (await measure(stepSeconds)).ops;
+    result.cold = (await measureRound(contender, load, seconds)).ops;
   }
-  for (const contender of warmUpCalls > 0 ? contenders : []) {
-    onProgress(`warming up: ${work}, ${warmUpCalls} calls, ${contender.name}`);
-    const beforeRound = async (): Promise<number> => warmUpCalls;
-    await measureRound({ ...contender, beforeRound }, loads.at(-1) as Load, warmUpCalls / MIN_CALLS_PER_SECOND);
-  }
-  for (const { title, measure, result } of [...rows].reverse()) {
+  for (const { title, contender, load } of rows.toReversed()) {
     onProgress(`warming up: ${title}`);
-    const steps = await stepsUntilSteady(async () => (await measure(stepSeconds)).ops);
-    result.steady_s = steps === null ? null : rounded(steps * stepSeconds);
+    await warmUpSystem(contender, load, seconds, load.callers === 1 ? warmUp : MANY_CALLERS_FACTOR * warmUp);
   }
   for (let round = 1; round <= rounds; round++) {
-    for (const { title, measure, result } of round % 2 === 0 ? [...rows].reverse() : rows) {
+    for (const { title, contender, load, result } of round % 2 === 0 ? rows.toReversed() : rows) {
       onProgress(`round ${round} of ${rounds}: ${title}`);
-      await measure(LEAD_IN * seconds);
-      result.rounds.push(await measure(seconds));
+      await measureRound(contender, load, LEAD_IN * seconds);
+      result.rounds.push(await measureRound(contender, load, seconds));
     }
   }
   return rows.map(({ result }) => result);
@@ -134,22 +117,20 @@ export async function measureSpeed(
 
 /** Before each round, a system runs unmeasured for this share of the round, because it has been idle. */
 const LEAD_IN = 0.1;
-/** The rate from which the timeout of `warmUpCalls` is computed. */
-const MIN_CALLS_PER_SECOND = 5;
-const MAX_STEPS = 25;
-/** A rate is steady when this many steps in a row have stayed below `MIN_GAIN` times its last high. */
-const STEADY_STEPS = 5;
-const MIN_GAIN = 1.03;
+/** Many callers make this many times as many calls in their warm-up, because their calls share log entries. */
+const MANY_CALLERS_FACTOR = 3;
 
-/** Measures a rate until it is steady. Returns the number of steps, or null if it still rises after `MAX_STEPS`. */
-export async function stepsUntilSteady(measureRate: () => Promise<number>): Promise<number | null> {
-  let high = { rate: 0, step: 0 };
-  for (let step = 1; step <= MAX_STEPS; step++) {
-    const rate = await measureRate();
-    if (rate > MIN_GAIN * high.rate) high = { rate, step };
-    if (step - high.step === STEADY_STEPS) return step;
-  }
-  return null;
+/**
+ * Runs unmeasured rounds until a system has completed at least `calls` calls. With one caller, each write is a log entry
+ * of its own. V8 optimizes a function after a number of calls, so a fixed time would leave a slow system colder.
+ */
+async function warmUpSystem(contender: Contender, load: Load, seconds: number, calls: number): Promise<void> {
+  let callsMade = 0;
+  const call: Call = (caller, client) => {
+    callsMade++;
+    return contender.call(caller, client);
+  };
+  while (callsMade < calls) await measureRound({ ...contender, call }, load, seconds);
 }
 
 /** A call that takes this long counts as lost. */

@@ -15,8 +15,8 @@ export interface ThroughputJob extends Callers {
   readonly operation: LoadOperation;
   readonly keys: number;
   readonly valueBytes: number;
-  /** The time before the measurement starts. */
-  readonly warmUpSeconds: number;
+  /** The number of calls that one caller makes before the measurement. */
+  readonly warmUpCalls: number;
   readonly seconds: number;
 }
 

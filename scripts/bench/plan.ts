@@ -44,12 +44,12 @@ export const define = (command: Command) =>
     )
     .option("--nodes <n>", "the number of nodes", integer(1, MAX_NODES), 3)
     .option("--value <bytes>", "the size of the values", integer(MIN_VALUE_BYTES, MAX_VALUE_BYTES), 64)
-    .option("--seconds <n>", "the duration of each throughput workload", seconds({ canBeZero: false }), 5)
+    .option("--seconds <n>", "the duration of each throughput workload", seconds, 5)
     .option(
       "--warm-up <n>",
-      "seconds before each measurement, in which V8 compiles the code",
-      seconds({ canBeZero: true }),
-      5,
+      "the number of calls that one caller makes before each workload",
+      integer(0, 1_000_000),
+      5_000,
     )
     .option("--only <list>", 'only these workloads or groups; "gets" is gets-latency, gets-callers and gets-pipelined')
     .option("--json", "print the results as one JSON object")
@@ -67,7 +67,7 @@ export interface BenchPlan {
   readonly nodes: number;
   readonly valueBytes: number;
   readonly seconds: number;
-  readonly warmUpSeconds: number;
+  readonly warmUpCalls: number;
   /** The names of the workloads, in the order in which they run. */
   readonly workloads: readonly string[];
   /** The program to compare with, or null. */
@@ -84,19 +84,18 @@ export function readPlan(values: BenchArguments): BenchPlan {
     nodes: values.nodes,
     valueBytes: values.value,
     seconds: values.seconds,
-    warmUpSeconds: values.warmUp,
+    warmUpCalls: values.warmUp,
     workloads,
     ceiling: values.ceiling ?? null,
   };
 }
 
-export const seconds =
-  ({ canBeZero }: { readonly canBeZero: boolean }) =>
-  (text: string): number => {
-    const value = Number(text);
-    if (text.trim() !== "" && (value > 0 || (canBeZero && value === 0)) && value <= MAX_SECONDS) return value;
-    throw new InvalidArgumentError(`Use a number ${canBeZero ? "from" : "above"} 0 to ${MAX_SECONDS}.`);
-  };
+/** The parser of an option that is a duration. */
+export function seconds(text: string): number {
+  const value = Number(text);
+  if (value > 0 && value <= MAX_SECONDS) return value;
+  throw new InvalidArgumentError(`Use a number above 0 to ${MAX_SECONDS}.`);
+}
 
 function readWorkloads(text: string | undefined): readonly string[] {
   if (text === undefined) return DEFAULT_WORKLOADS;

@@ -18,7 +18,7 @@ import { type JobQueue, QUEUES } from "./postgres/queues.ts";
 import { PostgresServer } from "./postgres-server.ts";
 import { report } from "./ratios.ts";
 
-const options = createComparison("npm run bench:postgres --", { rounds: 3 })
+const options = createComparison("npm run bench:postgres --", { rounds: 3, warmUp: 5_000 })
   .description("Compares the jobs of Conclave with pg-boss and graphile-worker. It starts a PostgreSQL of its own.")
   .parse()
   .opts();

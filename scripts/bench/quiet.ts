@@ -22,12 +22,13 @@ import { usageOf } from "./usage.ts";
 const APP = path.join(import.meta.dirname, "quiet", "app-process.js");
 const JOBS_PER_SECOND = [0, 5];
 
-const { seconds, save } = createCommand("npm run bench:quiet --")
+const { seconds, warmUp, save } = createCommand("npm run bench:quiet --")
   .description(
     "Measures the CPU time and memory of one BullMQ program on Redis and on Conclave, idle and at 5 jobs per second. " +
       'It needs "redis-server" on the PATH, and the programs of PostgreSQL.',
   )
-  .option("--seconds <n>", "the duration of each measurement, and of its warm-up", integer(1, 3_600), 120)
+  .option("--seconds <n>", "the duration of each measurement, and of the pause before it", integer(1, 3_600), 120)
+  .option("--warm-up <n>", "the number of jobs that each system runs first", integer(0, 1_000_000), 5_000)
   .option("--save <file>", "also write the results to a file, as JSON")
   .parse()
   .opts();
@@ -52,8 +53,15 @@ const SYSTEMS: readonly (() => Promise<Processes>)[] = [
   },
 ];
 
+interface Request {
+  /** Adds this many jobs, one after the other, before the response. */
+  readonly jobs?: number;
+  /** Keeps adding jobs at this rate. */
+  readonly jobsPerSecond?: number;
+}
+
 /** Sends a message to a process of the program. Returns the number of jobs that the process has run. */
-async function ask(app: ChildProcess, message: { readonly jobsPerSecond?: number } = {}): Promise<number> {
+async function ask(app: ChildProcess, message: Request = {}): Promise<number> {
   app.send(message);
   return (await once(app, "message"))[0];
 }
@@ -64,6 +72,12 @@ async function sample({ children, pids }: Processes) {
   const runs = sum(await Promise.all(children.map((app) => ask(app))));
   const usages = await Promise.all(pids.map(usageOf));
   return { runs, cpuMs: sum(usages.map(({ cpuMs }) => cpuMs)), bytes: sum(usages.map((one) => one.residentBytes)) };
+}
+
+/** V8 optimizes a function after a number of calls. At 5 jobs per second, that would take a quarter of an hour. */
+async function warmUpSystem(system: Processes): Promise<void> {
+  await ask(system.children[1] as ChildProcess, { jobs: warmUp });
+  while ((await sample(system)).runs < warmUp) await sleep(100);
 }
 
 async function measure(system: Processes, jobsPerSecond: number): Promise<QuietRow> {
@@ -89,6 +103,7 @@ await runProgram(async () => {
   const loads: QuietRow[] = [];
   // All systems run at the same time, so that other work on the host affects them equally.
   await withSystems(SYSTEMS, async (systems) => {
+    await Promise.all(systems.map(warmUpSystem));
     for (const rate of JOBS_PER_SECOND) loads.push(...(await Promise.all(systems.map((one) => measure(one, rate)))));
   });
   console.log(quietText({ setup, loads }));

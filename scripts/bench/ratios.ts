@@ -11,6 +11,8 @@ export interface Comparison {
   readonly setup: string;
   readonly cores: number;
   readonly seconds: number;
+  /** The calls of the warm-up with one caller. Older results lack it: their warm-up lasted until the rate was steady. */
+  readonly warm_up_calls?: number;
   readonly measurements: readonly Measurement[];
   readonly moves?: readonly Moves[];
 }
@@ -25,10 +27,16 @@ export interface Moves {
 export function report(
   setup: string,
   results: Pick<Comparison, "measurements" | "moves">,
-  { seconds, save }: { readonly seconds: number; readonly save?: string },
+  { seconds, warmUp, save }: { readonly seconds: number; readonly warmUp: number; readonly save?: string },
   summaryText = results.moves ? movesText : ratiosText,
 ): void {
-  const comparison: Comparison = { setup, cores: os.availableParallelism(), seconds, ...results };
+  const comparison: Comparison = {
+    setup,
+    cores: os.availableParallelism(),
+    seconds,
+    warm_up_calls: warmUp,
+    ...results,
+  };
   console.log(`${detailsText(comparison)}\n\n${summaryText(comparison)}`);
   const json = JSON.stringify(comparison, null, 2).replace(/\{[^{}]*\}/g, (round) => round.replace(/\s+/g, " "));
   if (save !== undefined) writeFileSync(save, `${json}\n`);
@@ -102,14 +110,13 @@ function limitOf(measurement: Measurement, cores: number): string {
 }
 
 /** The medians of each system. */
-export function detailsText({ setup, cores, seconds, measurements }: Comparison): string {
+export function detailsText({ setup, cores, seconds, warm_up_calls, measurements }: Comparison): string {
   const medianOf = ({ rounds }: Measurement, name: keyof Round): number => median(rounds.map((round) => round[name]));
   const rows = measurements.map((measurement) => [
     measurement.work,
     grouped(measurement.callers),
     measurement.system,
     grouped(measurement.cold),
-    measurement.steady_s === null ? "not steady" : short(measurement.steady_s),
     grouped(medianOf(measurement, "ops")),
     ...(["p50_ms", "p99_ms", "client_us", "servers_us"] as const)
       .map((name) => medianOf(measurement, name))
@@ -121,7 +128,6 @@ export function detailsText({ setup, cores, seconds, measurements }: Comparison)
     "callers",
     "system",
     "cold",
-    "warm-up s",
     "per second",
     "p50 ms",
     "p99 ms",
@@ -130,5 +136,6 @@ export function detailsText({ setup, cores, seconds, measurements }: Comparison)
     "limit",
   ];
   const rounds = `Rounds of ${seconds} s: ${measurements[0]?.rounds.length}`;
-  return `${setup}. ${rounds}.\n\n${markdown([header, ...rows])}`;
+  const warmUp = warm_up_calls === undefined ? "until the rate was steady" : `${grouped(warm_up_calls)} calls`;
+  return `${setup}. Warm-up: ${warmUp}. ${rounds}.\n\n${markdown([header, ...rows])}`;
 }

@@ -76,7 +76,7 @@ export interface Results {
   readonly nodes: number;
   readonly value_bytes: number;
   readonly seconds: number;
-  readonly warm_up_seconds: number;
+  readonly warm_up_calls: number;
   /** ISO 8601. */
   readonly started: string;
   readonly machine: HostInfo;

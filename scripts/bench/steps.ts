@@ -10,12 +10,11 @@ import { backendsText, report } from "./ratios.ts";
 import { CONCLAVE_SYSTEMS, startDbos } from "./steps/systems.ts";
 import { runProgram, withSystems } from "./systems.ts";
 
-const options = createComparison("npm run bench:steps --", { rounds: 5, seconds: 2, warmUp: 10 })
+const options = createComparison("npm run bench:steps --", { rounds: 5, seconds: 2, warmUp: 500 })
   .description(
     "Runs workflows of ten steps with Conclave and with DBOS, in about five minutes. It needs the programs of " +
       "PostgreSQL. The data is in the temporary folder, which should be on a real disk.",
   )
-  .option("--warm-up-calls <n>", "the number of runs with which each system warms up", integer(0, 1_000_000), 1_000)
   .option("--connections <n>", "the size of the pool of DBOS", integer(2, 80), 10)
   .parse()
   .opts();

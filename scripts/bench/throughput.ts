@@ -61,11 +61,11 @@ async function measure(
   benchRun: BenchRun,
   { config }: BenchCluster,
   workload: Throughput,
-  { seconds, warmUpSeconds, valueBytes: plannedBytes }: BenchPlan,
+  { seconds, warmUpCalls, valueBytes: plannedBytes }: BenchPlan,
 ): Promise<ThroughputResult> {
   const { name, operation, connections, outstanding, keys, nodes, valueBytes = plannedBytes } = workload;
   const callers = { connections, outstanding };
-  const job = { type: "throughput", config, operation, ...callers, keys, valueBytes, warmUpSeconds, seconds } as const;
+  const job = { type: "throughput", config, operation, ...callers, keys, valueBytes, warmUpCalls, seconds } as const;
   const figures = await benchRun.withLoad(job, name, async (load) => {
     const report = await load.next("figures");
     await load.next("done");

@@ -68,7 +68,7 @@ test.slow(
     const file = path.join(kept, "results.json");
     try {
       await withBench(
-        ["--only", "latency,gets-latency", "--seconds", "1", "--warm-up", "0.5", "--json", "--save", file],
+        ["--only", "latency,gets-latency", "--seconds", "1", "--warm-up", "10", "--json", "--save", file],
         async (bench) => {
           assert.equal(await bench.exited, { code: 0, signal: null }, bench.errors);
           const results = JSON.parse(bench.output);

@@ -6,6 +6,9 @@ import { keyOf } from "../ledger.ts";
 import { progressReporter, runCallers, type SendReport } from "./callers.ts";
 import { Writers } from "./writers.ts";
 
+/** All callers run unmeasured for this share of the measurement, so that V8 also optimizes the code for batches. */
+const LEAD_IN = 0.2;
+
 /** @throws Failure, ConclaveError */
 export async function runThroughput(
   clients: readonly Client[],
@@ -21,7 +24,10 @@ export async function runThroughput(
     const endMs = performance.now() + seconds * 1_000;
     return runCallers({ ...job, call, shouldContinue: (nowMs) => nowMs < endMs, onResult });
   };
-  await runFor(job.warmUpSeconds);
+  // One caller warms the nodes up, because each of its writes is a log entry of its own.
+  let callsLeft = job.warmUpCalls;
+  await runCallers({ connections: 1, outstanding: 1, call, shouldContinue: () => callsLeft-- > 0, onResult });
+  await runFor(LEAD_IN * job.seconds);
   const figures = await runFor(job.seconds);
   await writers.check();
   return figures;

@@ -22,9 +22,10 @@ let [added, runs] = [0, 0];
 const run = async () => void runs++;
 await Promise.all(queues.map(({ name }) => new Worker(name, run, { connection, concurrency: 5 }).waitUntilReady()));
 
-// A message can start the adding of jobs. Each message is answered with the number of jobs that this process has run.
-process.on("message", ({ jobsPerSecond = 0 }) => {
+// The messages are the `Request`s of quiet.ts. The response is the number of jobs that this process has run.
+process.on("message", async ({ jobs = 0, jobsPerSecond = 0 }) => {
   const add = () => queues[added++ % queues.length].add("mail", { to: `user${added}@example.org` });
+  for (let i = 0; i < jobs; i++) await add();
   if (jobsPerSecond > 0) setInterval(add, 1_000 / jobsPerSecond);
   process.send(runs);
 });

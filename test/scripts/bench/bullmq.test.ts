@@ -22,7 +22,7 @@ test.skipIf(NO_REDIS).slow(
     try {
       const file = path.join(folder, "results.json");
       const [command, script] = scriptCommand("bench/bullmq.ts");
-      const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "0.5", "--save", file];
+      const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "10", "--save", file];
       const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", timeout: 580_000 });
       assert.is(status, 0, stderr);
       assert.is(stdout.match(/\*\*[\d.,]+ x\*\*/g)?.length, 32, stdout);

@@ -9,7 +9,7 @@ import * as path from "node:path";
 import * as assert from "uvu/assert";
 import { type BacklogResults, backlogText } from "../../../scripts/bench/backlog/results.ts";
 import { GETS, JOBS, LOCKS, PUTS, type StoreClient, type Work } from "../../../scripts/bench/compare/works.ts";
-import { stepsUntilSteady } from "../../../scripts/bench/comparison.ts";
+import { type Load, measureSpeed, ONE_PROGRAM } from "../../../scripts/bench/comparison.ts";
 import { type CrowdResults, crowdText } from "../../../scripts/bench/crowd/results.ts";
 import { type JournalResults, longRunsText, sleepersText } from "../../../scripts/bench/journals/results.ts";
 import type { StoredValue } from "../../../scripts/bench/ledger.ts";
@@ -86,7 +86,7 @@ test("the tables and ratios in the guides show the published results", () => {
 function comparisonOf(systems: Readonly<Record<string, readonly [number[], number, number]>>): Comparison {
   const measurements = Object.entries(systems).map(([system, [rates, client_us, servers_us]]) => {
     const rounds = rates.map((ops) => ({ ops, p50_ms: 1, p99_ms: 2, client_us, servers_us }));
-    return { work: "puts", callers: 1_000, clients: 10, system, cold: (rates[0] ?? 0) / 2, steady_s: null, rounds };
+    return { work: "puts", callers: 1_000, clients: 10, system, cold: (rates[0] ?? 0) / 2, rounds };
   });
   return { setup: "a host", cores: 2, seconds: 2, measurements };
 }
@@ -115,15 +115,16 @@ test("each deployment of Conclave has a row of its own, with its ratios to the o
   ]);
 });
 
-test("a warm-up lasts until the rate has stopped rising, also if it rises slowly or pauses, and has a bound", async () => {
-  const stepsFor = (rateAt: (step: number) => number) => {
-    let step = 0;
-    return stepsUntilSteady(async () => rateAt(++step));
+test("each system makes the calls of the warm-up, however short the rounds are", async () => {
+  const calls = new Map<number, number>();
+  const contender = {
+    name: "a system",
+    call: async () => {},
+    beforeRound: async () => 10,
+    afterRound: async ({ callers }: Load) => void calls.set(callers, (calls.get(callers) ?? 0) + 10),
   };
-  assert.is(await stepsFor(() => 100), 6);
-  assert.is(await stepsFor((step) => (step < 5 ? 100 : 200)), 10);
-  assert.is(await stepsFor((step) => 100 + 2 * Math.min(step, 11)), 16);
-  assert.is(await stepsFor((step) => 100 * step), null);
+  await measureSpeed("puts", ONE_PROGRAM, [contender], { rounds: 0, seconds: 0.001, warmUp: 100 });
+  assert.equal(Object.fromEntries(calls), { 1: 10 + 100, 64: 10 + 300 }); // The first round is the cold one.
 });
 
 test("the details say whether the client, or the host, had no CPU time left", () => {
@@ -204,7 +205,7 @@ if (missing === undefined) {
       const folder = mkdtempSync(path.join(os.tmpdir(), "conclave-compare-test-"));
       try {
         const file = path.join(folder, "results.json");
-        const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "0.5", "--save", file];
+        const args = [...script, "--rounds", "1", "--seconds", "0.1", "--warm-up", "10", "--save", file];
         const env = { ...process.env, TMPDIR: folder };
         const { status, stdout, stderr } = spawnSync(command, args, { encoding: "utf8", env, timeout: 580_000 });
         assert.is(status, 0, stderr);

@@ -17,13 +17,13 @@ const planOf = (...args: string[]) => readPlan(define(throwingCommand()).parse(a
 
 test("by default, bench runs all workloads that take less than a minute, with three nodes and values of 64 bytes", () => {
   const { workloads, ...others } = planOf();
-  assert.equal(others, { nodes: 3, valueBytes: 64, seconds: 5, warmUpSeconds: 5, ceiling: null });
+  assert.equal(others, { nodes: 3, valueBytes: 64, seconds: 5, warmUpCalls: 5_000, ceiling: null });
   assert.equal(workloads, DEFAULT_WORKLOADS);
   assert.not(workloads.includes("growth"));
   assert.ok(["latency", "callers", "pipelined", "failover", "nodes-7"].every((name) => workloads.includes(name)));
 });
 
-test("`--warm-up 0` turns the warm-up off", () => assert.is(planOf("--warm-up", "0").warmUpSeconds, 0));
+test("`--warm-up 0` turns the warm-up off", () => assert.is(planOf("--warm-up", "0").warmUpCalls, 0));
 
 test("--only selects workloads and groups, which run in a fixed order", () => {
   assert.equal(planOf("--only", "growth,gets,latency").workloads, [
@@ -44,7 +44,7 @@ for (const [args, message] of [
   [["--value", "1e3"], /--value/],
   [["--seconds", "0"], /--seconds .* Use a number above 0/],
   [["--seconds", ""], /--seconds/],
-  [["--warm-up", "-1"], /--warm-up .* Use a number from 0 to 3600\.$/],
+  [["--warm-up", "-1"], /--warm-up .* Use a whole number from 0 to 1000000\.$/],
   [["--warm-up", ""], /--warm-up/],
   [["--only", "latenci"], /^Unknown workload "latenci"\. Choose from latency, callers, .*growth\.$/],
   [["--only", ""], /^Unknown workload ""/],

@@ -21,7 +21,7 @@ function run(script: string, args: string): string {
 }
 
 test.slow("bench:steps prints a ratio to DBOS for each deployment and number of runs", () => {
-  const output = run("bench:steps", "--rounds 1 --seconds 0.3 --warm-up 0.3 --warm-up-calls 10");
+  const output = run("bench:steps", "--rounds 1 --seconds 0.3 --warm-up 10");
   assert.is(output.match(/^\| steps +\| (1|64) +\| Conclave[^|]+\| \*\*[\d.]*[1-9]/gm)?.length, 8, output);
 });
 
