@@ -8,9 +8,12 @@
 import { existsSync, globSync, readFileSync } from "node:fs";
 import * as path from "node:path";
 import { stripVTControlCharacters } from "node:util";
+import { Command, type CommanderError } from "commander";
 import * as assert from "uvu/assert";
 import { freePorts } from "../scripts/bench/ports.ts";
 import { COMMAND_NAMES } from "../src/tools/cli/command-line.ts";
+import { findCommand, parseArguments, splitLine } from "../src/tools/cli/console/command.ts";
+import { CLIENT_COMMANDS } from "../src/tools/cli/console/commands.ts";
 import { PROJECT, Running, scriptCommand, withCluster } from "./end-to-end/cluster.ts";
 import { closeTerminals, hasTerminal, onTerminal } from "./end-to-end/terminal.ts";
 import { DETECTED_MUTANTS } from "./simulator/mutants/mutants.ts";
@@ -27,18 +30,51 @@ const blocksOf = (document: string, language: string): string[] =>
     ([, code = ""]) => code,
   );
 
-test("every command in a document exists", () => {
+test("every script that a document runs exists", () => {
   const { scripts } = JSON.parse(textOf("package.json"));
   for (const document of DOCUMENTS) {
     const text = textOf(document);
     for (const [, name = ""] of text.matchAll(/npm run ([\w:]+)/g)) assert.ok(name in scripts, `${document}: ${name}`);
-    for (const [, name = ""] of text.matchAll(/(?:`|--no-install )conclave (?!help)([a-z]\w*)/g)) {
-      assert.ok(COMMAND_NAMES.includes(name), `${document}: conclave ${name}`);
-    }
     for (const [, file = ""] of text.matchAll(/node (scripts\/[\w-]+\.m?ts)/g)) {
       assert.ok(existsSync(path.join(PROJECT, file)), `${document}: ${file}`);
     }
   }
+});
+
+/** A command for a shell, up to a comment, a pipe or a redirection. */
+const TYPED = /--no-install conclave ([^\n`#|>]+)/g;
+/** A command in a sentence. If the text goes on with "With `--json`", readers put that option at the command's end. */
+const MENTIONED = /`conclave ([^`]+)`(?:[^`|]{0,120}\b[Ww]ith\s`(--[^`]+)`)?/g;
+/** The errors for a command that lacks an argument, or has a placeholder such as `N` for one. */
+const INCOMPLETE = /^commander\.(missing|optionMissing)|^Usage:|argument '[A-Z]+' is invalid/;
+
+/** Parses the arguments of `conclave`, and runs nothing. @throws the error with which the command line rejects them */
+async function parseCommand([name = "", ...args]: readonly string[]): Promise<void> {
+  if (name === "help") return args.length > 0 ? parseCommand(args) : undefined;
+  assert.ok(COMMAND_NAMES.includes(name), "unknown command");
+  const { define } = await import(`../src/tools/cli/${name}.ts`);
+  const command: Command = define(new Command(name).exitOverride().configureOutput({ outputError() {} }));
+  const [word, ...words] = command.parse(args, { from: "user" }).args;
+  if (name !== "client" || word === undefined) return;
+  const found = findCommand(CLIENT_COMMANDS, word);
+  assert.ok(found, "unknown command of the client");
+  parseArguments(found, words);
+}
+
+test("the command line accepts every `conclave` command in a document", async () => {
+  const rejected: string[] = [];
+  for (const document of DOCUMENTS) {
+    for (const form of [TYPED, MENTIONED]) {
+      for (const [, command, option = ""] of textOf(document).matchAll(form)) {
+        const line = `${command} ${option}`.replaceAll("\n", " ");
+        await parseCommand(splitLine(line)).catch(({ code, message }: CommanderError) => {
+          const isAbbreviated = form === MENTIONED && (INCOMPLETE.test(code) || INCOMPLETE.test(message));
+          if (!isAbbreviated) rejected.push(`${document}: conclave ${line}: ${message}`);
+        });
+      }
+    }
+  }
+  assert.is(rejected.join("\n"), "");
 });
 
 test("the simulator detects as many mutants as the front page claims", () => {
