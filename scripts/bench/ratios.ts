@@ -60,8 +60,20 @@ export const ratiosOf = ({ measurements }: Comparison) =>
     if (first === other) return [];
     const ratios = rounds.map(({ ops }, round) => (first.rounds[round]?.ops ?? 0) / ops);
     const range = [Math.min(...ratios), Math.max(...ratios)].map(short).join(" to ");
-    return [{ work, callers, system, ratio: short(median(ratios)), range, cold: short(first.cold / cold) }];
+    return [{ work, callers, system, ratio: median(ratios), range, cold: short(first.cold / cold) }];
   });
+
+const TIMES = ["twice", ...["three", "four", "five", "six", "seven", "eight", "nine", "ten"].map((n) => `${n} times`)];
+/** A smaller difference between two systems is noise. */
+const MIN_FACTOR = 1.1;
+
+/** Says which system is faster, as in "Redis is five times as fast". @param ratio Conclave's rate divided by the rival's */
+export function winnerText(ratio: number, rival: string): string {
+  const [winner, factor] = ratio >= 1 ? ["Conclave", ratio] : [rival, 1 / ratio];
+  if (factor < MIN_FACTOR) return "both are about equally fast";
+  const shown = short(factor < 3 ? factor : Math.round(factor));
+  return `${winner} is ${TIMES[Number(shown) - 2] ?? `${shown} times`} as fast`;
+}
 
 export const ratiosText = (comparison: Comparison): string =>
   markdown([
@@ -70,7 +82,7 @@ export const ratiosText = (comparison: Comparison): string =>
       work,
       grouped(callers),
       system,
-      `**${ratio} x**`,
+      `**${short(ratio)} x**`,
       range,
       `${cold} x`,
     ]),
@@ -83,7 +95,7 @@ export function backendsText(comparison: Comparison): string {
   const rows = comparison.measurements.filter(isConclave).map((own) => {
     const rivals = others.filter(({ work, callers }) => work === own.work && callers === own.callers);
     const ratios = ratiosOf({ ...comparison, measurements: [own, ...rivals] });
-    const cells = ratios.map(({ ratio, range }) => `**${ratio} x** (${range})`);
+    const cells = ratios.map(({ ratio, range }) => `**${short(ratio)} x** (${range})`);
     return [own.work, grouped(own.callers), own.system, ...cells];
   });
   const columns = new Set(others.map(({ system }) => `against ${system}`));

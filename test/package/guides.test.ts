@@ -105,6 +105,18 @@ const MAILS = `
 const UNTIL_LISTENING = `if (!server.listening) await new Promise((resolve) => server.once("listening", resolve));`;
 
 const PROGRAMS: Readonly<Record<string, readonly Program[]>> = {
+  // test/join/one-host.test.ts runs the first program of the front page.
+  "README.md": [
+    {
+      begin: "const orders",
+      before: CLIENT,
+      check: (_url, running) => running.text(/^paid for a lamp, approved by ann$/m),
+    },
+    {
+      begin: 'import { defineActor, join } from "conclave";',
+      check: (_url, running) => running.text(/^heard hello$/m),
+    },
+  ],
   "src/guides/how-to/run-a-singleton.md": [{ begin: "// singleton.mjs", ready: /^process \d+ polls$/m }],
   "src/guides/how-to/replace-pg-boss.md": [
     { begin: "// reports.mjs", check: (_url, running) => running.text(/^report for 7$/m) },
@@ -294,6 +306,7 @@ if (SKIP_REASON === null) {
             .replaceAll(/\b(?:3000|7101)\b/g, `${port}`)
             .replaceAll(/https?:\/\/10\.0\.0\.\d:2379/g, `${etcd?.urls[0]}`)
             .replaceAll("await join()", "await join({ oneHost: true })") // Otherwise it warns in a container.
+            .replaceAll("await join({ actors", "await join({ oneHost: true, actors")
             .replaceAll('fetch("/', `fetch("http://127.0.0.1:${port}/`);
           const file = path.join(cwd, "program.mjs");
           writeFileSync(file, `process.chdir(import.meta.dirname);\n${program}`);

@@ -22,6 +22,7 @@ import {
   ratiosOf,
   ratiosText,
   short,
+  winnerText,
 } from "../../../scripts/bench/ratios.ts";
 import type { SystemClient, WorkerOptions } from "../../../scripts/bench/redis/system.ts";
 import { median } from "../../../scripts/bench/samples.ts";
@@ -46,8 +47,11 @@ const TABLES = {
 const PUBLISHED =
   /^(<!-- (ratios|details|moves|backlog|quiet|crowd|backends|sleepers|replay) of (\w+\.json) -->\n\n)[^|]*(?:\|.*\n)+/gm;
 
-/** A ratio in a sentence, such as `2.2<!-- puts 64 etcd -->`. It is against the first system with that word. */
-const QUOTED = /[\d.,]+(<!-- ([\w-]+) (\d+) (\w+) -->)/g;
+/**
+ * A result of compare.json in a sentence, such as `Redis is twice as fast<!-- locks 64 redlock -->`. The rival is the first
+ * system whose name contains the last words of the comment. For a new sentence, write only the comment.
+ */
+const QUOTED = /(?:\w+ is (?:twice|\S+ times) as fast|both are about equally fast)?(<!-- ([\w-]+) (\d+) ([\w ]+) -->)/g;
 /** The calls per second of one system, such as `2,600<!-- rate in compare.json: puts 64 Conclave -->`. */
 const RATE = /[\d.,]+(<!-- rate in (\w+\.json): (.+?) -->)/g;
 
@@ -59,7 +63,7 @@ function quote(_: string, comment: string, work: string, callers: string, system
     (one) => one.work === work && one.callers === Number(callers) && one.system.includes(system),
   );
   assert.ok(found, `${comment} was not measured`);
-  return `${found.ratio}${comment}`;
+  return `${winnerText(found.ratio, found.system.includes("etcd") ? "etcd" : "Redis")}${comment}`;
 }
 
 function quoteRate(_: string, comment: string, name: string, row: string): string {
@@ -100,6 +104,22 @@ const cellsOf = (text: string): string[][] =>
 test("a ratio is the median of the ratios of all rounds, also if Conclave is slower", () => {
   const comparison = comparisonOf({ Conclave: [[100, 200, 900], 1, 1], other: [[300, 100, 1_800], 1, 1] });
   assert.equal(cellsOf(ratiosText(comparison)), [["puts", "1,000", "other", "**0.5 x**", "0.33 to 2", "0.33 x"]]);
+});
+
+test("a sentence names the faster system, whichever it is", () => {
+  assert.equal(
+    [0.038, 0.21, 0.82, 0.95, 1.05, 2.02, 2.7, 14.3].map((ratio) => winnerText(ratio, "Redis")),
+    [
+      "Redis is 26 times as fast",
+      "Redis is five times as fast",
+      "Redis is 1.2 times as fast",
+      "both are about equally fast",
+      "both are about equally fast",
+      "Conclave is twice as fast",
+      "Conclave is 2.7 times as fast",
+      "Conclave is 14 times as fast",
+    ],
+  );
 });
 
 test("each deployment of Conclave has a row of its own, with its ratios to the other systems", () => {
