@@ -26,7 +26,7 @@ const values = createCommand("npm run bench:actors --")
   .addOption(
     new Option(
       "--only <part>",
-      "only transfers between rows, the calls per second, small changes of a large state, the time without answers after a kill, or actors that sleep",
+      "only transfers between rows, the calls per second, small changes of a large state, the time without responses after a kill, or actors that sleep",
     ).choices(["transfers", "speed", "changes", "failures", "sleeping"]),
   )
   .option("--seconds <n>", "the duration of each measurement of speed", integer(1, 1_000), 3)
@@ -187,7 +187,7 @@ async function measureChanges(bench: ActorBench): Promise<string> {
   return table([["change of 500 KB", "bytes in each log", "ms"], ...rows]);
 }
 
-/** Kills a process that runs `AWAKE` actors, and measures the time until all of them have answered again. */
+/** Kills a process that runs `AWAKE` actors, and measures the time until all of them have responded again. */
 async function measureFailures(bench: ActorBench, times: number): Promise<string> {
   const pausesMs: number[] = [];
   await bench.addProcess();
@@ -202,7 +202,7 @@ async function measureFailures(bench: ActorBench, times: number): Promise<string
     onProgress(`failure ${i} of ${times}: ${grouped(pausesMs.at(-1) ?? 0)} ms`);
   }
   return table([
-    ["killed with 10,000 awake actors", "all answer after, median ms", "longest ms"],
+    ["killed with 10,000 awake actors", "all respond after, median ms", "longest ms"],
     [`${times} times`, grouped(median(pausesMs)), grouped(Math.max(...pausesMs))],
   ]);
 }

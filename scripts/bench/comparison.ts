@@ -150,7 +150,7 @@ async function measureRound(contender: Contender, load: Load, seconds: number): 
   const endMs = performance.now() + 1_000 * seconds;
   let calls = 0;
   const figures = await new Promise<Figures>((resolve, reject) => {
-    const onTimeout = (): void => reject(failed(`${name} has not answered a call for ${TIMEOUT_MS / 1_000} s.`));
+    const onTimeout = (): void => reject(failed(`${name} has not responded to a call for ${TIMEOUT_MS / 1_000} s.`));
     const timer = setTimeout(onTimeout, 1_000 * seconds + TIMEOUT_MS);
     runCallers({
       connections: callers,

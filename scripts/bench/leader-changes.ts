@@ -67,7 +67,7 @@ async function pauseSinceLastCall(load: LoadProcess): Promise<number> {
   return (await load.next("pause")).pauseMs;
 }
 
-/** The present time in milliseconds, on a clock that all processes of this computer share. */
+/** The current time in milliseconds, on a clock that all processes of this host share. */
 export const nowMs = (): number => performance.timeOrigin + performance.now();
 
 export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));

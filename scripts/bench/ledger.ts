@@ -139,8 +139,12 @@ export class Ledger {
   }
 
   #grow(): void {
-    const room = 2 * this.#clients.length;
-    const [clients, keys, revisions] = [new Uint32Array(room), new Uint32Array(room), new Float64Array(room)];
+    const capacity = 2 * this.#clients.length;
+    const [clients, keys, revisions] = [
+      new Uint32Array(capacity),
+      new Uint32Array(capacity),
+      new Float64Array(capacity),
+    ];
     clients.set(this.#clients);
     keys.set(this.#keys);
     revisions.set(this.#revisions);

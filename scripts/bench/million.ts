@@ -12,7 +12,7 @@ import { BenchCluster } from "./cluster.ts";
 import { usageOf } from "./usage.ts";
 
 const { jobs, groups, delayed } = createCommand("npm run bench:million --")
-  .description("Adds jobs to a cluster of one node, kills the node, and measures the time until it answers again.")
+  .description("Adds jobs to a cluster of one node, kills the node, and measures the time until it responds again.")
   .option("--jobs <n>", "the number of jobs", integer(1, 10_000_000), 1_000_000)
   .option("--groups <n>", "the number of groups among which the jobs are divided", integer(0, 10_000_000), 0)
   .option("--delayed", "add jobs that are delayed for an hour or more")

@@ -14,7 +14,7 @@ import { join } from "../../src/index.ts"; // In your program: "conclave".
 const DAY = 86_400_000;
 const MAX_TURNS = 20;
 
-/** Replace this script by a call of a real model. It returns the next call of a tool, or the answer. */
+/** Replace this script by a call of a real model. It returns the next call of a tool, or the model's final answer. */
 async function askModel(messages) {
   const { tool, result } = messages.at(-1);
   if (tool === undefined) return { tool: "findOrder", input: { order: 7 } };

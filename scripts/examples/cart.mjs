@@ -5,8 +5,8 @@
  *     curl -X POST localhost:3000/ann/tea      # {"tea":1}
  *     curl -X POST localhost:3000/ann/tea      # {"tea":2}
  *
- * Each cart is an actor that runs in one of the processes. Every process can answer for every cart, even while
- * processes start and stop.
+ * Each cart is an actor that runs in one of the processes. Every process can serve every cart, even while processes
+ * start and stop.
  */
 
 import { createServer } from "node:http";

@@ -146,7 +146,7 @@ async function takeOverview(): Promise<void> {
   const mails = client.queue<boolean>("mails", { maxAttempts: 1 });
   const thumbnails = client.queue("thumbnails");
   const reports = client.queue("reports");
-  const bounce = () => Promise.reject(new Error("The mail server answered 503 Service Unavailable"));
+  const bounce = () => Promise.reject(new Error("The mail server returned 503 Service Unavailable"));
   mails.work(({ data: fails }) => fails && bounce(), { onError() {} });
   thumbnails.work(() => setTimeout(800 + 1_400 * Math.random()), { concurrency: 4 });
   reports.work(() => {});

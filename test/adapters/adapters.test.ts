@@ -39,7 +39,7 @@ test("Keyv's clear deletes the current namespace after a change of the namespace
   assert.is(await keyv.get("key"), 1);
 });
 
-test("Keyv reads values that are too large for one answer in several parts", async () => {
+test("Keyv reads values that are too large for one response in several parts", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const store = keyvStore(cluster.client);
   const value = "x".repeat(20_000);

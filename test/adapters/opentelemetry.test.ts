@@ -108,7 +108,7 @@ test("a command that is sent again after the failure of the leader has one span 
   await using cluster = await testCluster();
   await cluster.client.put("warm", "1");
   const leader = await cluster.leader();
-  // The leader fails after it has applied the command, and before it answers.
+  // The leader fails after it has applied the command, and before it responds.
   const stop = tracing.apply.subscribe("end", ({ node }) => {
     if (node === leader.id) cluster.kill(leader.id);
   });

@@ -188,7 +188,7 @@ test("`using` follows an extension by its function, to a longer or a shorter tim
   assert.ok(isAborted);
 });
 
-test("a long lock whose answer was lost is released when the cluster answers again", async () => {
+test("a long lock whose response was lost is released when the cluster responds again", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const { client } = cluster;
   let failures = 3;
@@ -218,7 +218,7 @@ test("the signal of `using` is aborted when the lock can no longer be extended, 
   assert.match(String(error), /expired/);
 });
 
-test("a lock expires earlier if an `extend` without an answer may have shortened its time", async () => {
+test("a lock expires earlier if an `extend` without a response may have shortened its time", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const lock = await new Redlock(await cluster.connect({ timeoutMs: 300 }), { retryCount: 0 }).acquire(["a"], 60_000);
   const extended = errorOf(lock.extend(1_000));

@@ -1,4 +1,7 @@
-/** A Socket.IO server in a process of its own, which a test kills: `node socket.io-server.ts URL`. It answers no events. */
+/**
+ * A Socket.IO server in a process of its own, which a test kills: `node socket.io-server.ts URL`. It acknowledges no
+ * events.
+ */
 
 import { Server } from "socket.io";
 import { createAdapter } from "../../src/adapters/socket.io.ts";
@@ -6,6 +9,6 @@ import { connect } from "../../src/client.ts";
 
 const client = await connect({ nodes: process.argv.slice(2) });
 const io = new Server({ adapter: createAdapter(client) });
-io.on("question", () => console.log("received the question"));
+io.on("request", () => console.log("received the request"));
 await io.of("/").adapter.serverCount();
 console.log("ready");

@@ -73,7 +73,7 @@ async function withServers(
 const eventOf = (socket: Socket, name: string): Promise<unknown[]> =>
   new Promise((resolve) => void socket.once(name, (...args: unknown[]) => resolve(args)));
 
-/** Returns the error of a request, which has the answers that arrived in time. */
+/** Returns the error of a request, which has the responses that arrived in time. */
 const errorOf = (request: Promise<unknown>): Promise<Error & { readonly responses?: unknown[] }> =>
   request.then(
     () => assert.unreachable("the request succeeds"),
@@ -186,16 +186,16 @@ test("clients of all servers acknowledge a broadcast, also with binary data", ()
   withServers(3, async (a, b, c) => {
     const sockets = await Promise.all([a, b, c, c].map(({ connect }) => connect()));
     for (const [i, socket] of sockets.entries()) socket.on("number", (callback) => callback(Buffer.from([i])));
-    const answers: Buffer[] = await a.io.timeout(60_000).emitWithAck("number");
-    assert.ok(answers.every((response) => Buffer.isBuffer(response)));
-    assert.equal(answers.map(([i]) => i).sort(), [0, 1, 2, 3]);
+    const acks: Buffer[] = await a.io.timeout(60_000).emitWithAck("number");
+    assert.ok(Buffer.isBuffer(response)) => acks.every((ack) => Buffer.isBuffer(ack)) => Buffer.isBuffer(response)));
+    assert.equal(acks.map(([i]) => i).sort(), [0, 1, 2, 3]);
     assert.equal(await a.io.to("an empty room").timeout(60_000).emitWithAck("number"), []);
     const [remote] = await a.io.in([...b.io.sockets.sockets.keys()]).fetchSockets();
     assert.equal(await remote?.timeout(60_000).emitWithAck("number"), Buffer.from([1]));
 
     sockets[2]?.off("number");
     const { responses } = await errorOf(withSteadyTimers(() => a.io.timeout(1_000).emitWithAck("number")));
-    assert.is(responses?.length, 3, "the answers that arrived in time");
+    assert.is(responses?.length, 3, "the responses that arrived in time");
   }));
 
 test("sockets of all servers can be listed, moved between rooms, and disconnected", () =>
@@ -239,7 +239,7 @@ test("a subclass of the server can set the adapter in its constructor, which may
     await Promise.all(chats.map((chat) => chat.close()));
   }));
 
-test("servers send events to each other, and answer them", () =>
+test("servers send events to each other, and respond to them", () =>
   withServers(3, async (a, b, c) => {
     a.io.on("sum", () => assert.unreachable("the sender does not get its own event"));
     b.io.on("sum", (x, y, callback) => callback(x + y));
@@ -250,14 +250,14 @@ test("servers send events to each other, and answer them", () =>
     assert.equal(await received, [{ text: "hello" }, { text: "hello" }]);
   }));
 
-test("a request fails if a server does not answer in time", () =>
+test("a request fails if a server does not respond in time", () =>
   withServers(
     3,
     async (a, b) => {
-      b.io.on("question", (callback) => callback("answer"));
-      const { message, responses } = await errorOf(a.io.serverSideEmitWithAck("question"));
+      b.io.on("request", (callback) => callback("response"));
+      const { message, responses } = await errorOf(a.io.serverSideEmitWithAck("request"));
       assert.is(message, "timeout reached: missing 1 responses");
-      assert.equal(responses, ["answer"]);
+      assert.equal(responses, ["response"]);
     },
     { adapter: { timeoutMs: 3_000 } },
   ));
@@ -265,10 +265,10 @@ test("a request fails if a server does not answer in time", () =>
 test("a request does not wait for servers that are closed or have lost their connection", () =>
   withServers(4, async (a, b, c, d) => {
     await Promise.all([a, b, c, d].map(({ connect }) => connect()));
-    b.io.on("question", (callback) => callback("answer"));
-    c.io.on("question", () => void c.io.close());
-    d.io.on("question", () => void d.client.close());
-    assert.equal(await a.io.serverSideEmitWithAck("question"), ["answer"]);
+    b.io.on("request", (callback) => callback("response"));
+    c.io.on("request", () => void c.io.close());
+    d.io.on("request", () => void d.client.close());
+    assert.equal(await a.io.serverSideEmitWithAck("request"), ["response"]);
     assert.is((await a.io.fetchSockets()).length, 2);
   }));
 
@@ -280,7 +280,7 @@ test.slow("a request does not wait for a process that is killed", () =>
     try {
       await other.text(/ready/);
       const io = new Server(createServer(), { adapter: createAdapter(await cluster.client()) });
-      const responses = io.serverSideEmitWithAck("question");
+      const responses = io.serverSideEmitWithAck("request");
       await other.text(/received/);
       await other.kill("SIGKILL");
       assert.equal(await responses, []);
@@ -336,7 +336,7 @@ test("a client that loses its connection recovers its rooms and missed events at
         io.to("green").emit("to another room");
         io.except("red").emit("not to this room");
         io.of("/other").emit("in another namespace");
-        await io.fetchSockets(); // All servers that have answered have also received the events.
+        await io.fetchSockets(); // All servers that have responded have also received the events.
       }
       await a.io.close();
       await reconnect(b);

@@ -32,8 +32,8 @@ export const APP = `
     if (request.method !== "POST") return response.writeHead(404).end();
     const [method, ...args] = await json(request);
     const call = node.client[method](...args);
-    const answer = await call.then((result) => ({ result }), (e) => ({ error: e.code + " " + e.message }));
-    response.end(JSON.stringify(answer));
+    const body = await call.then((result) => ({ result }), (e) => ({ error: e.code + " " + e.message }));
+    response.end(JSON.stringify(body));
   }).listen(3000);
   const startMs = performance.now();
   const node = await join({ ...options, server: sharesPort && server });

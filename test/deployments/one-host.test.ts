@@ -32,8 +32,8 @@ const APP = `
   const server = createServer(async (request, response) => {
     const [method, ...args] = await json(request);
     const call = async () => (method === "who" ? [process.pid, node.isLeader] : node.client[method](...args));
-    const answer = await call().then((result) => ({ result }), (e) => ({ error: e.code + " " + e.message }));
-    response.end(JSON.stringify(answer));
+    const body = await call().then((result) => ({ result }), (e) => ({ error: e.code + " " + e.message }));
+    response.end(JSON.stringify(body));
   }).listen(Number(process.env.PORT), "127.0.0.1");
   process.once("SIGINT", () => server.close(() => node.close().then(() => process.exit())));
   node.client.runSingleton("ticker", async ({ signal, fencingToken: token }) => {
@@ -146,12 +146,12 @@ async function prepare(): Promise<{ project: string; cwd: string }> {
   return { project, cwd };
 }
 
-const LOST = "the worker has not answered";
+const LOST = "the worker has not responded";
 
 /** @throws ConclaveError `UNKNOWN_OUTCOME` */
 async function call<T>(port: number, body: readonly unknown[]): Promise<T> {
   const response = await new Promise<unknown>((resolve, reject) => {
-    // The primary never answers a connection that it has passed to a worker while that was killed.
+    // The primary never responds on a connection that it passed to a worker just as that worker was killed.
     const options = { port, host: "127.0.0.1", method: "POST", agent: false, signal: AbortSignal.timeout(10_000) };
     request(options, (response) => resolve(json(response)))
       .on("error", reject)
@@ -193,7 +193,7 @@ interface Deployment {
 
 /** Reloads, kills and scales the four workers of a deployment. No call of a worker may fail. */
 async function checkDeployment({ port, cwd, reload, scale }: Deployment): Promise<void> {
-  /** Whether each worker that has answered runs the node. */
+  /** Whether each worker that has responded runs the node. */
   const workers = new Map<number, boolean>();
   const findWorkers = async (count: number, without: readonly number[] = []): Promise<number[]> => {
     for (; ; await sleep(POLL_MS)) {
@@ -245,7 +245,7 @@ async function checkDeployment({ port, cwd, reload, scale }: Deployment): Promis
   test.note([`${successes} calls, ${failures.length} lost with their worker, the slowest ${Math.round(longestMs)} ms`]);
 }
 
-test.slow("the workers of pm2 answer all calls through reload, kill -9 and scaling from 4 to 1", async () => {
+test.slow("the workers of pm2 serve all calls through reload, kill -9 and scaling from 4 to 1", async () => {
   const { project, cwd } = await prepare();
   const [port = 0] = await freePorts(1);
   const env = { PM2_HOME: path.join(cwd, ".pm2"), PORT: `${port}`, NODE_ENV: "production" };
@@ -274,7 +274,7 @@ for (const [name, [program, args]] of Object.entries(RUNTIMES)) {
     name === "Deno" ? "Deno can lose a connection that it passes to a busy worker, and then the worker" : null;
   test
     .skipIf(reason)
-    .slow(`on ${name}, the workers of node:cluster answer all calls through reload, kill -9 and scaling`, async () => {
+    .slow(`on ${name}, the workers of node:cluster serve all calls through reload, kill -9 and scaling`, async () => {
       const { project, cwd } = await prepare();
       const [port = 0] = await freePorts(1);
       const primary = new Running(program, [...args, path.join(project, "primary.js")], { PORT: `${port}` }, cwd);

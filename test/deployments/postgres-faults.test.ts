@@ -85,7 +85,7 @@ function moreFaults(prng: Prng): Record<string, Fault> {
       await load.untilServed();
     },
     "a write is lost": (scene) => loseAppend(scene, "request"),
-    "the answer to a commit is lost": (scene) => loseAppend(scene, "response"),
+    "the response to a commit is lost": (scene) => loseAppend(scene, "response"),
     "the holder is killed in the middle of a write": async (scene) => {
       await loseAppend(scene, "sync");
       await scene.holder.end("SIGKILL");

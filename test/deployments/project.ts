@@ -9,7 +9,7 @@ export { removeAll, run } from "../package/packed.ts";
 export interface ProjectContent {
   /** The exact versions of other packages from npm, by name. */
   readonly packages?: Readonly<Record<string, string>>;
-  /** The texts of files, by relative path. */
+  /** The contents of files, by relative path. */
   readonly files?: Readonly<Record<string, string>>;
 }
 

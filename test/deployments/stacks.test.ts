@@ -230,7 +230,7 @@ for (const [title, command, args, files, replacement] of [
   ["Deno.serve", DENO, DENO_ARGUMENTS, /const \[file.*\n.*\n.*/, "return app.fetch(request);"],
   ["Bun.serve", BUN, ["bun-server.ts"], '{ dir: "dist" }', "(request) => app.fetch(request)"],
 ] as const) {
-  testInBrowser(`two users chat if an application of Hono answers within ${title}`, async (browser) => {
+  testInBrowser(`two users chat if a Hono application runs within ${title}`, async (browser) => {
     const name = args.at(-1) ?? "";
     const project = await buildWithVite(name);
     const code = readFileSync(path.join(project.folder, name), "utf8");

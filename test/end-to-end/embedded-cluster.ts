@@ -121,7 +121,7 @@ export async function withEmbeddedCluster(
   }
 }
 
-/** Waits until all members have applied the present log. Returns the entries of each one's ledger. */
+/** Waits until all members have applied the current log. Returns the entries of each one's ledger. */
 export async function entriesOf<T>(members: readonly Program[]): Promise<T[][]> {
   const status = (member: Program): Promise<NodeStatus> => member.call("status");
   const endIndex = Math.max(...(await Promise.all(members.map(status))).map(({ lastIndex }) => lastIndex));

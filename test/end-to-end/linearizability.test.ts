@@ -16,7 +16,7 @@ async function killLeader(cluster: Cluster, load: RecordedLoad): Promise<void> {
   const observer = await cluster.client();
   const leader = await leaderOf(observer);
   const exited = cluster.node(leader).kill("SIGKILL");
-  load.abortCalls(); // At once: a later leader would answer the calls that the killed one has received.
+  load.abortCalls(); // At once: a later leader would respond to the calls that the killed one has received.
   await exited;
   await leaderOf(observer, (id) => id !== leader);
   await cluster.startNode(leader);

@@ -94,7 +94,7 @@ test.slow("after the leader is removed, its process stops, and another node lead
     await client.put("k", "1");
     const leader = await leaderOf(client);
     await client.cluster.change([{ type: "remove", id: leader }]).catch((error) => {
-      // The removed leader may stop before it answers.
+      // The removed leader may stop before it responds.
       assert.is(error.code, "UNKNOWN_OUTCOME");
     });
     await untilMembers(client, (members) => members.length === 2 && !members.some(({ id }) => id === leader));

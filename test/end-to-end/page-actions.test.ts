@@ -58,7 +58,7 @@ async function withSecureCluster(body: (cluster: Cluster, secretFor: (grant: Sec
   }
 }
 
-inBrowser("the page shows changed keys and held locks, and removes a member after a question", (browser) =>
+inBrowser("the page shows changed keys and held locks, and removes a member after a confirmation", (browser) =>
   withSecureCluster(async (cluster) => {
     const client = await cluster.client();
     await client.put("orders/1", "open");

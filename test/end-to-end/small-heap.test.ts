@@ -13,7 +13,7 @@ const test = suite("small heap");
 
 const SMALL_HEAP = { NODE_OPTIONS: "--max-old-space-size=64" };
 const QUOTA_BYTES = 10 * 1024 * 1024;
-const OTHER_FLOODS: readonly Flood[] = ["tiny keys", "two-byte texts", "actors", "cached values"];
+const OTHER_FLOODS: readonly Flood[] = ["tiny keys", "two-byte strings", "actors", "cached values"];
 
 const onNode = (name: string, body: () => Promise<void>): void =>
   runtime === "node" ? test.slow(name, body) : test.skip(name, "it sets the heap limit of Node");

@@ -146,7 +146,7 @@ test.slow("rate limiter: two processes share the limit of a user", () =>
   ),
 );
 
-test.slow("cart: each process answers for all carts, also when another one stops", () =>
+test.slow("cart: each process serves all carts, even when another one stops", () =>
   withCluster((cluster) =>
     withExamples(async (run) => {
       const ports = await freePorts(2);

@@ -62,7 +62,7 @@ test("a job that runs once is aborted when its client is closed, and another cal
 });
 
 test.virtual.slow(
-  "the mark of a job that runs once takes about 600 bytes, and without room the job does not start",
+  "the mark of a job that runs once takes about 600 bytes, and the job does not start if the quota is full",
   withHosts(async (hosts) => {
     const client = await withSmallQuota(hosts);
     let [names, runs, marks] = [0, 0, 0];

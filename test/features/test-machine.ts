@@ -50,7 +50,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     await this.#machines.restore(Readable.from([...this.#machines.snapshot(payloads)]), payloads);
   }
 
-  /** Shortens the history of changes to the room of the quota, as a node does after its commands. */
+  /** Trims the history of changes to its share of the quota, as a node does after its commands. */
   trim(): void {
     this.#machines.trim(this.quota.room, () => this.#context());
   }
@@ -82,7 +82,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
     return this.#machines.countJobs(queue, this.nowMs);
   }
 
-  /** The encoded answer to a query, as a client receives it. */
+  /** The encoded response to a query, as a client receives it. */
   respondTo(call: MachineCall): Uint8Array {
     return this.#machines.query(encodeCall(this.#definition, call));
   }

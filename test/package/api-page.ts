@@ -36,10 +36,10 @@ export function createApiPage(project: Project, entries: Readonly<Record<string,
     // The set grows during the loop.
     const declarations = Array.from(own.values(), (symbol) => ({ symbol, text: printer.print(symbol) }));
     for (const symbol of own) listed.add(symbol);
-    const texts = declarations
+    const blocks = declarations
       .sort((a, b) => rankOf(a.symbol) - rankOf(b.symbol) || a.symbol.name.localeCompare(b.symbol.name, "en"))
       .map(({ symbol, text }) => text.replaceAll(/^(?=\w)/gm, exported.has(symbol) ? "export " : ""));
-    return [`// Entry ${name}`, ...texts].join("\n");
+    return [`// Entry ${name}`, ...blocks].join("\n");
   });
   const blocks = format(sections.join("\n")).split("// Entry ").slice(1);
   return [`${INTRODUCTION}\n`, ...blocks.map((text) => `## ${text.replace("\n", "\n\n```typescript\n")}\`\`\`\n`)].join(

@@ -378,7 +378,7 @@ async function useGateway(): Promise<void> {
       .actor<typeof echo>("echo", "a")
       .say(text)
       .finally(() => page.close());
-    assert.ok(response === `ann: ${text}`, "the answer has the caller and the whole text");
+    assert.ok(response === `ann: ${text}`, "the response has the caller and the whole text");
     await node.close();
     await untilStatus(503);
   } finally {

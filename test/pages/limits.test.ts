@@ -1,4 +1,7 @@
-/** Users take all that they can get of a gateway. One user stops no other user, and all users leave room for the program. */
+/**
+ * Users take all that they can get of a gateway. One user stops no other user, and all users leave capacity for the
+ * program.
+ */
 
 import { EventEmitter } from "node:events";
 import * as assert from "uvu/assert";
@@ -103,7 +106,7 @@ test(
 );
 
 test.virtual.slow(
-  "the different watches of all users are limited, and leave room for reads and for the program",
+  "the different watches of all users are limited, and leave capacity for reads and for the program",
   withGateway(async ({ server, open }) => {
     const outcomes: (string | null)[] = [];
     for (const user of numbers(17)) {

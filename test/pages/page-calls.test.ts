@@ -31,7 +31,7 @@ const till = defineActor({
   },
 });
 
-test("calls whose answers were lost get the same outcomes from another gateway, although their actor has restarted", async () => {
+test("calls whose responses were lost get the same outcomes from another gateway, although their actor has restarted", async () => {
   await using site = await startSite([till]);
   const { tab, page } = await site.open();
   const one = page.actor<typeof till>("till", "1");

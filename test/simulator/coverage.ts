@@ -29,7 +29,7 @@ export const NO_COVERAGE = {
   retriesContinued: 0,
   pushesContinued: 0,
   wakesContinued: 0,
-  /** In workflows: runs of the functions of steps, outcomes that a later run has got again, and so on. */
+  /** In workflows: runs of the functions of steps, outcomes that a later run has replayed, and so on. */
   stepsRun: 0,
   callsReplayed: 0,
   suspensions: 0,
@@ -51,9 +51,11 @@ export const NO_COVERAGE = {
   /** Snapshot transfers that continued after an interruption. */
   snapshotsResumed: 0,
   snapshotsCorrupted: 0,
-  /** Large data, results and stacks that the workload `queue-backlogs` has got and checked. */
+  /** Large data, results and stacks that the workload `queue-backlogs` has received and checked. */
   payloadsRead: 0,
-  /** Times that a node has found a damaged payload file, and times that it has got intact copies from another node. */
+  /**
+   * Times that a node has found a damaged payload file, and times that it has fetched intact copies from another node.
+   */
   payloadFilesDamaged: 0,
   payloadRepairs: 0,
   /** Writes that a crash left incomplete on a disk. */
@@ -71,7 +73,7 @@ export const NO_COVERAGE = {
   /** Grants that ended before their clients released them. */
   grantsLost: 0,
   timersFired: 0,
-  /** Commands that were rejected because the memory quota or the disk quota had no room for them. */
+  /** Commands that were rejected because the memory quota or the disk quota was full. */
   quotaRejections: 0,
   diskQuotaRejections: 0,
   /** Times that an actor loaded its rows, and times that it had to start again because a fault had cut off a load. */

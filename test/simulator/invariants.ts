@@ -69,7 +69,7 @@ export const INVARIANTS = {
     "Nodes that reach each other never form two clusters, even if several were bootstrapped, or one has lost its disk.",
   "wrong-disk-detected":
     "A node with an older copy of its disk, or with a copy of a running node's disk, stops and never leads.",
-  "ready-means-safe": "A ready node is a member with its present disk, and has all entries committed before its start.",
+  "ready-means-safe": "A ready node is a member with its current disk, and has all entries committed before its start.",
   "voters-kept":
     "Replicas reach three or five voters on different hosts by themselves. A replica that shuts down hands over its vote. A replica that exits as a voter reports this. The number of voters does not fall just because a replica is absent, or in a rolling deployment that waits for readiness.",
   "majority-stays-healthy":
@@ -78,7 +78,7 @@ export const INVARIANTS = {
   "admission-durable": "A node that was admitted, and has voted, stays admitted for as long as it keeps its disk.",
 
   // Clients
-  linearizable: "The answers that clients get are linearizable.",
+  linearizable: "The responses that clients get are linearizable.",
   "lease-exclusive": "While a leader holds a lease, no other leader is elected (thesis, 6.4.1).",
   "client-order": "The commands of a client take effect in the order in which it issued them.",
   "monotonic-stale-reads": "A stale read is never older than what its client has written or read before.",
@@ -170,7 +170,7 @@ export const INVARIANTS = {
   "log-protected": "No entry in the log comes from a token, or from a process without the right to write.",
   "floods-contained": "While one user floods, other users are served. While all users flood, the program is served.",
   "secrets-kept":
-    "A page receives no data from outside the names that its token allows, and no internal error text. No caller gets the answers of another.",
+    "A page receives no data from outside the names that its token allows, and no internal error text. No caller gets the responses of another.",
 
   // The engine of the features, with machines that only the simulator has
   "changes-exact": "A subscriber gets every change that a state machine emits, once and in order.",
@@ -183,7 +183,7 @@ export const INVARIANTS = {
     "During a rolling upgrade, calls that all versions support never fail with `MACHINE_INACTIVE`.",
 
   // The cluster
-  "quota-respected": "The state stays within the quota, and a command without room changes nothing.",
+  "quota-respected": "The state stays within the quota, and a command that exceeds it changes nothing.",
   "backlog-drains":
     "A result waits until it fits. A full backlog of flows, or of jobs that each add a few jobs, drains without failures.",
   "fan-outs-complete":

@@ -1,4 +1,4 @@
-/** The end of a run: all faults end, and the cluster has to recover, to answer all calls, and to agree on one state. */
+/** The end of a run: all faults end, and the cluster has to recover, to finish all calls, and to agree on one state. */
 
 import { getConfiguration } from "../../src/raft/index.ts";
 import { formatConfiguration } from "./checkers/membership-checker.ts";
@@ -102,7 +102,7 @@ export class ClusterRecovery {
     return this.#waitUntil(
       () => workers.busyClients.length === 0,
       "calls-answered",
-      () => `calls of ${workers.busyClients.join(", ")} are not answered`,
+      () => `calls of ${workers.busyClients.join(", ")} have not ended`,
     );
   }
 

@@ -101,7 +101,7 @@ export interface Workload {
    */
   getExcusedMs?(): number;
   /**
-   * Checks the answers that were collected, and throws an error if they are wrong. Not called in the `diverging`
+   * Checks the responses that were collected, and throws an error if they are wrong. Not called in the `diverging`
    * profile.
    */
   check?(): void;

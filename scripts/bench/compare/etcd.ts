@@ -23,7 +23,7 @@ export async function startEtcd(): Promise<Store & LockService> {
   };
 }
 
-/** The numbers of the fields of answers in etcd's rpc.proto and kv.proto. */
+/** The field numbers of the responses in etcd's rpc.proto and kv.proto. */
 const [HEADER, ENTRY, SUCCEEDED, REVISION, VALUE] = [1, 2, 2, 3, 5];
 
 const revisionOf = (response: Buffer): number => fieldOf(fieldOf(response, HEADER) as Buffer, REVISION) as number;
@@ -102,7 +102,7 @@ function call(session: ClientHttp2Session, method: string, message: string): Pro
       .on("data", (chunk: Buffer) => chunks.push(chunk))
       .on("end", () => {
         if (chunks.length > 0) resolve(Buffer.concat(chunks).subarray(PREFIX_BYTES));
-        else reject(failed("etcd has not answered a call."));
+        else reject(failed("etcd has not responded to a call."));
       })
       .on("error", reject)
       .end(request);

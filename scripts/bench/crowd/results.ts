@@ -9,7 +9,7 @@ export type System = (typeof SYSTEMS)[number];
 export const SMALL_ROOM_SIZE = 10;
 
 const ROWS = {
-  answer_round_trips: "round trips to the first answer",
+  answer_round_trips: "round trips to the first response",
   room_round_trips: "round trips to be in a room",
   page_kib: "KiB of memory for a page",
   connection_cpu_ms: "ms of CPU for a connection",

@@ -2,7 +2,7 @@
 
 export type Functions = Readonly<Record<string, (...args: never[]) => unknown>>;
 
-/** Tells the parent that this process is ready, and answers its calls. */
+/** Tells the parent that this process is ready, and serves its calls. */
 export function serve(functions: Functions): void {
   process.on("message", async ({ name, args }: { name: string; args: never[] }) => {
     process.send?.({ result: await functions[name]?.(...args) });

@@ -36,7 +36,7 @@ function findVisitor({ headers, socket }, proxies) {
 }
 
 /** Returns the status, the body and the headers of the response. `proxies` has the addresses that decrypt TLS. */
-export async function answer(request, client, proxies) {
+export async function respond(request, client, proxies) {
   const { method, url, headers } = request;
   if (method !== "POST") return FILES.get(url.split("?")[0]) ?? [404, "Not found."];
   const { address, origin } = findVisitor(request, proxies);

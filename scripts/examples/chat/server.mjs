@@ -12,7 +12,7 @@
 import { createServer } from "node:http";
 import { join } from "../../../src/index.ts"; // In your program: "conclave".
 import { room } from "./room.mjs";
-import { answer } from "./routes.mjs";
+import { respond } from "./routes.mjs";
 import { user } from "./user.mjs";
 
 const { PORT = "7301", HOST = "127.0.0.1", PROXIES } = process.env;
@@ -22,7 +22,7 @@ const node = await join({ server, proxies, actors: [room, user], oneHost: true }
 
 server.on("request", async (request, response) => {
   if (node.handleRequest(request, response)) return;
-  const [status, body, headers] = await answer(request, node.client, proxies).catch((error) => {
+  const [status, body, headers] = await respond(request, node.client, proxies).catch((error) => {
     console.error(error);
     return [500, "The server has failed."];
   });

@@ -1,4 +1,4 @@
-/** The kinds of jobs, by name. A job runs again if its worker is killed, so each has to be safe to repeat. */
+/** The kinds of jobs, by name. A job runs again if its worker is killed, so each has to be idempotent. */
 
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -7,12 +7,12 @@ const renderPage = ({ title }, page, signal) => sleep(200, `${title}, page ${pag
 
 export const tasks = {
   async report(job) {
-    const texts = [];
+    const pages = [];
     for (let page = 1; page <= job.data.pages; page++) {
-      texts.push(await renderPage(job.data, page, job.signal)); // Aborted before another worker gets the job.
+      pages.push(await renderPage(job.data, page, job.signal)); // Aborted before another worker gets the job.
       await job.progress(Math.round((100 * page) / job.data.pages));
     }
-    return texts;
+    return pages;
   },
 
   /** Runs when its child jobs have completed. web.mjs adds a `report` for each chapter as the children. */

@@ -1,5 +1,5 @@
 /**
- * The role `web`: adds jobs, and reports their state. It stores nothing, so each web process answers for all jobs.
+ * The role `web`: adds jobs, and reports their state. It stores nothing, so each web process can report on any job.
  *
  *     curl localhost:3000/jobs --json '{"tenant": "Acme", "name": "book", "title": "Sales", "pages": 20}'  # {"id":"ID"}
  *     curl localhost:3000/jobs/ID                                                      # {"state":"waiting-children",...}
@@ -35,8 +35,8 @@ export async function start(queue) {
 
   app.post("/jobs", { schema }, async (request, reply) => {
     const { tenant, name, title, pages } = request.body;
-    // A request that got no answer, or 503, may still have added its job. Repeating it with the same key adds no second
-    // job.
+    // A request that got no response, or 503, may still have added its job. Repeating it with the same key adds no
+    // second job.
     const key = request.headers["idempotency-key"];
     const deduplication = key === undefined ? undefined : { id: JSON.stringify([tenant, key]), ttlMs: 600_000 };
     const chapter = (number) => ({ name: "report", data: { title: `${title} ${number}`, pages } });
@@ -49,7 +49,7 @@ export async function start(queue) {
     const job = await queue.getJob(request.params.id);
     if (job === null) return reply.code(404).send({ message: "There is no such job, or it has expired." });
     const flow = job.children === null ? null : await queue.getFlow(job.id);
-    const { data, state, progress = 0, result } = job; // Not `failedReason`: the texts of errors are not for users.
+    const { data, state, progress = 0, result } = job; // Not `failedReason`: error messages are not for users.
     return { title: data.title, state, progress, result, children: flow?.children.map(({ id }) => id) };
   });
 

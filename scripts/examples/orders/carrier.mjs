@@ -1,7 +1,7 @@
 /**
  * The carrier: an HTTP service outside of the cluster, at CARRIER_URL.
  *
- * Two things together ship each order exactly once. The cluster repeats the request until it has saved an answer, so
+ * Two things together ship each order exactly once. The cluster repeats the request until it has saved a response, so
  * the carrier gets the request at least once. The carrier makes only one shipment for each idempotency key. Every
  * program needs this help from the carrier, because a process may be killed just after the carrier has accepted the
  * request. Check how long your carrier remembers its keys.
@@ -16,7 +16,7 @@ const url = process.env["CARRIER_URL"] ?? (await startCarrier());
 export async function createShipment(order, items, signal) {
   const headers = { "content-type": "application/json", "idempotency-key": `order-${encodeURIComponent(order)}` };
   const response = await fetch(url, { method: "POST", headers, body: JSON.stringify({ order, items }), signal });
-  if (!response.ok) throw new Error(`The carrier has answered with ${response.status}.`);
+  if (!response.ok) throw new Error(`The carrier responded with ${response.status}.`);
   return (await response.json()).trackingNumber;
 }
 

@@ -1,5 +1,6 @@
 /**
- * The HTTP requests. The caller chooses the id of an order, so each request is safe to repeat, with any process.
+ * The HTTP requests. The caller chooses the id of an order, so each request is idempotent, and can be retried at any
+ * process.
  *
  *     curl -X PUT localhost:3000/orders/7 --json '{"tea": 2, "teapot": 1}'    # {"status":"reserved",...}
  *     curl -X PUT localhost:3000/orders/7/payment                             # 409 after the timeout
@@ -25,7 +26,7 @@ export function createApp(client, { order, stock }) {
     return one.read();
   });
 
-  // Status 200 means that the order will be shipped. After 409, refund the payment. After other answers, try again.
+  // Status 200 means that the order will be shipped. After 409, refund the payment. After other responses, try again.
   app.put("/orders/:id/payment", async ({ params }) => {
     const one = client.actor(order, params.id);
     await one.pay();

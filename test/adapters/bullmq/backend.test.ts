@@ -150,7 +150,7 @@ for (const [ending, options, expected] of [
   ["has a back-off", { attempts: 2, backoff: 1 }, ["failed", "completed"]],
   ["is removed", { removeOnFail: true }, ["failed"]],
 ] as const) {
-  test(`a failure counts once if its answer is lost, and the job ${ending}`, async () => {
+  test(`a failure counts once if its response is lost, and the job ${ending}`, async () => {
     await using system = await start();
     const { queue, work, hooks, calls } = system;
     const { id = "" } = await queue.add("a", {}, options);
@@ -164,7 +164,7 @@ for (const [ending, options, expected] of [
     hooks.set("nack", async (send) => {
       hooks.delete("nack");
       await Promise.all([send(), isDue]);
-      throw new ConclaveError("UNKNOWN_OUTCOME", "The answer was lost.");
+      throw new ConclaveError("UNKNOWN_OUTCOME", "The response was lost.");
     });
     const events: string[] = [];
     const worker = work(async ({ attemptsMade }) => assert.is(attemptsMade, 1));
@@ -188,11 +188,11 @@ test("a worker does not report a lost lock if its renewal arrives after the end 
   assert.equal(await manual.extendJobLocks(["1"], ["token"], 30_000), []);
 });
 
-test("getJobs reads a bounded number of jobs at once, and fails as a whole if the cluster does not answer", async () => {
+test("getJobs reads a bounded number of jobs at once, and fails as a whole if the cluster does not respond", async () => {
   await using system = await start();
   const { queue, hooks, calls } = system;
   const jobs = await queue.addBulk(Array.from({ length: 200 }, () => ({ name: "a", data: {} })));
-  hooks.set("record", () => Promise.reject(new ConclaveError("TIMEOUT", "The cluster did not answer.")));
+  hooks.set("record", () => Promise.reject(new ConclaveError("TIMEOUT", "The cluster did not respond.")));
   const codes = await Promise.all(jobs.map(({ id = "" }) => codeOf(queue.getJob(id))));
   assert.equal([[...new Set(codes)], calls.filter((name) => name === "record").length], [["TIMEOUT"], 64]);
   hooks.clear();
@@ -472,7 +472,7 @@ for (const [quota, bytes] of [
   ["quotaBytes", 4 * 2 ** 20],
   ["diskQuotaBytes", 8 * 2 ** 20],
 ] as const) {
-  test.slow(`the remedy of the error at ${quota} makes room, and removes no unfinished job`, async () => {
+  test.slow(`the remedy of the error at ${quota} frees capacity, and removes no unfinished job`, async () => {
     await using system = await start({ [quota]: bytes });
     const { queue, work } = system;
     await queue.add("reminder", {}, { delay: 3_600_000 });

@@ -57,7 +57,7 @@ test("objects that are older than the node work, share the node, and the last on
   assert.equal(areOpen(), [false]);
 });
 
-test("calls before close get their answers, and only a new queue joins again", async () => {
+test("calls before close get their responses, and only a new queue joins again", async () => {
   const { start, areOpen } = await prepare();
   const backend = createBackend(start);
   const first = new Queue("q", OPTIONS, backend);

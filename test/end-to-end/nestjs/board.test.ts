@@ -49,11 +49,11 @@ class Board {
     return this.page.getByRole(role, { name, exact: true }).first().click();
   }
 
-  /** Clicks a button that changes something, and waits for the answer. */
+  /** Clicks a button that changes something, and waits for the response. */
   async submit(name: string): Promise<void> {
-    const answered = this.page.waitForResponse((response) => response.request().method() !== "GET");
+    const responded = this.page.waitForResponse((response) => response.request().method() !== "GET");
     await this.click("button", name);
-    const response = await answered;
+    const response = await responded;
     assert.ok(response.ok(), `${response.url()}: ${response.ok() || (await response.text())}`);
   }
 

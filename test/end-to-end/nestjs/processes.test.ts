@@ -17,7 +17,7 @@ const LOST_LOCK = /^(Missing lock|Lock mismatch|could not renew lock) for job/;
 
 const idsOf = (shop: Program, type: string): string[] => shop.events(type).map(({ id }) => String(id));
 
-/** Waits until the application has got another result, and the scheduler has added a job that has completed. */
+/** Waits until the application has received another result, and the scheduler has added a job that has completed. */
 async function untilProgress(shop: Program): Promise<void> {
   const [from, nowMs] = [shop.lines.length, Date.now()];
   const timeOf = (id: unknown): number => Number(/^repeat:subscription:(\d+)$/.exec(String(id))?.[1]);

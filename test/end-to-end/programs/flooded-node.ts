@@ -29,7 +29,7 @@ const LONG = { timeoutMs: 60_000 };
 const FLOODS = {
   "large values": (i: number) => client.put(`k${i}`, `${i}`.padEnd(20_000, "x"), LONG),
   "tiny keys": (i: number) => client.put(`k${i}`, "", LONG),
-  "two-byte texts": (i: number) => client.put(`k${i}`, `${i}`.padEnd(2_000, "€"), LONG),
+  "two-byte strings": (i: number) => client.put(`k${i}`, `${i}`.padEnd(2_000, "€"), LONG),
   jobs: (i: number) => client.queue("mail").push(i, { delayMs: i % 2 === 0 ? 0 : 1e9, ...LONG }),
   "due jobs": (i: number) => client.queue("mail").pushBulk(Array(20).fill({ data: i }), LONG),
   actors: (i: number) => client.actor(page, `${i}`).write("x".repeat(4_000)),

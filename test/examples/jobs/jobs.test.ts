@@ -155,8 +155,8 @@ async function watchTenants(browser: Browser, scene: Scene): Promise<void> {
   );
   const href = await page.getByRole("link", { name: "Year", exact: true }).getAttribute("href");
   const response = await page.request.get(new URL(String(href), page.url()).href);
-  const texts = runs.map((workers, i) => textOf({ title: `Year ${i + 1}`, page: 1, worker: workers.at(-1) ?? "" }));
-  assert.equal((await response.json()).result, texts);
+  const pages = runs.map((workers, i) => textOf({ title: `Year ${i + 1}`, page: 1, worker: workers.at(-1) ?? "" }));
+  assert.equal((await response.json()).result, pages);
 }
 
 test

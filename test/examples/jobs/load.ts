@@ -28,7 +28,7 @@ export class Load {
   readonly open = new Set<SentJob>();
   /** The workers that are paused. */
   readonly paused = new Set<string>();
-  /** The requests that had no answer, or 503. */
+  /** The requests that got no response, or 503. */
   repeated = 0;
   /** Every second job is of the kind that version 2 adds. */
   hasNewKind = false;
@@ -42,7 +42,7 @@ export class Load {
     this.#application = application;
   }
 
-  /** Sends jobs until `finish` or `close` is called. Rejects at the first wrong answer. */
+  /** Sends jobs until `finish` or `close` is called. Rejects at the first wrong response. */
   run(): Promise<never> {
     return new Promise((_, reject) => {
       const send = async (): Promise<void> => {
@@ -81,8 +81,8 @@ export class Load {
         for (const web of this.#application.all("web")) {
           const body = await this.#request(`/jobs/${id}`, {}, web);
           const worker = healthy[0] ?? runs.find((one) => String(body["result"]).includes(one)) ?? "none";
-          const texts = Array.from({ length: PAGES }, (_, i) => textOf({ title, page: i + 1, worker }));
-          const result = name === NEW_KIND ? texts.reverse() : texts;
+          const pages = Array.from({ length: PAGES }, (_, i) => textOf({ title, page: i + 1, worker }));
+          const result = name === NEW_KIND ? pages.reverse() : pages;
           assert.equal(body, { title, state: "completed", progress: 100, result }, `${title} on ${web.name}`);
         }
       }
@@ -127,7 +127,7 @@ export class Load {
         .then(async (response) => ({ status: response.status, text: await response.text() }))
         .catch(() => null);
       if (response !== null && response.status !== 503) {
-        assert.ok(response.status < 300, `${web.name} answers ${url} with ${response.status}: ${response.text}`);
+        assert.ok(response.status < 300, `${web.name} responds to ${url} with ${response.status}: ${response.text}`);
         return JSON.parse(response.text);
       }
       this.repeated++;

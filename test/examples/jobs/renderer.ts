@@ -24,7 +24,7 @@ export class Renderer {
   /** For each title, the workers that have started its job, in order. */
   readonly runs = new Map<string, string[]>();
   readonly #holds = new Map<(request: PageRequest) => boolean, (held: HeldRequest) => void>();
-  /** For each title that is blocked, resolves when its requests may be answered. */
+  /** For each title that is blocked, resolves when its requests may get a response. */
   readonly #blocks = new Map<string, Promise<void>>();
   readonly #server = createServer(async ({ url = "" }, response) => {
     const request: PageRequest = JSON.parse(decodeURIComponent(url.slice(1)));
@@ -50,12 +50,12 @@ export class Renderer {
     }`;
   }
 
-  /** Resolves with the next request that matches. It is answered when it is released. */
+  /** Resolves with the next request that matches. The response is sent when the request is released. */
   hold(matches: (request: PageRequest) => boolean): Promise<HeldRequest> {
     return new Promise((resolve) => void this.#holds.set(matches, resolve));
   }
 
-  /** Answers no request for a title until the returned function is called. */
+  /** Holds back all responses for a title until the returned function is called. */
   block(title: string): () => void {
     let unblock = (): void => {};
     this.#blocks.set(

@@ -1,4 +1,4 @@
-/** Stands for the carrier. It makes one shipment for each idempotency key, and can hold an answer back. */
+/** Stands for the carrier. It makes one shipment for each idempotency key, and can hold a response back. */
 
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -46,7 +46,7 @@ export class Carrier {
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}/${process}`;
   }
 
-  /** Resolves when a process has made its next shipment. It gets the answer when that is released. */
+  /** Resolves when a process has made its next shipment. It gets the response when that is released. */
   hold(process: string): Promise<HeldResponse> {
     return new Promise((resolve) => void this.#holds.set(`/${process}`, resolve));
   }

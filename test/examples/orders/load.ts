@@ -54,7 +54,7 @@ export class Load {
   #isOrdering = true;
   #isClosed = false;
 
-  /** Places orders until `finish` or `close` is called. Rejects at the first wrong answer. */
+  /** Places orders until `finish` or `close` is called. Rejects at the first wrong response. */
   run(): Promise<never> {
     return new Promise((_, reject) => {
       const place = async (): Promise<void> => {
@@ -65,7 +65,7 @@ export class Load {
     });
   }
 
-  /** Waits until each of the present orders is shipped or cancelled. */
+  /** Waits until each of the current orders is shipped or cancelled. */
   async untilEnded(): Promise<void> {
     const awaited = [...this.#open];
     while (awaited.some((order) => this.#open.has(order))) await once(this.#events, "ended");
@@ -143,7 +143,7 @@ export class Load {
     this.#events.emit("ended");
   }
 
-  /** Like a load balancer, sends a request to the processes in turn, until one of them answers it. */
+  /** Like a load balancer, sends a request to the processes in turn, until one of them responds. */
   async #request<Body>(method: string, path: string, body?: object): Promise<Responder<Body>> {
     const json = body && { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
     for (; ; await sleep(POLL_MS)) {
@@ -158,7 +158,7 @@ export class Load {
       const response = await request.finally(() => server.requests.delete(request));
       this.#pauseMs = Math.min(Math.max(3 * (performance.now() - startMs), MIN_PAUSE_MS), MAX_PAUSE_MS);
       if (response.code === 200 || response.code === 409) return response;
-      const failure = `${server.name} answers ${method} ${path} with ${JSON.stringify(response)}`;
+      const failure = `${server.name} responds to ${method} ${path} with ${JSON.stringify(response)}`;
       assert.ok(response.code === 503 && !this.isOrderly, failure);
       this.#repeated++;
     }

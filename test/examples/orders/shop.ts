@@ -160,8 +160,8 @@ export class Shop {
   }
 
   /**
-   * Checks that no method has run twice since the last fault. The exception is a call that has changed nothing: its answer
-   * is not saved, so on a busy host it can be gone when its caller asks again.
+   * Checks that no method has run twice since the last fault. The exception is a call that has changed nothing: its
+   * response is not saved, so on a busy host it can be gone when its caller asks again.
    */
   #checkRuns(): void {
     const lines = this.#started.flatMap((instance) =>

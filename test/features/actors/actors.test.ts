@@ -61,7 +61,7 @@ async function withNode(
   await body(cluster.client, cluster);
 }
 
-test("an actor answers from any process, one call after the other", async () => {
+test("an actor can be called from any process, and runs one call at a time", async () => {
   await using cluster = await testCluster({ actors: [room] });
   const lobby = cluster.client.actor(room, "lobby");
   const length: number = await lobby.say("hello");
@@ -194,7 +194,7 @@ test("a scheduled call wakes its actor on time, and tries again if the actor can
   });
 });
 
-test("a method that interleaves answers while another one runs, from the saved state", async () => {
+test("a method that interleaves responds while another one runs, from the saved state", async () => {
   let finish = (): void => {};
   const job = defineActor({
     name: "job",
@@ -345,14 +345,17 @@ test("a call of a type that the secret does not allow fails before its deadline,
     await caller.close();
   }));
 
-test.virtual.slow("a call that times out because no node answers does not blame a missing type of actors", async () => {
-  await using cluster = await testCluster({ actors: [room] });
-  const client = await cluster.connect();
-  cluster.partition(cluster.ids, ["client"]);
-  const read = (timeoutMs: number) => client.actor(room, "lobby", { timeoutMs }).read();
-  await read(50).then(fail, ({ message }) => assert.match(message, /cluster has not said which process runs/));
-  await read(30_000).then(fail, ({ code }) => assert.is(code, "NO_LEADER"));
-});
+test.virtual.slow(
+  "a call that times out because no node responds does not blame a missing type of actors",
+  async () => {
+    await using cluster = await testCluster({ actors: [room] });
+    const client = await cluster.connect();
+    cluster.partition(cluster.ids, ["client"]);
+    const read = (timeoutMs: number) => client.actor(room, "lobby", { timeoutMs }).read();
+    await read(50).then(fail, ({ message }) => assert.match(message, /cluster has not said which process runs/));
+    await read(30_000).then(fail, ({ code }) => assert.is(code, "NO_LEADER"));
+  },
+);
 
 test.virtual.slow("an orderly stop and a new process fail no call, and each call takes effect once", async () => {
   await using cluster = await testCluster({ actors: [counter] });
@@ -400,7 +403,7 @@ test("an isolated process can't save, and its signal fires before the call runs 
   assert.equal((await journal.write("second")).length, 2);
 });
 
-test("after a crash all actors answer elsewhere, and each call takes effect once", async () => {
+test("after a crash all actors run elsewhere, and each call takes effect once", async () => {
   await using cluster = await testCluster({ actors: [counter] });
   const names = Array.from({ length: 50 }, (_, i) => `${i}`);
   const addAll = () => Promise.all(names.map((name) => cluster.client.actor(counter, name).add(1)));
@@ -455,7 +458,7 @@ test("the calls of a method take effect once, also if its process crashes and it
   );
 });
 
-test("a scheduled call that is repeated gets new answers from the actors that it calls", async () => {
+test("a scheduled call that is repeated gets new responses from the actors that it calls", async () => {
   let isOpen = false;
   const shop = defineActor({
     name: "shop",
@@ -526,7 +529,7 @@ test("subscribers of an actor learn that messages may be missing after one could
     });
   }));
 
-test("a call that changes nothing runs once, even if its answer is lost", () =>
+test("a call that changes nothing runs once, even if its response is lost", () =>
   withNode({}, async (client) => {
     let runs = 0;
     const mail = defineActor({
@@ -563,7 +566,7 @@ test("subscribers of an actor learn that messages may be missing after its proce
   );
 });
 
-test("an orderly stop waits for the present call of an actor, and for the calls that it makes", async () => {
+test("an orderly stop waits for the current call of an actor, and for the calls that it makes", async () => {
   const runs: string[] = [];
   let end = (): void => {};
   const createJob = (node: string) =>
@@ -636,7 +639,7 @@ test("an error without a text, and one that can't be sent, fail their calls and 
   });
 });
 
-test("messages of strangers on the topics of actors are ignored", () =>
+test("messages of other clients on the topics of actors are ignored", () =>
   withNode({ actors: [room] }, async (client, cluster) => {
     const heard: unknown[] = [];
     await client.actor(room, "lobby").subscribe((line) => heard.push(line));
@@ -650,7 +653,7 @@ test("messages of strangers on the topics of actors are ignored", () =>
     assert.equal(heard, ["hello"]);
   }));
 
-test("an actor that sleeps at once answers, also a method that takes longer than it stays awake", async () => {
+test("an actor that sleeps at once responds, even if a method takes longer than the actor stays awake", async () => {
   const nap = defineActor({
     name: "nap",
     state: () => ({ calls: 0 }),

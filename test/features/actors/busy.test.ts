@@ -34,7 +34,7 @@ for (const [what, method, actors] of [
   });
 }
 
-test("a method that changes nothing runs once, although its caller reads the answer only after some seconds", async () => {
+test("a method that changes nothing runs once, although its caller reads the response only after some seconds", async () => {
   let runs = 0;
   const mailer = defineActor({
     name: "mailer",

@@ -124,7 +124,7 @@ test("a user who overtakes its own call in its conversation does not stop an act
 test("no extreme value in a field of a call or of a stream disturbs an actor outside of the token", () =>
   withForger(["room/eve"], async ({ send }) => {
     const counts = [0, ATTEMPTS_PER_REPETITION - 1, 2 ** 31, Number.MAX_SAFE_INTEGER];
-    const texts = ["", "__proto__", "3:ann/\0.", "room/lobby", "€".repeat(64), "€".repeat(512)];
+    const strings = ["", "__proto__", "3:ann/\0.", "room/lobby", "€".repeat(64), "€".repeat(512)];
     const others: Record<string, readonly unknown[]> = {
       type: [],
       timeoutMs: [...counts, -1, 0.5, 1e308, Infinity, -Infinity, Number.NaN],
@@ -134,7 +134,7 @@ test("no extreme value in a field of a call or of a stream disturbs an actor out
     };
     let count = 0;
     for (const [field, valid] of Object.entries(CALL)) {
-      for (const value of others[field] ?? (typeof valid === "number" ? counts : texts)) {
+      for (const value of others[field] ?? (typeof valid === "number" ? counts : strings)) {
         for (const method of ["visit", "follow"]) {
           const call = { conversation: `${++count}`, method };
           const first = await send({ ...call, [field]: value });
@@ -196,7 +196,7 @@ test("the streams of a user count toward one rate, whenever they have begun", as
   assert.ok((calls[1]?.usage?.waitMs ?? 0) > 0);
 });
 
-test("an executor forgets the sequences of a user who acknowledges no answers, and keeps those of other users", async () => {
+test("an executor forgets the sequences of a user who acknowledges no responses, and keeps those of other users", async () => {
   const sequencer = new CallSequencer(realEnvironment.clock);
   const actor = Symbol();
   const run = (user: string, conversation: string, number: number): boolean => {

@@ -1,4 +1,4 @@
-/** A call takes effect once, also if one of its attempts arrives after the caller has its answer. */
+/** A call takes effect once, also if one of its attempts arrives after the caller has its response. */
 
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";

@@ -1,4 +1,4 @@
-/** Processes that close while their answers are lost, as they are when the leader changes. */
+/** Processes that close while their responses are lost, as they are when the leader changes. */
 
 import * as assert from "uvu/assert";
 import { Actors } from "../../../src/features/actors/client.ts";
@@ -12,9 +12,9 @@ import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { messengerOf } from "./messenger.ts";
 
-const test = virtualSuite("actors: lost answers");
+const test = virtualSuite("actors: lost responses");
 
-/** Starts an executor whose first answer reaches no caller. */
+/** Starts an executor whose first response reaches no caller. */
 async function startExecutor(cluster: TestCluster, definition: AnyActor): Promise<Actors> {
   const client = await cluster.connect();
   let responses = 0;

@@ -66,7 +66,7 @@ const callOf = (given: Partial<CallAttempt> = {}): CallAttempt => ({
 });
 const name = "room/lobby";
 const statusOf = (machine: Machine, call: CallAttempt): string => machine.query("status", { name, call }).type;
-/** Saves the actor with some calls, as its present owner. */
+/** Saves the actor with some calls, as its current owner. */
 const save = (machine: Machine, calls: readonly CallAttempt[], given: Partial<SaveRequest> = {}): void => {
   join(machine, "a");
   const results = calls.map((call) => [call, Uint8Array.of(7)] as const);
@@ -338,7 +338,7 @@ test("an executor that leaves keeps its slots until it has released them, whatev
   const machine = newMachine();
   join(machine, "a");
   const { token } = ownerOf(machine, "lobby");
-  machine.command("join", { executor: "a", types: [], zone: null }, "a"); // Its present calls still run.
+  machine.command("join", { executor: "a", types: [], zone: null }, "a"); // Its current calls still run.
   join(machine, "b");
   machine.endLease("b");
   assert.equal([ownerOf(machine, "lobby").owner, ownerOf(machine, "lobby").token], ["a", token]);
@@ -419,7 +419,7 @@ test("the memory of old calls is freed, even if they are too many for one comman
   assert.equal([machine.quotaBytes, machine.timers], [quotaBytes, 0]);
 });
 
-test("an executor that takes the slots of an ended executor needs no room for them", () => {
+test("an executor that takes the slots of an ended executor needs no capacity for them", () => {
   const machine = newMachine();
   save(machine, []);
   machine.endLease("a");

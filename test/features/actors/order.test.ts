@@ -84,7 +84,7 @@ test("the calls of a method keep their order if the first one is lost", async ()
   await executor.close();
 });
 
-test("a call that has changed nothing keeps its outcome, if its answer is lost and a later call is saved", async () => {
+test("a call that has changed nothing keeps its outcome, if its response is lost and a later call is saved", async () => {
   await using cluster = await testCluster({ nodes: 1 });
   const isUnsaved = ({ response }: ResponseMessage) => response.type !== "done" || !response.isSaved;
   const executor = await createLossy(cluster.client, isUnsaved, [list]);

@@ -97,7 +97,7 @@ function newBank() {
 }
 
 function rejectGrowth(): never {
-  throw new Error("no room");
+  throw new Error("quota full");
 }
 
 const ONE = encodeValue(1);
@@ -116,7 +116,7 @@ test("the machine keeps the rows of each actor apart, through rejected saves, de
         // The quota rejects a save only after the rows have changed.
         const before = machine.content;
         machine.quota = { ...machine.quota, findShortage: rejectGrowth };
-        assert.throws(() => save(id, packed), /no room/);
+        assert.throws(() => save(id, packed), /quota full/);
         machine.quota = { ...machine.quota, findShortage: () => null };
         assert.is(machine.content, before);
       } else if (outcome === "destroy") {

@@ -40,7 +40,7 @@ test.virtual.slow("a receiver can run the one-way calls that have filled the sha
   }),
 );
 
-test("calls that a token causes leave the last room of a type to the program", () =>
+test("calls that a token causes leave the remaining capacity of a type to the program", () =>
   withSecureCluster(1, async ({ start, connectPage }) => {
     const note = defineActor({
       name: "note",

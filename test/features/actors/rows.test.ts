@@ -224,7 +224,7 @@ test("a load starts again if the actor is saved between two of its queries", () 
     assert.equal(await run(({ rows }) => [rows.get("a"), rows.get("c")].map((one) => `${one}`[0])), ["a", "c"]);
   }));
 
-test("at the quota, a call that adds rows fails and changes nothing, and deleting rows makes room", () =>
+test("at the quota, a call that adds rows fails and changes nothing, and deleting rows frees capacity", () =>
   withSecureCluster(1, async ({ start }) => {
     const { client } = await start("n1", { quotaBytes: 4 * KiB * KiB, actors: [store] });
     const { run } = storeOf(client);
@@ -241,7 +241,7 @@ test("at the quota, a call that adds rows fails and changes nothing, and deletin
     for (let i = 0; i < count; i++) assert.is(await add(), "done");
   }));
 
-test("calls that replace rows by as many others can't use up all room, so deleting still works", () =>
+test("calls that replace rows by as many others can't use up all capacity, so deleting still works", () =>
   withSecureCluster(1, async ({ start, connect }) => {
     const { client } = await start("n1", { quotaBytes: 4 * KiB * KiB, actors: [store] });
     const { run } = storeOf(client);

@@ -147,7 +147,7 @@ test("a gateway whose secret has a subject calls no actor for another user that 
     assert.equal((await server.actor(room, "1").read()).lines, []);
   }));
 
-test("a user gets neither the calls nor the answers of another one, and no topic reaches an actor's subscribers", () =>
+test("a user gets neither the calls nor the responses of another one, and no topic reaches an actor's subscribers", () =>
   withRooms(async ({ cluster, server, user }) => {
     const eve = await RawPage.open(await cluster.getGateway(), tokenFor("eve", { actors: [""], topics: [""] }));
     const names = [RESPONSES, REVOCATIONS, "programs", "room", "room/"];
@@ -313,7 +313,7 @@ test("the executor warns of a method's wrong argument, whose reason a user does 
     assert.match(warnings.join(), "delayMs");
   }));
 
-test("an executor ignores calls with invalid fields, and answers the next one", () =>
+test("an executor ignores calls with invalid fields, and responds to the next valid call", () =>
   withRooms(async ({ server }) => {
     const onBehalfOf = { subject: "ann", secretIds: [] };
     const wrong = [null, 1n, new Date(0), -1, "x".repeat(10_000), [null], new Map()];
@@ -332,7 +332,7 @@ test("an executor ignores calls with invalid fields, and answers the next one", 
     await valid.close();
   }));
 
-test("a caller ignores invalid answers of an executor, and a status an invalid status", () =>
+test("a caller ignores invalid responses from an executor, including an invalid status", () =>
   withSecureCluster(1, async ({ start }) => {
     const { client } = await start("n1");
     const wrong = [null, { response: null }, { response: { type: "failed" } }, { busiest: [null], awake: 1n }];
@@ -372,7 +372,7 @@ test("a user's calls can't fill the queue of a room that others call", () =>
     assert.is((await server.actors.status())[0]?.busiest[0]?.waiting, 255);
   }));
 
-test.virtual.slow("a user's small calls with large answers get only a part of the executor's time", () =>
+test.virtual.slow("a user's small calls with large responses get only a part of the executor's time", () =>
   withRooms(async ({ server, user }) => {
     await server.actor(room, "1").say("x".repeat(500_000));
     const [eve, ann] = [await user("eve", "room/1"), await user("ann", "room/1")];
@@ -385,7 +385,7 @@ test.virtual.slow("a user's small calls with large answers get only a part of th
     );
     await sleep(500);
     await ann.actor<typeof room>("room", "1", { timeoutMs: 100 }).read();
-    assert.ok(responses > 5 && responses < 20, `${responses} answers`);
+    assert.ok(responses > 5 && responses < 20, `${responses} responses`);
     await Promise.all(reads);
   }),
 );

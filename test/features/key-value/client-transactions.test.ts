@@ -154,7 +154,7 @@ test("a transaction with a key, a value or a total size above the limit rejects 
     await client.transaction(puts("a"));
   }));
 
-test("an answer that does not match the transaction rejects with UNKNOWN_OUTCOME", () =>
+test("a response that does not match the transaction rejects with UNKNOWN_OUTCOME", () =>
   withFakes(async (fakes) => {
     const client = await connectWithData(fakes);
     const responses: Uint8Array[] = [];
@@ -198,7 +198,7 @@ test("concurrent transactions that together read more than a message can hold al
     assert.ok(all.every(({ results }) => results[1]?.value.length === 1024 * 1024));
   }));
 
-test("a batch whose answers are too large is sent again in smaller batches, and takes effect once", () =>
+test("a batch whose responses are too large is sent again in smaller batches, and takes effect once", () =>
   withFakes(async (fakes) => {
     const client = await connectWithData(fakes);
     fakes.n1.commandScript = [

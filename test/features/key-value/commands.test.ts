@@ -1,4 +1,4 @@
-/** The encoding of the commands, queries and answers of the key-value machine. */
+/** The encoding of the commands, queries and responses of the key-value machine. */
 
 // @deno-in-full
 

@@ -83,7 +83,7 @@ test("get returns the last value of a key, with its type and the revision of its
   assert.is(store.get("none"), undefined);
 });
 
-test("stored bytes do not share memory with commands and answers", () => {
+test("stored bytes do not share memory with commands and responses", () => {
   for (const convert of [(bytes: Uint8Array) => bytes, (bytes: Uint8Array) => Buffer.from(bytes)]) {
     const store = new Store();
     const message = convert(encodeCommand({ op: "put", key: "k", value: bytes(1, 2, 3) }));
@@ -315,7 +315,7 @@ test("an invalid command is rejected, and changes nothing", () => {
   assert.equal(store.get("k"), { key: "k", value: "v", revision: 1 });
 });
 
-test("the answer to an invalid query is an empty page", () => {
+test("the response to an invalid query is an empty page", () => {
   assert.equal(decodePage(new Store().machine.query(bytes(1, 2))), {
     entries: [],
     more: false,

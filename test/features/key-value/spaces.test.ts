@@ -15,7 +15,7 @@ const test = suite("key-value: spaces");
 const put = (machine: KeyValueMachine, key: string): Uint8Array =>
   machine.apply(encodeCommand({ op: "put", key, value: "v" }, "space"), CONTEXT);
 
-test("no entry makes a cache outgrow its room, and one that is too large shrinks alike after a snapshot", async () => {
+test("no entry makes a cache outgrow its capacity, and one that is too large shrinks alike after a snapshot", async () => {
   const create = () => new KeyValueMachine({ maxCount: 0, maxBytes: 0 }, { name: "space", isCache: true });
   const trim = (cache: KeyValueMachine, cacheBytes: number) =>
     cache.trim({ historyBytes: 0, historyPayloadBytes: 0, cacheBytes }, () => CONTEXT);

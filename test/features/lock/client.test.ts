@@ -126,7 +126,7 @@ test("a lock is held across changes of the leader", () =>
     assert.is(await b.tryLock("door"), null);
   }));
 
-test("a client that is closed before the answer to its request has arrived does not get the lock", () =>
+test("a client that is closed before the response to its request has arrived does not get the lock", () =>
   withClients(async ([other], cluster) => {
     for (let turns = 0; turns < 8; turns++) {
       const held = await other.lock("door");

@@ -35,7 +35,7 @@ const withQueue = (host: VirtualHost, body: (tools: Tools) => Promise<void>): Pr
 
 const pushAll = (queue: Queue<string>, ...ids: string[]) => queue.pushBulk(ids.map((id) => ({ id, data: id })));
 
-test("a worker with slow answers uses up no attempt, and warns", (host) =>
+test("a worker with slow responses uses up no attempt, and warns", (host) =>
   withQueue(host, async ({ queue, warnings, connectAs }) => {
     let delayMs = 0;
     const client = await connectAs("worker", () => delayMs);

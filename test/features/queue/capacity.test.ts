@@ -11,7 +11,7 @@ import { virtualSuite } from "../../support/suite.ts";
 import { sleep } from "../../support/virtual-time.ts";
 import { collectWarnings } from "../../support/warnings.ts";
 
-const test = virtualSuite("queue: room");
+const test = virtualSuite("queue: capacity");
 
 const QUOTA_BYTES = 4 * 1024 * 1024;
 const LARGE = "x".repeat(100_000);
@@ -27,7 +27,7 @@ async function fill(queue: Queue<unknown>, data: unknown = LARGE, options: JobOp
   return ids;
 }
 
-/** Leaves no room for `LARGE` in any queue. Returns a function that makes room again. */
+/** Fills the cluster until `LARGE` fits into no queue. Returns a function that frees the space again. */
 async function fillCluster({ client }: Awaited<ReturnType<typeof start>>): Promise<() => Promise<unknown>> {
   for (let i = 0; i < 5; i++) await client.put(`filler/${i}`, new Uint8Array(QUOTA_BYTES / 5));
   return () => client.deletePrefix("filler/");
@@ -119,7 +119,7 @@ for (const { name, groups, limits } of BACKLOGS) {
   );
 }
 
-test.virtual.slow("small parents leave room for the results of children that would fill the quota", async () => {
+test.virtual.slow("small parents leave capacity for the results of children that would fill the quota", async () => {
   await using cluster = await start();
   for (const queue of ["parents", "children"]) collectWarnings(queue);
   const [parents, queue] = [cluster.client.queue("parents", ONE_ATTEMPT), cluster.client.queue("children")];
@@ -289,7 +289,7 @@ test("while a pushBulk waits for capacity, the same client can still read and dr
   assert.equal(await queue.result(id), ["a", "b"]);
 });
 
-test("results wait for room with a warning, and their jobs run once", async () => {
+test("results wait for capacity with a warning, and their jobs run once", async () => {
   await using cluster = await start();
   const warnings = collectWarnings("results");
   const [queue, parents] = [cluster.client.queue("results", ONE_ATTEMPT), cluster.client.queue("parents")];
@@ -354,7 +354,7 @@ test("a function that throws for a lack of capacity has used an attempt, and onE
   );
 });
 
-test("without any room, jobs fail with shorter errors, are retried, and complete", async () => {
+test("with no free capacity, jobs fail with shorter errors, are retried, and complete", async () => {
   await using cluster = await start();
   collectWarnings("errors");
   const queue = cluster.client.queue("errors");

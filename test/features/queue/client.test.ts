@@ -119,7 +119,7 @@ test("a disconnected client loses its position with its lease, and waits again w
     assert.is((await disconnected).data, "second");
   }));
 
-test("a job that is ready costs one entry to take, and is returned if its client no longer waits for the answer", () =>
+test("a job that is ready costs one entry to take, and is returned if its client no longer waits for the response", () =>
   withClients(async ([a, b], cluster) => {
     const queue = a.queue<string>("work");
     for (const data of ["a", "b", "c", "d"]) await queue.push(data);

@@ -50,7 +50,7 @@ test("a job for an idle worker costs three commits, and so do jobs that are adde
     }
   }));
 
-test("idle workers get equal shares of a burst, as far as they have room", () =>
+test("idle workers get equal shares of a burst, up to their capacity", () =>
   withClients(async (clients) => {
     const queue = clients[0].queue("q");
     const started = clients.map(() => 0);
@@ -105,7 +105,7 @@ test("jobs that end together each get their result and their event, also beside 
     );
   }));
 
-test.virtual.slow("jobs that end together are completed if their shared command gets no answer", () =>
+test.virtual.slow("jobs that end together are completed if their shared command gets no response", () =>
   withClients(async ([a], cluster) => {
     const queue = a.queue("q");
     await queue.pushBulk(numbers(2));

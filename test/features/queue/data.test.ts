@@ -54,7 +54,7 @@ test("JSON of another producer can be passed on to a thread, even if it is not a
   assert.is(JSON.stringify(decodeData("data", encodeAgain(decodeData("data", nested(101))))), nested(101));
 });
 
-test("data that is nested too deeply is neither written nor read, and brackets in texts do not count", () => {
+test("data that is nested too deeply is neither written nor read, and brackets in strings do not count", () => {
   assert.is(JSON.stringify(stored(JSON.parse(nested(100)))), nested(100));
   assert.is(JSON.stringify(decodeData("data", nested(500))), nested(500));
   assert.throws(() => encodeData("data", JSON.parse(nested(101))), /nested/);

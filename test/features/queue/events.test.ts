@@ -92,7 +92,7 @@ test("a subscriber that was away for too long learns of the gap before its next 
   await eventually("the gap", () => seen.includes("gap"));
   await near.queue("q").push(0, { id: "new" });
   await eventually("the event", () => seen.includes("added new"));
-  // The request that was open during the partition has got the first event.
+  // The request that was open during the partition has received the first event.
   assert.equal(seen, ["started old", "gap", "added new"]);
 });
 

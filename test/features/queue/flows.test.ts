@@ -151,7 +151,7 @@ test("removing a parent removes the descendants that have not started, and drain
     }
   }));
 
-test("a flow that is invalid, too large or has no room adds nothing, and neither does a duplicate", () =>
+test("a flow that is invalid, too large or over the quota adds nothing, and neither does a duplicate", () =>
   withQueues(async (top, parts, client) => {
     await parts.push(0, { id: "taken" });
     const cycle: ChildJob[] = [];
@@ -202,7 +202,7 @@ test("flows run in an ordered group, and under a concurrency of one", () =>
     for (const id of ["p2", "q1", "q2", "q", "p1", "p"]) await complete(queue, id);
   }));
 
-test("a parent gets results that fill several answers, and an error for one that could not be stored", () =>
+test("a parent gets results that fill several responses, and an error for one that could not be stored", () =>
   withQueues(async (top, parts) => {
     await using _parts = parts.work(({ data }) => new Uint8Array(data as number), { onError() {} });
     const sum = async (job: Job<unknown>) => (await job.getChildrenValues<Uint8Array>()).map(({ length }) => length);

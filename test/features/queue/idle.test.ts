@@ -1,4 +1,4 @@
-/** Workers that wait for a job, beside others that have died or do not answer. */
+/** Workers that wait for a job, beside others that have died or do not respond. */
 
 import * as assert from "uvu/assert";
 import type { Client } from "../../../src/index.ts";
@@ -22,7 +22,7 @@ const waitSilently = (client: Client, consumer: string): Promise<unknown> =>
     .wait({ queue: "q", consumer, count: 1 }, new AbortController().signal)
     .catch(() => {});
 
-/** Connects clients that do not answer, each with two waits. */
+/** Connects clients that do not respond, each with two waits. */
 async function addSilent(cluster: TestCluster, count: number): Promise<void> {
   for (let i = 0; i < count; i++) {
     const client = await cluster.connect();
@@ -60,7 +60,7 @@ for (const fault of ["killed", "cut off"]) {
     }));
 }
 
-test("30 clients that do not answer delay a job by a few timeouts, also after a change of leader", () =>
+test("30 clients that do not respond delay a job by a few timeouts, also after a change of leader", () =>
   withClients(async ([client], cluster) => {
     await addSilent(cluster, 30);
     cluster.kill((await cluster.leader()).id);
@@ -70,7 +70,7 @@ test("30 clients that do not answer delay a job by a few timeouts, also after a 
     assert.ok((await runJobs(client, 1)) < 7 * MAX_RESPONSE_MS);
   }));
 
-test("a client that does not answer delays only one job, however many of its workers wait", () =>
+test("a client that does not respond delays only one job, however many of its workers wait", () =>
   withClients(async ([client, frozen]) => {
     for (let i = 0; i < 20; i++) void waitSilently(frozen, `${i}`);
     await untilIdle(client, 1);
@@ -147,13 +147,13 @@ for (const fault of ["is killed", "is cut off", "steps down"]) {
       if (fault === "is killed") cluster.kill(id);
       else if (fault === "is cut off") isolate(cluster, id);
       else await client.cluster.transferLeadership();
-      await client.put("the next leader", "answers");
+      await client.put("the next leader", "responds");
       assert.ok((await runJobs(client, 1)) < MAX_RESPONSE_MS);
       cluster.heal();
     }));
 }
 
-test("workers for whose waits the leader has no room still get their jobs", async () => {
+test("workers still get their jobs if the leader has no capacity for their waits", async () => {
   await using cluster = await testCluster({ nodes: 1, config: { limits: { maxWatches: 4 } } });
   const queues = Array.from({ length: 8 }, (_, i) => cluster.client.queue(`${i}`));
   const taken = queues.map((queue) => queue.take());

@@ -1,4 +1,4 @@
-/** The indexes of queues follow from their rows, so neither a snapshot nor a rejected command changes any answer. */
+/** The indexes of queues follow from their rows, so neither a snapshot nor a rejected command changes any response. */
 
 // @deno-in-full @bun-in-full
 

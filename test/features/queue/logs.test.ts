@@ -89,7 +89,7 @@ test("a flood of lines that are not awaited is dropped with a warning, and the j
     assert.match(warnings[0] ?? "", "Await `job.log`");
   }));
 
-test("in a full queue, lines are dropped with a warning, and leave the remaining room to results", () =>
+test("in a full queue, lines are dropped with a warning, and leave the remaining capacity to results", () =>
   withQueue("full", async (queue, warnings) => {
     const name = (i: number): string => `${i}`.padEnd(500);
     const fill = async (): Promise<never> => {

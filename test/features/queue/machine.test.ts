@@ -174,7 +174,7 @@ test("a request that finds no job only starts the queue's counters, so that an a
   assert.is(machine.metrics["conclave_queue_failed_jobs_total q error"], 0);
 });
 
-test("a repeated command, whose answer was lost, has the same result", () => {
+test("a repeated command, whose response was lost, has the same result", () => {
   const machine = new TestQueues();
   assert.ok(machine.push("a"));
   assert.not(machine.push("a"));
@@ -189,7 +189,7 @@ test("a repeated command, whose answer was lost, has the same result", () => {
   assert.equal(machine.command("ack", { queue, acks: [{ ...ack, token: job.token + 1 }] }), [false]);
 });
 
-test("the size of an answer counts the progress and the stacks in the records of its jobs", () => {
+test("the size of a response counts the progress and the stacks in the records of its jobs", () => {
   const machine = new TestQueues();
   for (let i = 0; i < 10; i++) machine.push(`${i}`);
   const failure = { delayMs: 0, progress: new Uint8Array(60_000), stack: "€".repeat(20_000) };

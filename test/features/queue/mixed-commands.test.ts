@@ -43,7 +43,7 @@ function createMachine({ historyBytes, ...sizes }: QueueSizes) {
   return machine;
 }
 
-/** Returns the answers of the queries that use indexes or follow links. */
+/** Returns the responses of the queries that use indexes or follow links. */
 function viewOf(machine: Machine, queue: string): unknown[] {
   const views = JOB_STATES.flatMap((state) => {
     const selection = { queue, state, cursor: null, limit: 100 };

@@ -111,7 +111,7 @@ test("a parent, and a child that is tried again, start before the children of la
   assert.equal(machine.runAll(), ["p1", "p2", "p", "q1", "q2", "q"]);
 });
 
-test("groups with flows take turns until the results of children need much room, and then the oldest flow goes first", () => {
+test("groups with flows take turns until the results of children take up much space, and then the oldest flow goes first", () => {
   const machine = new TestQueues();
   machine.quota = { ...UNLIMITED, room: { ...UNLIMITED.room, historyPayloadBytes: 25_000 } };
   for (const group of "abcd") machine.pushFlow(group, [`${group}1`, `${group}2`], { group });

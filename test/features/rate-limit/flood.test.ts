@@ -18,7 +18,7 @@ import { sleep } from "../../support/virtual-time.ts";
 const test = virtualSuite("rate limiter: floods");
 
 const QUOTA_BYTES = 4 * 1024 * 1024;
-/** About twice the keys for which a limiter has room. */
+/** About twice as many keys as a limiter can hold. */
 const FLOOD = 1_600;
 const LIMIT = 3;
 const WINDOW_MS = 60_000;
@@ -142,7 +142,7 @@ test(
   withHosts(async (hosts) => {
     const client = await start(hosts);
     const long = "x".repeat(100_000);
-    const texts = ["", "42", "null", "\0", "\0\0", "a\ud83d", "a\ud83e", "a\ufffd", `${long}a`, `${long}b`];
+    const strings = ["", "42", "null", "\0", "\0\0", "a\ud83d", "a\ud83e", "a\ufffd", `${long}a`, `${long}b`];
     const createKeys = (): unknown[] => {
       const cycle: unknown[] = [];
       cycle.push(cycle);
@@ -150,11 +150,11 @@ test(
       const objects = [{}, [], [42], { id: 1 }, { id: "1" }, bare(2), bare(3), { toString: 1 }, cycle];
       const instances = [1, 2].flatMap((n) => [new Date(n), new URL(`http://host${n}`), new Set([n])]);
       const deep = JSON.parse("[".repeat(12_000) + "]".repeat(12_000));
-      return [...texts, 42, 42n, undefined, null, Symbol("a"), Symbol("b"), ...objects, ...instances, deep];
+      return [...strings, 42, 42n, undefined, null, Symbol("a"), Symbol("b"), ...objects, ...instances, deep];
     };
     for (const [kind, create] of Object.entries(KINDS)) {
       const take = create(client, 1);
-      const getKeys = kind === "rate-limiter-flexible" ? () => texts : createKeys; // That package makes texts of keys.
+      const getKeys = kind === "rate-limiter-flexible" ? () => strings : createKeys; // That package stringifies keys.
       for (const key of getKeys()) assert.is(await countAllowed(take, key, LIMIT), LIMIT, kind);
       for (const key of getKeys()) assert.not(await take(key), kind);
     }

@@ -26,7 +26,7 @@ test("each run is given to the first process that claims it, and earlier runs to
   assert.equal(claim(5_000, "a", true, "another job"), { type: "due", doneMs: 4_999 });
 });
 
-test("a process that has not received the answer to its claim gets the run when it asks again", () => {
+test("a process that has not received the response to its claim gets the run when it asks again", () => {
   const { claim } = createMachine();
   for (let i = 0; i < 2; i++) assert.is(claim(2_000, "a").type, "due");
 });

@@ -45,7 +45,7 @@ const IDLE_CHECK_SHARE = 0.05;
  *
  * The limit of an election starts when the nodes are connected. The limit of a call also includes the time to start
  * nodes and to reconnect: a silent connection is closed after 8 s, and a new connection takes up to 3 s if the first
- * attempt gets no answer.
+ * attempt gets no response.
  */
 const ELECTION_LIMIT = { ms: 0, timeouts: 12, steps: 15 };
 const CALL_LIMIT = { ms: 11_000, timeouts: 15, steps: 50 };

@@ -12,12 +12,12 @@ import type { ReportViolation } from "../invariants.ts";
 import type { DurableSnapshot } from "./durable-snapshots.ts";
 import { doQuorumsOverlap, findVoter, getVoterSets } from "./quorums.ts";
 
-const texts = new WeakMap<Configuration, string>();
+const descriptions = new WeakMap<Configuration, string>();
 
 /** Returns the same text for equal configurations. */
 export function formatConfiguration(configuration: Configuration): string {
   const text =
-    texts.get(configuration) ??
+    descriptions.get(configuration) ??
     JSON.stringify(
       configuration.members.map(({ id, url, incarnation, role, priority, promotion, successor }) => [
         id,
@@ -29,7 +29,7 @@ export function formatConfiguration(configuration: Configuration): string {
         successor && [successor.url, successor.incarnation],
       ]),
     );
-  texts.set(configuration, text);
+  descriptions.set(configuration, text);
   return text;
 }
 

@@ -37,7 +37,7 @@ const MAX_UNWRITTEN_SHARE = 1.5;
 const HISTORY_SHARE = 0.01;
 /** A command passes the quota if it frees as much as it adds. This checker does not see the timers that it frees. */
 const MAX_TIMER_BYTES = 1_024;
-/** Stored answers can refer to the payloads of deleted jobs. Their end does not call for a snapshot. */
+/** Stored responses can refer to the payloads of deleted jobs. Their end does not call for a snapshot. */
 const MAX_SESSION_BYTES = 8_192;
 
 /** The observations of one host, across the restarts of its node. */
@@ -45,7 +45,7 @@ class HostPayloads {
   readonly damage: Damage[] = [];
   /** The ids of the payloads that a fault has damaged here, or that were already missing when the node got them. */
   readonly excused = new Set<number>();
-  /** The newest entry that has added payloads in the present process. */
+  /** The newest entry that has added payloads in the current process. */
   index = 0;
 }
 
@@ -58,7 +58,7 @@ export class PayloadChecker {
   readonly #hosts: ReadonlyMap<string, Host>;
   readonly #raftChecker: RaftChecker;
   readonly #limits: Limits;
-  /** The highest disk quota so far. Accepted work can keep its room when the quota falls. */
+  /** The highest disk quota so far. Accepted work can keep its space when the quota falls. */
   #maxQuotaBytes = 0;
   readonly #report: ReportViolation;
   /** By the id of the payload. */
@@ -200,7 +200,7 @@ export class PayloadChecker {
     );
   }
 
-  /** Returns true if a node has got a payload, with its log or a snapshot, and no fault has damaged that copy. */
+  /** Returns true if a node has received a payload, with its log or a snapshot, and no fault has damaged that copy. */
   #hasCopy(host: Host, id: number): boolean {
     const origin = this.#origins.get(id);
     if (origin === undefined || this.#observe(host).excused.has(id)) return false;

@@ -1,4 +1,4 @@
-/** Checks each process of a node when its `/readyz` first answers with 200. */
+/** Checks each process of a node when its `/readyz` first responds with 200. */
 
 import type { Environment, Page } from "../../../src/platform/runtime/environment.ts";
 import { findMember } from "../../../src/raft/index.ts";

@@ -35,7 +35,7 @@ export class Availability {
   findMajority(): readonly string[] | null {
     if (this.#raftChecker.states.isAnyDiverged || !this.#endState.canContinueWithout(null)) return null;
     const { network, timing, clockRates } = this.#context;
-    // With such slow round trips, each new leader steps down before its first heartbeat is answered (paper, 5.6).
+    // With such slow round trips, each new leader steps down before its first heartbeat is acknowledged (paper, 5.6).
     if (network.maxRoundTripMs * clockRates.max >= timing.electionTimeoutMinMs) return null;
     const { nodes } = this.#endState;
     const healthy = [...this.#hosts.values()].filter((host) => nodes.includes(host.id) && this.#isHealthy(host));

@@ -354,7 +354,7 @@ export class SimulatedCluster {
 
   #stopProcess(host: Host, isHostUp: boolean): boolean {
     if (host.process === null) return false;
-    // A full disk can also fail a first start later, when the node has no room to register the other members.
+    // A full disk can also fail a first start later, when the node has no free space to register the other members.
     const hasFailedToStart = host.node === null || (host.fillers.size > 0 && host.raft?.term === 0);
     host.process.kill(isHostUp);
     this.#stopClient(host);

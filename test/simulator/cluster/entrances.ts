@@ -1,6 +1,6 @@
 /**
  * The single URLs through which some clients reach the cluster. Such a client can dial no other address, so it needs a
- * gateway (`src/transport/link/relay.ts`) to reach the leader. A load balancer or a tunnel only translates the address,
+ * relay (`src/transport/link/relay.ts`) to reach the leader. A load balancer or a tunnel only translates the address,
  * so its connections suffer all faults between the client's host and the node's host.
  */
 
@@ -46,7 +46,7 @@ export interface Entrance {
   findNodeUrl(host: string): string | undefined;
 }
 
-/** A host that answers nothing. */
+/** A host that never responds. */
 const SILENT_HOST = "unreachable";
 /** Separates the random numbers of gateways from all others, so that a run without gateways draws none for them. */
 const STREAM = 0x67617465;

@@ -67,7 +67,7 @@ export class ExternalClients {
     this.#clients.get(name)?.process.pause(forMs);
   }
 
-  /** Kills a client. Its pending calls are never answered. */
+  /** Kills a client. Its pending calls never settle. */
   kill(name: string): void {
     this.#clients.get(name)?.process.kill(true);
     this.#clients.delete(name);

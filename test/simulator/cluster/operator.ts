@@ -66,7 +66,7 @@ export class Operator {
     return this.#pendingChanges > 0;
   }
 
-  /** Asks a node for an administrative action. Ignores the answer. */
+  /** Asks a node for an administrative action. Ignores the response. */
   request(id: string, message: Extract<NodeMessage, { type: "transfer" | "compare" }>): void {
     const { report } = this.#context;
     const process = startClientProcess(this.#context, "operator");

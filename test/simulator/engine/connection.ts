@@ -173,8 +173,8 @@ class Stream {
     const receiver = this.#receiver();
     const process = receiver?.isAlive === true ? receiver : null;
     const atMs = Math.max(first.arrivalMs, process?.pausedUntilMs ?? 0);
-    // The event belongs to no process, so that it also runs after the receiver has exited. The receiver's operating
-    // system answers then.
+    // The event belongs to no process, so that it also runs after the receiver has exited. In that case, the receiver's
+    // operating system responds.
     this.#delivery = this.#scheduler.schedule(atMs - this.#scheduler.nowMs, "message", null, () => this.#deliver());
   }
 
@@ -206,7 +206,7 @@ interface ConnectionEnd {
   /** Null at the server until it has accepted the connection. */
   process: NetworkProcess | null;
   handlers: Handlers | null;
-  /** `closing` means that this end has sent a close frame, and waits for the answer. */
+  /** `closing` means that this end has sent a close frame, and waits for the response. */
   state: "connecting" | "open" | "closing" | "closed";
   readonly outgoing: Stream;
   readonly socket: Socket;
@@ -388,7 +388,7 @@ export class Connection {
     this.#reportIfClosed();
   }
 
-  /** An operating system answers a message for a connection that it does not know with a reset. */
+  /** An operating system responds with a reset to a message for an unknown connection. */
   #sendReset(end: ConnectionEnd): void {
     if (this.#routing.isHostDown(end.host)) return;
     const peer = this.#peerOf(end);

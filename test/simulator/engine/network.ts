@@ -129,7 +129,7 @@ export class SimulatedNetwork implements Routing {
     return [...this.#connections].some((connection) => connection.hasUnreadFor(from, to, ms));
   }
 
-  /** Until `hostUp`, the host answers nothing: its peers do not learn that their connections are gone. */
+  /** Until `hostUp`, the host does not respond: its peers do not learn that their connections are gone. */
   hostDown(host: string): void {
     this.#hostsDown.add(host);
   }
@@ -144,7 +144,7 @@ export class SimulatedNetwork implements Routing {
 
   /**
    * Returns true if a connection to the host is still being opened. An attempt that started while the host was down
-   * gets no answer, and lasts until its timeout.
+   * gets no response, and lasts until its timeout.
    */
   hasAttemptTo(host: string): boolean {
     return [...this.#connections].some((connection) => connection.isConnectingTo(host));

@@ -8,7 +8,7 @@
  * - `partitioned`: mostly network partitions around elections, long enough for a new leader while the old one still
  *   runs.
  * - `diverging`: state machines apply commands wrongly, one node at a time, and the nodes have to detect that.
- *   The wrong node stops, and gets an empty disk. Clients might read wrong values, so their answers are not checked.
+ *   The wrong node stops, and gets an empty disk. Clients might read wrong values, so their responses are not checked.
  * - `adversarial`: most kinds of faults, and more often than in the other profiles.
  * - `bootstrapped`: the cluster starts with a bootstrap, during which nodes and connections fail, and which is repeated
  *   by mistake.

@@ -65,7 +65,7 @@ export function setStoreRevision({ keys, minRevision }: StoreState, revision: nu
   return [{ keys: restricted, minRevision: revision }];
 }
 
-/** Returns the same text for equal states, and different texts for different states. */
+/** Returns the same string for equal states, and different strings for different states. */
 export function describeStore({ keys, minRevision: minStoreRevision }: StoreState): string {
   const parts = [...keys]
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -82,7 +82,7 @@ export function areEqual(a: Value | number | undefined, b: Value | number | unde
   return a.length === b.length && a.every((byte, i) => byte === b[i]);
 }
 
-/** Compares two texts, or two byte strings. A text is neither less nor greater than bytes. */
+/** Compares two strings, or two byte arrays. A string is neither less nor greater than bytes. */
 export function isLess(a: Value, b: Value): boolean {
   if (typeof a === "string" && typeof b === "string") return a < b;
   if (typeof a === "string" || typeof b === "string") return false;

@@ -31,9 +31,9 @@ export interface Model<State, Operation, Result> {
    * @param outcome null if the result is unknown
    */
   step(state: State, operation: Operation, outcome: { readonly result: Result } | null): readonly State[];
-  /** Returns the same text for equal states, and different texts for different states. */
+  /** Returns the same string for equal states, and different strings for different states. */
   describeState(state: State): string;
-  /** Returns the same text for equal operations, and different texts for different operations. */
+  /** Returns the same string for equal operations, and different strings for different operations. */
   describeOperation(operation: Operation): string;
   describeResult(result: Result): string;
   /**

@@ -241,7 +241,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "answer-sent-to-all",
-    rule: "The leader sends the answer of an actor to its caller alone.",
+    rule: "The leader sends an actor's response to its caller alone.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [
@@ -255,7 +255,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "internal-error-sent",
-    rule: "A caller with a token gets no internal error texts.",
+    rule: "A caller with a token gets no internal error messages.",
     ...ADVERSARY,
     caughtBy: ["secrets-kept"],
     edits: [

@@ -5,7 +5,7 @@ import type { Mutant } from "./mutant.ts";
 export const ACTOR_MUTANTS: readonly Mutant[] = [
   {
     name: "former-owner-saves-actor",
-    rule: "Only the present owner can save an actor.",
+    rule: "Only the current owner can save an actor.",
     profile: "calm",
     features: ["actors"],
     faultKinds: ["slow-client"],
@@ -86,7 +86,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "actor-answers-before-save",
-    rule: "A caller gets an answer only after the changes of its call are saved.",
+    rule: "A caller gets a response only after the changes of its call are saved.",
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],
@@ -297,7 +297,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "actor-saves-earlier-state",
-    rule: "A save contains the changes of all calls that it answers.",
+    rule: "A save contains the changes of all calls that it responds to.",
     profile: "calm",
     features: ["actors"],
     caughtBy: ["actors-exact"],
@@ -451,7 +451,7 @@ export const ACTOR_MUTANTS: readonly Mutant[] = [
   {
     name: "unsaved-call-runs-after-later-one",
     rule: "A call that has changed nothing does not run again after a later one has taken effect.",
-    rare: "Its answer has to be lost while its actor moves. features/actors/order.test.ts detects it.",
+    rare: "Its response has to be lost while its actor moves. features/actors/order.test.ts detects it.",
     profile: "faulty",
     features: ["actors"],
     caughtBy: ["actors-exact"],

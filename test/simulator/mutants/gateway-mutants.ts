@@ -119,7 +119,7 @@ export const GATEWAY_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "program-never-falls-back",
-    rule: "A program uses a gateway if the leader's own URL answers nothing.",
+    rule: "A program uses a gateway if the leader's own URL does not respond.",
     profile: "calm",
     gateways: true,
     caughtBy: ["calls-succeed", "calls-answered", "convergence"],

@@ -219,7 +219,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "limited-queue-never-wakes",
-    rule: "Workers that wait are notified when the rate limit of the queue has room again.",
+    rule: "Workers that wait are notified when the rate limit of the queue allows another job.",
     ...GROUPS,
     caughtBy: ["jobs-start", "resources-released"],
     edits: [{ file: "features/queue/machine/settle.ts", find: "    limitEndMs,\n", replace: "" }],

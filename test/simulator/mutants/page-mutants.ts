@@ -105,7 +105,7 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "unacknowledged-call-leaves-order",
-    rule: "An answered call stays in its sequence until the page has its outcome.",
+    rule: "A finished call stays in its sequence until the page has its outcome.",
     ...PAGES,
     caughtBy: ["actors-exact"],
     edits: [

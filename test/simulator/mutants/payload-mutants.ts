@@ -94,7 +94,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "lack-of-space-not-reported",
-    rule: "A node that has no room for the leader's snapshot says how much space it needs.",
+    rule: "A node that has no free space for the leader's snapshot says how much space it needs.",
     ...BACKLOGS,
     faultKinds: ["full-disk", "long-outage", "isolation", "crash", "payload-damage"],
     caughtBy: ["convergence"],
@@ -110,7 +110,7 @@ export const PAYLOAD_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "session-payloads-forgotten",
-    rule: "A snapshot has the payloads of the answers that sessions store, because a client might ask again.",
+    rule: "A snapshot has the payloads of the responses that sessions store, because a client might ask again.",
     ...BACKLOGS,
     faultKinds: ["kill", "shutdown", "leadership-transfer"],
     caughtBy: ["payloads-exact"],

@@ -19,7 +19,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "flood-takes-all-room",
-    rule: "A name that floods leaves room for the others.",
+    rule: "A name that floods leaves capacity for the others.",
     profile: "calm",
     features: ["quota"],
     caughtBy: ["quota-shared"],
@@ -33,7 +33,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "follow-ups-are-new-work",
-    rule: "The jobs that a running job adds have room in a full queue.",
+    rule: "The jobs that a running job adds are accepted even in a full queue.",
     profile: "calm",
     features: ["full-queues"],
     caughtBy: ["backlog-drains"],
@@ -45,7 +45,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
     profile: "calm",
     features: ["full-queues"],
     caughtBy: ["backlog-drains"],
-    rare: "The children of waiting parents have to use up all room. features/queue/capacity.test.ts detects it.",
+    rare: "The children of waiting parents have to use up all capacity. features/queue/capacity.test.ts detects it.",
     edits: [
       {
         file: "features/queue/machine/late-children.ts",
@@ -56,7 +56,7 @@ export const QUOTA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "result-without-room-dropped",
-    rule: "A result without room waits, and is not dropped.",
+    rule: "A result that does not fit waits, and is not dropped.",
     profile: "calm",
     features: ["full-queues"],
     caughtBy: ["backlog-drains"],

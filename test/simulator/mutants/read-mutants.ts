@@ -104,7 +104,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-index-id-ignored",
-    rule: "A ReadIndex response answers only the reads of its own request, not later ones (thesis, end of 6.4).",
+    rule: "A ReadIndex response confirms only the reads of its own request, not later ones (thesis, end of 6.4).",
     profile: "faulty",
     faultKinds: ["slow-link"],
     features: ["key-value"],

@@ -37,7 +37,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "ready-beside-silent-replicas",
-    rule: "A replica without a cluster is not ready while a listed address does not answer.",
+    rule: "A replica without a cluster is not ready while a listed address does not respond.",
     ...HIDDEN,
     caughtBy: ["ready-means-safe"],
     edits: [{ file: DISCOVERY, find: "!isVacant(finding)", replace: "false" }],

@@ -45,7 +45,7 @@ export const WAIT_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "end-of-job-wakes-no-worker",
-    rule: "Workers that wait are notified when the end of a job makes room within a concurrency.",
+    rule: "Workers that wait are notified when the end of a job frees a slot of a concurrency limit.",
     ...WAITS,
     features: ["queue-groups"],
     edits: reportIf('queue.transitions[0]?.[0] !== "completed"'),
@@ -70,7 +70,7 @@ export const WAIT_MUTANTS: readonly Mutant[] = [
   },
   {
     name: "late-client-loses-waits",
-    rule: "The leader answers the waits that it takes from a late client, so that the client can repeat them.",
+    rule: "The leader responds to the waits that it takes from a late client, so that the client can repeat them.",
     ...WAITS,
     edits: [{ file: LEADER, find: "this.#remove(other)?.ok(TAKE_ANY);", replace: "this.#remove(other);" }],
   },

@@ -150,7 +150,7 @@ export class Platform {
     this.#programs.excusedUntilMs = Math.min(this.#programs.excusedUntilMs, this.#scheduler.nowMs);
   }
 
-  /** Waits until the actors and the jobs of the programs have got over the earlier steps. */
+  /** Waits until the actors and the jobs of the programs have recovered from the earlier steps. */
   expectProgress(): Promise<void> {
     return this.#until("calls-succeed", this.#programs.expectProgress());
   }

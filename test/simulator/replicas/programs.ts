@@ -104,7 +104,7 @@ export class Programs {
   }
 
   /**
-   * Expects that each actor answers another call, and that all jobs so far finish. The returned function describes
+   * Expects that each actor responds to another call, and that all jobs so far finish. The returned function describes
    * something that has not happened yet, or returns null.
    */
   expectProgress(): () => string | null {
@@ -112,7 +112,7 @@ export class Programs {
     const jobs = [...this.#addedJobs];
     return () => {
       const silent = actors.find(({ tally, before }) => tally.acknowledged === before);
-      if (silent !== undefined) return `the actor ${silent.id} answers no call`;
+      if (silent !== undefined) return `the actor ${silent.id} responds to no call`;
       const job = jobs.find((one) => !this.#finishedJobs.has(one));
       return job === undefined ? null : `job ${job} has not finished`;
     };

@@ -125,7 +125,7 @@ export async function simulateReplicas(options: SimulationOptions, events: numbe
   return log.getResult(features, [...new Set(kinds)]);
 }
 
-/** Returns a `claim` that inserts a row if there is none, as a database would. Its answer is sometimes lost. */
+/** Returns a `claim` that inserts a row if there is none, as a database would. Its response is sometimes lost. */
 function createClaim(scheduler: Scheduler, prng: Prng): (id: string) => Promise<boolean> {
   let row: string | null = null;
   return (id) =>

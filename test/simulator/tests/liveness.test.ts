@@ -35,7 +35,7 @@ test("a call that never ends is a violation, although faults would follow each o
 });
 
 test("a call that only times out is a violation while a majority is reachable", async () => {
-  const workload = withProbe(() => Promise.reject(new ConclaveError("TIMEOUT", "No answer.")));
+  const workload = withProbe(() => Promise.reject(new ConclaveError("TIMEOUT", "No response.")));
   const { violation } = await simulate({ ...RUN, workload });
   assert.is(violation?.invariant, "calls-succeed");
   assert.match(violation?.detail ?? "", "has only failed");

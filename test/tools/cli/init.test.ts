@@ -110,7 +110,7 @@ async function untilReady(pod: Pod, port: number): Promise<void> {
   const endMs = performance.now() + 90_000;
   for (const check of [startupProbe, readinessProbe]) {
     while ((await probe(check, port)) !== 200) {
-      if (performance.now() > endMs) throw new Error(`${check.httpGet.path} does not answer with 200`);
+      if (performance.now() > endMs) throw new Error(`${check.httpGet.path} does not respond with 200`);
       await new Promise((resolve) => setTimeout(resolve, 50));
     }
   }

@@ -1,4 +1,4 @@
-/** The live page of `conclave ui`, over HTTP: what it answers, and to which requests. */
+/** The live page of `conclave ui`, over HTTP: its responses, and the requests that it accepts. */
 
 import { request } from "node:http";
 import * as assert from "uvu/assert";
@@ -119,7 +119,7 @@ withPage("with a secret from a data directory or a database, the address has a p
   }
 });
 
-withPage("no other web site can load an answer as a script", async (url) => {
+withPage("no other web site can load a response as a script", async (url) => {
   for (const path of ["", "/data", "/listing", "/access"]) {
     const { headers } = await fetch(url + path);
     const values = ["cross-origin-resource-policy", "x-content-type-options"].map((name) => headers.get(name));

@@ -256,7 +256,7 @@ withPromtool(
   },
 );
 
-withPromtool("a critical alert fires if no node of one cluster answers", () => {
+withPromtool("a critical alert fires if no node of one cluster responds", () => {
   promtool(["test", "rules"], {
     rule_files: [ALERTS],
     tests: [

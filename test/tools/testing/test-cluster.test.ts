@@ -57,7 +57,7 @@ test("a new cluster survives the loss of any node", async () => {
   }
 });
 
-test("a node that is partitioned from the majority answers again after heal()", async () => {
+test("a node that is partitioned from the majority responds again after heal()", async () => {
   await using cluster = await testCluster({
     config: { electionTimeoutMinMs: 300, electionTimeoutMaxMs: 400 },
   });

@@ -18,7 +18,7 @@ export const order = defineActor({
   version: 1,
   state: () => ({ status: "new", items: {}, trackingNumber: null }),
   private: ["expire", "ship"],
-  interleave: ["read"], // Answers while `ship` waits for the carrier.
+  interleave: ["read"], // Responds while `ship` waits for the carrier.
   methods: {
     place({ state, schedule }, items) {
       if (state.status !== "new") return;

@@ -18,7 +18,7 @@ const MODULE = new URL("./job.ts", import.meta.url);
 interface Tools {
   readonly client: Client;
   readonly queue: Queue<unknown>;
-  /** The errors that `onError` has got. */
+  /** The errors that `onError` has received. */
   readonly errors: unknown[];
   onError(error: unknown, job: Job<unknown> | null): void;
 }

@@ -1,4 +1,4 @@
-/** `checkLinearizability` on histories with a known answer, and compared with a check that tries every order. */
+/** `checkLinearizability` on histories with a known verdict, and compared with a check that tries every order. */
 
 import * as fc from "fast-check";
 import * as assert from "uvu/assert";
@@ -209,7 +209,7 @@ test("every history of a real register is linearizable", () =>
 test("after a result was changed, the check agrees with one that tries every order", async () => {
   const counts = { accepted: 0, rejected: 0 };
   const results = fc.oneof(
-    fc.array(text, { maxLength: 3 }).map((texts) => texts.join("")),
+    fc.array(text, { maxLength: 3 }).map((parts) => parts.join("")),
     fc.boolean(),
   );
   await fc.assert(

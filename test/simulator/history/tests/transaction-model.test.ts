@@ -202,11 +202,11 @@ test("the result of a transaction contains the revisions of the store, and of it
 
 test("different transactions have different descriptions", () => {
   const operations = [{ get: "x" }] as const;
-  const texts = [{ then: operations }, { else: operations }, {}, { if: [{ key: "x", exists: true }] }].map((one) =>
-    keyValueModel.describeOperation({ op: "transaction", ...one }),
+  const descriptions = [{ then: operations }, { else: operations }, {}, { if: [{ key: "x", exists: true }] }].map(
+    (one) => keyValueModel.describeOperation({ op: "transaction", ...one }),
   );
-  assert.is(new Set(texts).size, texts.length);
-  assert.is(texts[0], 'transaction {"then":[{"get":"x"}]}');
+  assert.is(new Set(descriptions).size, descriptions.length);
+  assert.is(descriptions[0], 'transaction {"then":[{"get":"x"}]}');
 });
 
 const key = fc.constantFrom("x", "y", "z");

@@ -44,7 +44,7 @@ export interface SendOptions {
   readonly url?: string | undefined;
   readonly timeoutMs?: number;
   readonly isDamaged?: boolean;
-  /** Whether the message is sent without asking for an answer. */
+  /** Whether the message is sent without asking for a response. */
   readonly isTell?: boolean;
 }
 
@@ -53,10 +53,10 @@ const QUOTED_BYTES = 100;
 const MAX_MESSAGES = 32;
 const READS = ["queries", "queries", "poll"] as const;
 const SUBSCRIPTIONS = ["subscribe", "subscribe-broadcasts"] as const;
-/** The errors of a message that might not have reached a node, or whose answer is lost. */
+/** The errors of a message that might not have reached a node, or whose response is lost. */
 const UNDELIVERED: readonly ErrorCode[] = ["TIMEOUT", "UNREACHABLE", "CLOSED", "TOO_LARGE", "BUSY"];
 
-/** The methods return the answer to their message, or the code of its error. */
+/** The methods return the response to their message, or the code of its error. */
 export class Adversary {
   readonly role: Role;
   /** The id of the adversary's session. Undefined if it has to open a new session. */
@@ -85,7 +85,7 @@ export class Adversary {
         if (delivery.type !== "message" || delivery.message.type !== "response") continue;
         // The calls of victims return `SECRET` and their subject.
         const isOfVictim = textOf(delivery.message.value).includes(`${SECRET} `);
-        if (isOfVictim) report("secrets-kept", `${role.name} gets the answer to a victim's call`);
+        if (isOfVictim) report("secrets-kept", `${role.name} gets the response to a victim's call`);
       }
     });
   }
@@ -160,7 +160,7 @@ export class Adversary {
     try {
       if (isTell) return ref.tell(message) ? "TIMEOUT" : "UNREACHABLE";
       const response = await ref.ask(message, { timeoutMs });
-      this.#checkReply("an answer", bytes, isAllowed);
+      this.#checkReply("a response", bytes, isAllowed);
       return response;
     } catch (error) {
       if (!(error instanceof ConclaveError)) throw error;
@@ -170,7 +170,7 @@ export class Adversary {
   }
 
   /** @param isAllowed throws if the message is not valid */
-  #checkReply(reply: ErrorCode | "an answer", sent: Uint8Array, isAllowed: () => boolean): void {
+  #checkReply(reply: ErrorCode | "a response", sent: Uint8Array, isAllowed: () => boolean): void {
     const isExpected = (): boolean => {
       try {
         return reply === "BAD_MESSAGE" || reply === "FORBIDDEN" || isAllowed();

@@ -204,7 +204,7 @@ export function createExtremeArgs(prng: Prng, machine: AnyMachine, name: string)
 const withTarget = (target: Target, args: unknown): Uint8Array =>
   writeTarget(new ByteWriter(), target).raw(encodeValue(args)).finish();
 
-/** Encodes a call whose `data` is the tag by which snapshots and stored answers refer to a payload. */
+/** Encodes a call whose `data` is the tag by which snapshots and stored responses refer to a payload. */
 function withForgedHandle(target: Target, args: object): Uint8Array {
   const writer = writeTarget(new ByteWriter(), target);
   writeValue(writer, { ...args, data: new PayloadHandle(1, MIN_PAYLOAD_BYTES, null) }, { onPayload: () => {} });
@@ -370,7 +370,7 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
 
 /**
  * Returns a request to the leader's topics. Some requests subscribe to the calls that a process with actors receives,
- * or answer another user's call.
+ * or respond to another user's call.
  */
 export function createTopicRequest(prng: Prng, type: TopicRequest["type"], { term, find }: Knowledge): TopicRequest {
   const executor = find(prng.pick(VICTIMS))?.owner ?? "";

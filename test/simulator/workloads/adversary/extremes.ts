@@ -16,7 +16,7 @@ const MAX = Number.MAX_SAFE_INTEGER;
 /** For fields that are encoded as unsigned integers. Timers of the runtime overflow at 2 ** 31. */
 export const COUNTS = [0, 1, 2, 2 ** 31, 2 ** 32, Math.floor(MAX / 2), MAX - 1, MAX];
 const NUMBERS = [...COUNTS, -0, -1, -MAX, 0.5, Number.MIN_VALUE, 2 ** 53, Number.POSITIVE_INFINITY, Number.NaN];
-/** Some of these texts look like the ids that features build internally. */
+/** Some of these strings look like the ids that features build internally. */
 const STRINGS = ["", "a", "a 0", "a/", "a\0a", "0", "__proto__", "\u{10ffff}"];
 const NESTED_JSON = "[".repeat(600) + "]".repeat(600);
 const BINARIES = [new Uint8Array(), Uint8Array.of(255), encodeValue("null"), encodeValue(NESTED_JSON)];
@@ -36,7 +36,7 @@ const OTHERS = [
   ["0", new Uint8Array(), MAX],
 ];
 
-/** Longer texts and lists do not fit into a simulated message. */
+/** Longer strings and lists do not fit into a simulated message. */
 const MAX_TEXT_LENGTH = 4_096;
 const MAX_LIST_LENGTH = 100;
 const USUAL_CHANCE = 0.5;
@@ -136,8 +136,8 @@ function extremesOfLeaf(schema: Schema, path: string): CreateExtreme {
   const bounds = (String(schema.message).match(/-?\d+/g) ?? []).map(Number);
   const near = bounds.flatMap((bound) => [bound - 1, bound, bound + 0.5, bound + 1]);
   const lengths = near.filter((length) => Number.isInteger(length) && length > 2 && length <= MAX_TEXT_LENGTH);
-  const texts = lengths.flatMap((length) => ["a".repeat(length), "a/".padEnd(length, "a")]);
-  const all = [...NUMBERS, ...near, ...STRINGS, ...texts, ...BINARIES, ...OTHERS];
+  const long = lengths.flatMap((length) => ["a".repeat(length), "a/".padEnd(length, "a")]);
+  const all = [...NUMBERS, ...near, ...STRINGS, ...long, ...BINARIES, ...OTHERS];
   const valid = all.filter((value) => v.is(schema, value));
   if (valid.length === 0) throw new RangeError(`the adversary has no valid value for ${path}`);
   return (prng) => prng.pick(prng.chance(INVALID_CHANCE) ? all : valid);

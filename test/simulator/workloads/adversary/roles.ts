@@ -70,8 +70,8 @@ const securityOf = (secret: Secret): Security => ({
 /** Returns a secret or token. Its holder has appended further grants, without the checks of `deriveSecret`. */
 function derive(grant: SimulatedGrant, ...appended: readonly object[]): Secret {
   const given = parseSecret(createSecretWith(grant));
-  const texts = appended.map((one) => JSON.stringify(one));
-  return { ...given, grants: [...given.grants, ...texts], bytes: deriveBytes(given.parent, texts) };
+  const encoded = appended.map((one) => JSON.stringify(one));
+  return { ...given, grants: [...given.grants, ...encoded], bytes: deriveBytes(given.parent, encoded) };
 }
 
 /** Returns the text of a token for the adversary's names, after its holder has edited the JSON of that token. */

@@ -57,7 +57,7 @@ export class Hazards {
   /** The highest fencing token with which each slow actor has run, by its id. */
   readonly #tokens = new Map<string, number>();
   #lastVisit = 0;
-  /** The fencing token with which each visit was saved, once its user has the answer. */
+  /** The fencing token with which each visit was saved, once its user has the response. */
   readonly #savedVisits = new Map<number, number>();
 
   constructor(context: FeatureContext) {
@@ -135,8 +135,8 @@ export class Hazards {
   }
 
   /**
-   * A user sends a call again after it was answered. The call itself saved nothing, so it is allowed to run again. The
-   * nested call that its method made was saved, and must not run again.
+   * A user sends a call again after it got the response. The call itself saved nothing, so it is allowed to run again.
+   * The nested call that its method made was saved, and must not run again.
    */
   async #repeatVisit(worker: Worker): Promise<void> {
     const { environment } = worker.process;

@@ -218,7 +218,7 @@ export class Wallets {
     const visit = (id: string, to: string) => wallet(id).visit(to, `${++this.#created}`, MAX_DURATION_MS);
     const outcomes = await Promise.allSettled([visit("a", "b"), visit("b", "a")]);
     this.#hasResolvedCycle = outcomes.every(({ status }) => status === "fulfilled");
-    return this.#hasResolvedCycle ? null : "two wallets that call each other get no answer";
+    return this.#hasResolvedCycle ? null : "two wallets that call each other get no response";
   }
 
   finish(): void {

@@ -296,7 +296,7 @@ class ActorWorkload implements FeatureWorkload {
   }
 
   /**
-   * Makes a random call. Returns false if the call gets no answer.
+   * Makes a random call. Returns false if the call gets no response.
    *
    * @param addTo if given, the call is an `add` on the actor with this id
    */

@@ -81,7 +81,7 @@ export class FanOutWorkload implements FeatureWorkload {
 
   async findUnreleased(worker: Worker): Promise<string | null> {
     const { transitions } = this.#context;
-    // An idle session keeps its last answers. After an outage, these can take all that the ballast leaves.
+    // An idle session keeps its last responses. After an outage, these can take all that the ballast leaves.
     for (const client of this.#running.keys()) client.delete("nothing").catch(() => {});
     this.#restartWorker(worker);
     await using _running = this.#runTargets(worker);

@@ -88,7 +88,7 @@ export const createFullActorWorkload: CreateFeatureWorkload = ({ report, count }
           .catch(handleError);
     },
     finish: async ({ client }) => {
-      // Reads the saved state, because a repeated call of the actor can time out while all room is used up.
+      // Reads the saved state, because a repeated call of the actor can time out while the quota is full.
       const name = `room/${SHARED}`;
       const { actor } = await client.machine(actors).load({ name });
       const { calls } =

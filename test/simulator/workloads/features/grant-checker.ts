@@ -45,7 +45,7 @@ export class GrantChecker {
     return [...this.#held].flatMap(([client, { grants }]) => (grants.size > 0 ? [client] : []));
   }
 
-  /** Records that a client has got a grant. From now on, its signal is checked at each event of the client. */
+  /** Records that a client has received a grant. From now on, its signal is checked at each event of the client. */
   granted(worker: Worker, grant: ObservedGrant): void {
     const { name, token } = grant;
     if (this.#log.getPosition(name, token) === 0) {

@@ -1,4 +1,4 @@
-/** Texts that are large enough to become payloads. Each starts with a label, from which the rest follows. */
+/** Strings that are large enough to become payloads. Each starts with a label, from which the rest follows. */
 
 import { crc32 } from "node:zlib";
 import { MIN_PAYLOAD_BYTES } from "../../../../src/platform/codec/payload.ts";

@@ -94,7 +94,7 @@ export const createNewClusterWorkload: CreateFeatureWorkload = ({ report }) => {
             `a cluster of one node has the value ${entry?.value.slice(0, 10)}, ${waiting} jobs and the sum ${sum}`,
           );
         }
-        if (!node.isLeader) report("status-exact", "the only node of a cluster answers, but does not lead");
+        if (!node.isLeader) report("status-exact", "the only node of a cluster responds, but does not lead");
       } finally {
         await node.close();
       }

@@ -13,7 +13,7 @@ export class PayloadContents {
     for (const payload of payloadsOf(machine)) this.#get(payload);
   }
 
-  /** Returns an answer as a client has to get it. */
+  /** Returns a response as a client must receive it. */
   fill(response: Uint8Array, holes: readonly Hole[] = []): Uint8Array {
     return holes.length === 0 ? response : fillHoles(response, holes, (payload) => this.#get(payload));
   }

@@ -146,7 +146,7 @@ class BacklogWorkload implements FeatureWorkload {
     Object.assign(this.#jobs.get(id) ?? {}, { isOwed: false, hasEnded: true });
   }
 
-  /** Checks a value that a client has got, or the message that it has got instead. */
+  /** Checks a value that a client has received, or the message that it has received instead. */
   #check(id: string, part: Part, value: unknown): void {
     const { report, checkDamaged, count } = this.#context;
     const sent = this.#jobs.get(id)?.sent[part] ?? [];
@@ -238,7 +238,7 @@ class BacklogWorkload implements FeatureWorkload {
     await worker.sleep(prng.skewed(0, WAIT_MS / 5));
   }
 
-  /** Replaces or removes a job. A stored answer might then be the only reference to the earlier data. */
+  /** Replaces or removes a job. A stored response might then be the only reference to the earlier data. */
   async #change(worker: Worker): Promise<void> {
     const id = `${this.#jobs.size - 1 - worker.prng.below(this.#maxBacklog)}`;
     if (!this.#jobs.has(id)) return;

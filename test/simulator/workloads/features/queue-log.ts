@@ -30,7 +30,7 @@ export class QueueLog implements GrantLog {
   readonly #completed = new Map<string, number | "failed">();
   /** The tokens with which each job was taken, oldest first. */
   readonly #tokens = new Map<string, number[]>();
-  /** The id of the job that each consumer has got most recently. */
+  /** The id of the job that each consumer has received most recently. */
   readonly #consumers = new Map<string, string>();
   /** The tokens of jobs that were returned, or not acknowledged in time. */
   readonly #endedTokens = new Set<number>();

@@ -147,7 +147,7 @@ const createFloodWorkload: CreateFeatureWorkload = ({ prng, report, count }) => 
         await (isFlooding ? guessAndFlood : worker.prng.pick(others))(worker);
       } catch (error) {
         if (!hasCode(error, "QUOTA_EXCEEDED")) throw error;
-        report("quota-shared", `a call of ${worker.name} that must find room fails: ${error.message}`);
+        report("quota-shared", `a call of ${worker.name} that must fit into the quota fails: ${error.message}`);
       }
     },
     findUnreleased: async ({ client }) => {

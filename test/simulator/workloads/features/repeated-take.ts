@@ -1,4 +1,4 @@
-/** A client that sends one `take` again and again, as if its answers were lost, while its job is already removed. */
+/** A client that sends one `take` again and again, as if its responses were lost, while its job is already removed. */
 
 import { encodeData } from "../../../../src/features/queue/data.ts";
 import { queues } from "../../../../src/features/queue/machine/machine.ts";
@@ -13,7 +13,7 @@ const REPETITIONS = 12;
 /** Shorter than the timeout of sessions. */
 const INTERVAL_MS = 250;
 
-/** Checks that each answer has the data of the job, although only the session still holds that payload. */
+/** Checks that each response has the data of the job, although only the session still holds that payload. */
 export async function repeatTake(context: FeatureContext, worker: Worker, queue: string, data: string): Promise<void> {
   const { client, process } = worker;
   const role = { ...writerRole(queue), createSecurity: () => process.environment.security };

@@ -1,4 +1,4 @@
-/** A worker that gets each answer of the cluster only after its job has expired. */
+/** A worker that gets each response of the cluster only after its job has expired. */
 
 import type { Environment, Network } from "../../../../src/platform/runtime/environment.ts";
 import type { Worker } from "../../workload.ts";

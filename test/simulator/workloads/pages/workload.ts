@@ -329,7 +329,7 @@ class PageWorkload implements FeatureWorkload {
     tab.hasFaults = false;
     if (tab.isHidden && tab.prng.chance(SHOW_CHANCE)) tab.toggle();
     const session = login.settle();
-    let problem: string | null = "has not answered";
+    let problem: string | null = "has not responded";
     const read = (): Promise<unknown> =>
       page.get(session.id, { timeoutMs: MAX_RECOVERY_MS }).then(
         () => (problem = null),
@@ -353,8 +353,8 @@ class PageWorkload implements FeatureWorkload {
   }
 
   /**
-   * Loses the answers of some calls, and keeps their page offline until the executor has forgotten these answers, or
-   * until the cluster has forgotten the calls too. No call may then take effect again, or after a later call.
+   * Loses the responses of some calls, and keeps their page offline until the executor has forgotten these responses,
+   * or until the cluster has forgotten the calls too. No call may then take effect again, or after a later call.
    */
   async #checkOutage(worker: Worker): Promise<void> {
     const { network } = this.#context;

@@ -318,7 +318,7 @@ for (const [line, response, called, printed, returned] of LINES) {
 for (const [entry, printed] of [
   [{ key: "k", value: "v", revision: 6 }, "not written: the key has another value, revision 6"],
   [null, "not written: the key does not exist"],
-  [new Error("no answer"), "not written: the key has another value, or does not exist"],
+  [new Error("no response"), "not written: the key has another value, or does not exist"],
 ] as const) {
   test(`cas explains why it did not write: ${printed}`, async () => {
     const stub = new Stub({ swapped: false, revision: 6 });
@@ -382,7 +382,7 @@ test("status reports no failure tolerance if a follower can't reach another one"
   assert.match(run.printed[1] ?? "", /^Failure tolerance: 0/);
 });
 
-test("status fails with the reason of the client if no node answers", async () => {
+test("status fails with the reason of the client if no node responds", async () => {
   const stub = new Stub([REPORTS[1]]);
   stub.cluster.members = () => Promise.reject(new ConclaveError("SECRET_REQUIRED", "Set CONCLAVE_SECRET."));
   assert.match(String(await start("status", null, stub).result.catch(String)), "Set CONCLAVE_SECRET.");

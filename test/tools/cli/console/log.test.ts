@@ -45,7 +45,7 @@ test("no event has a field with the name of a common field", () => {
   }
 });
 
-test("a log entry has the present time in UTC", () => {
+test("a log entry has the current time in UTC", () => {
   const { time } = logEntry("n1", { type: "stopped" });
   assert.is(new Date(time).toISOString(), time);
   assert.ok(Math.abs(Date.now() - Date.parse(time)) < 60_000);

@@ -35,13 +35,13 @@ export const withPrompt = (body: (prompt: Prompt, connect: Connect) => Promise<v
       return {
         client,
         run: async (line) => {
-          const texts: string[] = [];
+          const outputs: string[] = [];
           // Only colours are removed: other escape sequences have to be visible to the tests.
-          const print = (text: string) => texts.push(text.replace(/\p{Cc}\[\d+m/gu, stripVTControlCharacters));
+          const print = (text: string) => outputs.push(text.replace(/\p{Cc}\[\d+m/gu, stripVTControlCharacters));
           await runCommand(CLIENT_COMMANDS, splitLine(line), { ...context, print }).catch(({ code, message }) =>
-            texts.push(`${code} ${message}`),
+            outputs.push(`${code} ${message}`),
           );
-          return texts.join("\n").replace(THIS_PROCESS, "PROCESS").replace(/ {2,}/g, " | ").split("\n");
+          return outputs.join("\n").replace(THIS_PROCESS, "PROCESS").replace(/ {2,}/g, " | ").split("\n");
         },
         json: async (line) => JSON.parse(jsonText(await runCommand(CLIENT_COMMANDS, splitLine(line), context))),
         complete: async (line) => (await complete(CLIENT_COMMANDS, [], line, context))[0],

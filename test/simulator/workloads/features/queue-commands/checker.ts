@@ -80,13 +80,13 @@ export class CommandChecker {
   ): void {
     for (const [i, { queue = request.queue, id: given, deduplication }] of request.jobs.entries()) {
       const { id, problem } = responses[i] as Pushed;
-      // The answer to a duplicate is the id of another job.
+      // The response to a duplicate is the id of another job.
       if (problem !== undefined || deduplication !== undefined) continue;
       // In the same command, the history can drop a finished job, and a later entry can replace a job.
       const mayBeGone =
         this.#finished.has(joinNames(queue, id)) || emitted.some((one) => one.id === id && one.type === "removed");
       if (!mayBeGone && recordOf({ queue, id }, machine)?.data === undefined) {
-        this.#report("queue-exact", `push answers "${id}", but ${queue} has no such job`);
+        this.#report("queue-exact", `push returns "${id}", but ${queue} has no such job`);
       }
       if (given !== undefined) continue;
       const last = this.#numbers.get(queue) ?? 0;

@@ -28,7 +28,7 @@ export class Identities {
     const [open, recent] = [this.#openJobsOf(id), this.#recent.get(id)];
     const newest = open.at(-1);
     const waiting = newest?.state === "active" ? undefined : newest;
-    // A parent is not replaced, because its children were added for its present data.
+    // A parent is not replaced, because its children were added for its current data.
     let similar = replace && waiting?.children.length ? undefined : waiting;
     if (replace) for (const older of this.#jobsOf(id)) older.isOutdated = true;
     else if (recent !== undefined) similar = this.#jobs.get(recent.job);

@@ -46,7 +46,7 @@ export class LongWork {
     this.#drains.set(id, { ...request, lastOrder: this.#jobs.nextOrder(), removed: 0, isDone: false });
   }
 
-  /** Follows one command of a drain. @param answer undefined if a timer has continued the drain */
+  /** Follows one command of a drain. @param response undefined if a timer has continued the drain */
   drain(id: string, emitted: readonly LoggedTransition[], response?: OperationStatus): void {
     const { report, count } = this.#context;
     const drain = this.#drains.get(id);
@@ -68,7 +68,7 @@ export class LongWork {
       if (!drain.isDone) count("drainsContinued");
     }
     if (response === undefined || (response.count === drain.removed && response.isDone === drain.isDone)) return;
-    report("flows-exact", `a drain answers ${JSON.stringify(response)} instead of ${JSON.stringify(drain)}`);
+    report("flows-exact", `a drain returns ${JSON.stringify(response)} instead of ${JSON.stringify(drain)}`);
   }
 
   /** Called when the default limits of the groups have changed. */

@@ -41,7 +41,7 @@ const rootsOf = (args: Args): NewJob[] =>
     ...(job.similar ?? []).map(([id, data, delayMs]) => ({ ...job, id, data, delayMs })),
   ]);
 
-/** Returns the result that a client makes of the answer to an operation, or the code of its error. */
+/** Returns the result that a client makes of the response to an operation, or the code of its error. */
 function toResult(response: unknown): boolean | "JOB_NOT_FOUND" {
   const { count, refusal } = response as OperationStatus;
   return refusal !== undefined && "job" in refusal ? "JOB_NOT_FOUND" : count > 0;
@@ -194,7 +194,7 @@ export class QueueModel {
     const similar = this.#steps.identities.findSimilar(job);
     const isReplaced = similar !== undefined && job.deduplication?.replace === true;
     const expected = `${(similar ?? job).id} ${similar !== undefined && !isReplaced}`;
-    this.#expect("identity-exclusive", `the answer to job ${job.id}`, `${pushed.id} ${pushed.isDuplicate}`, expected);
+    this.#expect("identity-exclusive", `the response to job ${job.id}`, `${pushed.id} ${pushed.isDuplicate}`, expected);
     if (similar === undefined) this.#steps.push(queue, job);
     else if (isReplaced) this.#steps.replace(similar, job);
   }
@@ -202,7 +202,8 @@ export class QueueModel {
   #take(queue: StartChecker, { consumer: requester, first = 0, count = 1 }: TakeRequest, response: TakeResponse): void {
     for (let i = 0; i < Math.min(count, response.jobs.length + 1); i++) {
       const [consumer, assigned] = [`${requester} ${first + i}`, response.jobs[i]];
-      // A client repeats its request if the answer was lost. The job of that answer might have been cancelled since.
+      // A client repeats its request if the response was lost. The job of that response might have been cancelled
+      // since.
       const held = [...queue.jobs].find((job) => job.state === "active" && job.consumer === consumer);
       const isEnded = held?.isCancelled && (assigned !== undefined || this.#hasEmitted(held, "failed"));
       if (isEnded) this.#steps.finishCancelled(held);
@@ -238,7 +239,7 @@ export class QueueModel {
     if (delayMs === 0) job.position = this.#steps.nextOrder();
   }
 
-  /** Returns the answer of the command. */
+  /** Returns the response of the command. */
   #waitForChildren(job: ModelJob, args: Args): string {
     if (!this.#isTaken(job, args)) return "lost";
     if (args.progress !== undefined) this.#steps.move(job, "progress", "active");

@@ -130,7 +130,7 @@ export class StartChecker {
     this.#passedBy.delete(groupOf(job));
   }
 
-  /** Called when a request for jobs has got its answer. */
+  /** Called when a request for jobs has received its response. */
   respond({ jobs }: TakeResponse): void {
     const job = jobs.length === 0 ? this.#findStartable() : undefined;
     if (job !== undefined)

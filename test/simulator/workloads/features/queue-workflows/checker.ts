@@ -30,7 +30,7 @@ export interface SentMessage {
 
 interface StoredMessage extends SentMessage {
   readonly sentMs: number;
-  /** The key of the call that has got it. */
+  /** The key of the call that has received it. */
   receivedBy?: string;
 }
 
@@ -155,7 +155,7 @@ export class WorkflowChecker implements RunListener {
     const isDuplicate = messageId !== undefined && this.messages.some((one) => one.messageId === messageId);
     const expected = isDuplicate ? "duplicate" : this.isOpen ? "sent" : "finished";
     if (isKept || this.isOpen ? response !== expected : response !== "finished" && response !== "not-found")
-      this.#report("messages-exact", `is ${this.state}, and answers "${response}" to "${message.value}"`);
+      this.#report("messages-exact", `is ${this.state}, and responds with "${response}" to "${message.value}"`);
     if (response === "sent") this.messages.push({ ...message, sentMs: this.#context.log.elapsedMs });
     this.#checkAwake();
   }
