@@ -187,7 +187,7 @@ test("clients of all servers acknowledge a broadcast, also with binary data", ()
     const sockets = await Promise.all([a, b, c, c].map(({ connect }) => connect()));
     for (const [i, socket] of sockets.entries()) socket.on("number", (callback) => callback(Buffer.from([i])));
     const acks: Buffer[] = await a.io.timeout(60_000).emitWithAck("number");
-    assert.ok(Buffer.isBuffer(response)) => acks.every((ack) => Buffer.isBuffer(ack)) => Buffer.isBuffer(response)));
+    assert.ok(acks.every((ack) => Buffer.isBuffer(ack)));
     assert.equal(acks.map(([i]) => i).sort(), [0, 1, 2, 3]);
     assert.equal(await a.io.to("an empty room").timeout(60_000).emitWithAck("number"), []);
     const [remote] = await a.io.in([...b.io.sockets.sockets.keys()]).fetchSockets();
