@@ -23,8 +23,8 @@ import { standardClock, standardRandom } from "./platform/runtime/clock.ts";
 import { listenToPage, pageNetwork, toSocketUrl } from "./platform/runtime/network/page-network.ts";
 import { ownFields } from "./platform/security/own-fields.ts";
 
-export type { Subscription } from "./client/topics.ts";
 export type { Change, KeyValueEntry, KeyValuePage } from "./features/key-value/responses.ts";
+export type { Subscription } from "./features/topics/client.ts";
 export { Rejection } from "./machine/typed/definition.ts";
 export type { PageActor, PageClient } from "./pages/client/client.ts";
 export type { PageState } from "./pages/client/connection.ts";

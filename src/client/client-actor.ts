@@ -16,7 +16,7 @@ import { type ActorContext, ActorSystem, type Behaviour, type Peer } from "../tr
 import { CLIENT_ACTOR, type ClientMessage, clientProtocol } from "../transport/protocol/client.ts";
 import { isSuccessor } from "../transport/protocol/cluster-id.ts";
 import { describeCall } from "../transport/protocol/target.ts";
-import { isUrgent } from "./call.ts";
+import { type CallsOptions, isUrgent } from "./call.ts";
 import { callListener } from "./call-listener.ts";
 import { type ClusterAdmin, createClusterAdmin } from "./cluster-admin.ts";
 import { Commands } from "./commands.ts";
@@ -30,8 +30,6 @@ import type { CommandOptions, ConnectOptions, ReadOptions, WatchOptions } from "
 import { Queries } from "./queries.ts";
 import { Requests } from "./requests.ts";
 import type { StateMachineClient } from "./state-machine-client.ts";
-import { Topics } from "./topics.ts";
-import { createWaits, type Waits } from "./waits.ts";
 import { Watches, type WatchSource } from "./watches.ts";
 
 /** The values that listeners receive, by the name of the event. */
@@ -39,6 +37,16 @@ export interface ClientEvents {
   /** The new leader; null if none is known. */
   leader: LeaderInfo | null;
   "link-failed": LinkFailure;
+}
+
+/** The parts of a client with which a feature reaches its soft state on the leader, see `server/soft-state.ts`. */
+export interface LeaderAccess extends CallsOptions {
+  readonly environment: ClientEnvironment;
+  readonly system: ActorSystem;
+  readonly context: ActorContext;
+  readonly leaderTracker: LeaderTracker;
+  readonly requests: Requests;
+  readonly listeners: Set<{ leaderFound(): void; leaderLost(): void }>;
 }
 
 type CommandTrace = TraceContexts["conclave.command"];
@@ -68,9 +76,8 @@ export class ClientActor implements StateMachineClient {
   /** The client's environment. Its signal `closed` is aborted when this client is closed. */
   readonly environment: ClientEnvironment;
   readonly cluster: ClusterAdmin;
-  readonly topics: Topics;
   readonly leases: Leases;
-  readonly waits: Waits;
+  readonly leaderAccess: LeaderAccess;
   readonly lastSeen = new LastSeenIndex();
   readonly #system: ActorSystem;
   readonly #knownCluster: KnownCluster;
@@ -140,11 +147,11 @@ export class ClientActor implements StateMachineClient {
           if (session != null) leader.node.tell({ type: "keep-session", ...session });
         }
         this.#requests.handleLeaderChange(leader);
-        this.topics.leaderFound();
+        for (const listener of this.leaderAccess.listeners) listener.leaderFound();
       },
       onLost: () => {
         this.#requests.handleLeaderChange(null);
-        this.topics.leaderLost();
+        for (const listener of this.leaderAccess.listeners) listener.leaderLost();
       },
       onChange: (leader) => this.#emit("leader", leader),
       onLinkFailed: (failure) => this.#emit("link-failed", failure),
@@ -159,10 +166,8 @@ export class ClientActor implements StateMachineClient {
     this.leases = new Leases(environment, clusterLeases(this.#commands, this.#requests), options.ttlMs);
     this.#queries = new Queries(shared);
     this.#watches = new Watches({ ...shared, queries: this.#queries, commands: this.#commands });
-    this.waits = createWaits(this.#requests, this.#leaderTracker);
     this.cluster = createClusterAdmin(shared);
-    const { maxValueBytes = DEFAULT_LIMITS.maxValueBytes } = options;
-    this.topics = new Topics({ ...shared, context, system: this.#system, maxValueBytes });
+    this.leaderAccess = { ...shared, context, system: this.#system, listeners: new Set() };
     this.#leaderTracker.start();
   }
 
@@ -233,7 +238,6 @@ export class ClientActor implements StateMachineClient {
 
   async close(): Promise<void> {
     this.#closing.abort(closedError());
-    this.topics.close();
     this.#leaderTracker.close();
     for (const listeners of Object.values(this.#listeners)) listeners.clear();
     await this.#system.close();

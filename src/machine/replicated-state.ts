@@ -21,7 +21,7 @@ import { type ApplyTracer, CommandRunner } from "./command-runner.ts";
 import { Deadlines } from "./deadlines.ts";
 import { FailureReports, type OnMachineFailure } from "./failure-reports.ts";
 import { Leases } from "./leases.ts";
-import type { ChangeListener, IdleWorkers, RawMachine, Topic } from "./machine.ts";
+import type { ChangeListener, RawMachine, SoftStates, Topic } from "./machine.ts";
 import { customMachineMissing } from "./machines.ts";
 import { StateQuota } from "./quota.ts";
 import { REVOCATION_TIMER, RevocationList } from "./revocation-list.ts";
@@ -110,9 +110,9 @@ export class ReplicatedState {
     this.#runner.tracer = tracer;
   }
 
-  /** Passes the idle workers of this node to all later commands and queries. */
-  setIdleWorkers(idleWorkers: IdleWorkers): void {
-    this.#runner.idleWorkers = idleWorkers;
+  /** Passes the soft states of this node to all later commands and queries. */
+  setSoftStates(softStates: SoftStates): void {
+    this.#runner.softStates = softStates;
   }
 
   /** Sets the listener that is notified of every change. */
@@ -133,8 +133,9 @@ export class ReplicatedState {
     return this.#machine.metrics();
   }
 
-  countJobs(queue: string): number {
-    return this.#machine.countJobs?.(queue, this.time.elapsedMs) ?? 0;
+  /** See `RawMachine.getTables`. */
+  getTables(machine: string): unknown {
+    return this.#machine.getTables?.(machine);
   }
 
   get version(): ClusterVersion {
@@ -323,7 +324,7 @@ export class ReplicatedState {
       elapsedMs,
       nowMs: elapsedMs + ageMs,
       revocations: this.#revocations,
-      idleWorkers: this.#runner.idleWorkers,
+      softStates: this.#runner.softStates,
       holes,
     };
     return this.#machine.query(query, time);

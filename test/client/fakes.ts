@@ -2,6 +2,9 @@
 
 import { decodeCommand, decodeQuery, encodeQuery, type KeyValueQuery } from "../../src/features/key-value/commands.ts";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
+import { waitsProtocol } from "../../src/features/queue/waits/protocol.ts";
+import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/features/topics/protocol.ts";
 import { type Client, ConclaveError, type ConnectOptions, connect } from "../../src/index.ts";
 import type { FeedBounds } from "../../src/machine/change-feed.ts";
 import { ReplicatedState } from "../../src/machine/index.ts";
@@ -32,7 +35,6 @@ import {
   nodeProtocol,
 } from "../../src/transport/protocol/node.ts";
 import { encodeOutcomes } from "../../src/transport/protocol/outcome.ts";
-import { TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../../src/transport/protocol/topics.ts";
 import { Events } from "../support/network.ts";
 import { choosePorts } from "../support/virtual-time.ts";
 
@@ -111,6 +113,8 @@ export class FakeNode {
   /** The ids of polls that clients have cancelled. */
   readonly pollsEnded = new Events<number>();
   /** The consumers whose waits clients have ended. */
+  /** Called for each wait of an idle worker. A wait never gets a response. */
+  onWait = (): void => {};
   readonly waitsEnded = new Events<string>();
   readonly kept = new Events<number>();
   readonly opened = new Events<number>();
@@ -150,6 +154,13 @@ export class FakeNode {
     const backoff = { firstMs: 5, longestMs: 50 };
     const system = new ActorSystem({ environment: realEnvironment, cluster, name: id, url, backoff });
     this.#system = system;
+    system.spawn(WAITS_ACTOR, waitsProtocol, () => (batch) => {
+      for (const delivery of batch) {
+        if (delivery.type !== "message") continue;
+        if (delivery.message.type === "wait") this.onWait();
+        else this.waitsEnded.add(delivery.message.consumer);
+      }
+    });
     system.spawn(NODE_ACTOR, nodeProtocol, (context) => (batch) => {
       for (const delivery of batch) {
         if (delivery.type === "link" && !delivery.up) this.#subscribers.delete(delivery.peer);
@@ -157,7 +168,6 @@ export class FakeNode {
         const { message, sender, responder } = delivery;
         if (message.type === "keep-session") this.kept.add(message.session);
         if (message.type === "end-poll") this.pollsEnded.add(message.id);
-        if (message.type === "end-wait") this.waitsEnded.add(message.consumer);
         if (message.type === "release-snapshot") this.released.add(message.index);
         if (responder === null) continue;
         switch (message.type) {

@@ -319,14 +319,7 @@ test("a client whose leader hangs asks all nodes for the next one, in case that 
 /** Starts the wait of an idle worker, which the nodes never answer. Returns the ids of the nodes that get the wait. */
 function startWait(client: Client, ...nodes: Fakes["n1"][]): Events<string> {
   const asked = new Events<string>();
-  for (const node of nodes) {
-    node.otherScript = [
-      () => {
-        asked.add(node.id);
-        return true;
-      },
-    ];
-  }
+  for (const node of nodes) node.onWait = () => asked.add(node.id);
   const request = { queue: "q", consumer: "c", count: 1 };
   client["queueContext"].waits.wait(request, new AbortController().signal).catch(() => {});
   return asked;

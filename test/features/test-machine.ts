@@ -2,6 +2,8 @@
 
 import { Readable } from "node:stream";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { WAITS_ACTOR } from "../../src/features/queue/waits/idle-workers.ts";
+import { countAvailableJobs } from "../../src/features/queue/waits/leader.ts";
 import { type ApplyContext, type Attachments, Machines, type Timers } from "../../src/machine/index.ts";
 import { UNLIMITED } from "../../src/machine/quota.ts";
 import type { AnyMachine } from "../../src/machine/typed/definition.ts";
@@ -79,7 +81,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 
   /** The number of a queue's jobs for which a leader would notify idle workers. */
   countJobs(queue: string): number {
-    return this.#machines.countJobs(queue, this.nowMs);
+    return countAvailableJobs(this.#machines, queue, this.nowMs);
   }
 
   /** The encoded response to a query, as a client receives it. */
@@ -170,7 +172,9 @@ export class TestMachine<C extends Functions, Q extends Functions> {
       timers,
       quota: this.quota,
       attachments,
-      idleWorkers: { handleChange: (queue) => this.onQueueChange(queue), handleTake: () => {} },
+      softStates: new Map([
+        [WAITS_ACTOR, { handleChange: (queue: string) => this.onQueueChange(queue), handleTake: () => {} }],
+      ]),
     };
   }
 }

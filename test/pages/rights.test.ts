@@ -1,11 +1,11 @@
 /** Sends every request of the protocol with every kind of token. */
 
 import * as assert from "uvu/assert";
+import { REVOCATIONS } from "../../src/features/topics/protocol.ts";
 import { type Allow, defineActor } from "../../src/index.ts";
 import type { FromPage } from "../../src/pages/protocol.ts";
 import { decodeValue } from "../../src/platform/codec/value-codec.ts";
 import { NOT_FOR_TOKENS } from "../../src/platform/security/rights.ts";
-import { REVOCATIONS } from "../../src/transport/protocol/topics.ts";
 import { eventually } from "../support/network.ts";
 import { secretFor, tokenFor } from "../support/secure-cluster.ts";
 import { virtualSuite } from "../support/suite.ts";

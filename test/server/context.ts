@@ -105,8 +105,10 @@ export function createContext(options: ContextOptions = {}): TestContext {
     }) as SnapshotStore,
     getDiskSpace: async () => null,
     identity,
+    softStates: [],
     system: {
       processId: "n1",
+      spawn: () => {},
       adoptClusterId: () => Promise.resolve(),
       joinExisting: () => {},
       restore: null,

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import * as os from "node:os";
 import * as path from "node:path";
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
+import { SOFT_STATES } from "../../src/features/soft-states.ts";
 import { type Client, ConclaveError, type ConnectOptions, connect, type NodeEvent } from "../../src/index.ts";
 import { getPage } from "../../src/live-page/page.ts";
 import type { RawMachine } from "../../src/machine/index.ts";
@@ -110,6 +111,7 @@ export class InProcessCluster {
       allowedOrigins: [],
       dataDir: path.join(this.folder, id),
       machine: changes.machine ?? new KeyValueMachine(),
+      softStates: SOFT_STATES,
       getPage,
       timing: this.timing,
       limits: { ...this.#limits, ...changes.limits },

@@ -63,6 +63,7 @@ async function startNode(): Promise<{ readonly node: NodeActor; deliver(delivery
     getDiskSpace: async () => null,
     ifLocked: (run: () => void) => run(),
     rejectSecrets: () => {},
+    softStates: [],
     raft: createRaft(config, { ...recovery.recovered, isAdmitted: true }, clock.nowMs(), 1),
     replicated: new ReplicatedState(new KeyValueMachine(), () => {}),
     wal,

@@ -2,6 +2,7 @@
 
 import { KeyValueMachine } from "../../src/features/key-value/machine.ts";
 import { BUILT_IN_MACHINES } from "../../src/features/machines.ts";
+import { SOFT_STATES } from "../../src/features/soft-states.ts";
 import { connect } from "../../src/index.ts";
 import { Machines } from "../../src/machine/index.ts";
 import { DEFAULT_LIMITS } from "../../src/platform/limits.ts";
@@ -42,7 +43,7 @@ export async function recordTraffic(cluster: string): Promise<readonly Conversat
     for (const { id, url } of members) {
       const host = new URL(url).hostname;
       const machine = new Machines(new KeyValueMachine(), BUILT_IN_MACHINES);
-      const own = { environment: createEnvironment(host), host, machine, dataDir: `/${id}` };
+      const own = { environment: createEnvironment(host), host, machine, softStates: SOFT_STATES, dataDir: `/${id}` };
       await startNode({ ...common, ...own, id, members, directories: [DIRECTORY], timing, onFatal: () => {} });
     }
     const client = await connect({ directories: [DIRECTORY], cluster, environment: createEnvironment("client") });

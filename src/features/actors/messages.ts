@@ -5,8 +5,6 @@
 
 import * as v from "valibot";
 import type { CallOptions } from "../../client/options.ts";
-import type { Presence, PresenceOptions } from "../../client/presence.ts";
-import type { Channel, Route, SubscribeOptions, Subscription } from "../../client/topics.ts";
 import { Rejection } from "../../machine/typed/definition.ts";
 import { describeInvalidValue } from "../../platform/codec/program-values.ts";
 import { decodeUntrusted, decodeValue, encodeValue } from "../../platform/codec/value-codec.ts";
@@ -14,8 +12,10 @@ import { ConclaveError, hasCode, isErrorCode, messageOf } from "../../platform/e
 import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import { formatStack } from "../../platform/stack.ts";
-import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT } from "../shared/arguments.ts";
+import type { Channel, Route, SubscribeOptions, Subscription } from "../topics/client.ts";
+import type { Presence, PresenceOptions } from "../topics/presence.ts";
+import type { Forwarded } from "../topics/protocol.ts";
 import type { CallAttempt } from "./machine/saved-calls.ts";
 
 export interface Messenger {

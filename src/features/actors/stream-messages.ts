@@ -7,8 +7,8 @@
  */
 
 import * as v from "valibot";
-import type { Forwarded } from "../../transport/protocol/topics.ts";
 import { BYTES, COUNT, text } from "../shared/arguments.ts";
+import type { Forwarded } from "../topics/protocol.ts";
 import { type ActorResponse, RESPONSE, readBody } from "./messages.ts";
 
 export const STREAM: ActorResponse = { type: "done", result: new Uint8Array(), isSaved: false, isStream: true };

@@ -11,7 +11,6 @@ import {
   type ReadOptions,
   SIGNAL_OPTIONS,
 } from "../../client/options.ts";
-import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../../client/topics.ts";
 import { nameCallers } from "../../platform/caller.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
 import { ConclaveError, invalidArgument } from "../../platform/errors.ts";
@@ -19,6 +18,7 @@ import { checkOptions } from "../../platform/options.ts";
 import { checkDuration, requireDelay, toTimeMs } from "../../platform/when.ts";
 import { translateRejections } from "../shared/rejections.ts";
 import { withTimeout } from "../shared/waiting.ts";
+import { SUBSCRIBE_OPTIONS, type SubscribeOptions, type Subscription } from "../topics/client.ts";
 import { MAX_BYTES, MAX_ITEMS } from "./bounds.ts";
 import { JOBS, type Release, STARTS_AND_JOBS, type Subject } from "./caller/call-order.ts";
 import { finishOperation } from "./caller/operations.ts";

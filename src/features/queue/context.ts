@@ -1,6 +1,5 @@
 /** The parts of a client that the code in `caller` and `worker` uses. */
 
-import type { Waits } from "../../client/waits.ts";
 import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
 import type { Reloads } from "../reloads.ts";
@@ -8,6 +7,7 @@ import type { CallOrder } from "./caller/call-order.ts";
 import type { JobWatches } from "./caller/job-watches.ts";
 import type { QueueAccess } from "./feed.ts";
 import type { NewJob, PushTarget } from "./machine/producers.ts";
+import type { Waits } from "./waits/client.ts";
 import type { OpenJobs } from "./worker/open-jobs.ts";
 
 /**

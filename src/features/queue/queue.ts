@@ -1,8 +1,8 @@
 /** The interface of a work queue. */
 
 import type { CallOptions, ReadOptions } from "../../client/options.ts";
-import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { DateObject } from "../../platform/codec/plain-value.ts";
+import type { SubscribeOptions, Subscription } from "../topics/client.ts";
 import type { FlowNode, JobInfo, ListedJob } from "./caller/reader.ts";
 import type { StepInfo } from "./caller/timeline.ts";
 import type { QueueEvent } from "./events.ts";

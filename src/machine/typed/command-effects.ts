@@ -30,7 +30,7 @@ export class CommandEffects implements CommandContext {
   readonly caller: string | null;
   readonly revocations: RevocationReader | undefined;
   readonly traceparent: string | undefined;
-  readonly idleWorkers: ApplyContext["idleWorkers"];
+  readonly softStates: ApplyContext["softStates"];
   readonly loggedAt: number;
   readonly elapsedMs: number;
   readonly revision: number;
@@ -62,7 +62,7 @@ export class CommandEffects implements CommandContext {
     this.caller = context.caller;
     this.revocations = context.revocations;
     this.traceparent = context.traceparent;
-    this.idleWorkers = context.idleWorkers;
+    this.softStates = context.softStates;
     this.loggedAt = context.loggedAt;
     this.elapsedMs = context.elapsedMs;
     this.serial = serial;

@@ -39,8 +39,8 @@ export interface CommandContext<Change = unknown> {
   emit(change: Change, topic?: string): void;
   /** Lets the leader report a problem that no caller learns of, if the command succeeds. The state does not change. */
   warn(warning: MachineWarning): void;
-  /** See `IdleWorkers`. A report does no harm if the command fails afterwards. */
-  readonly idleWorkers: ApplyContext["idleWorkers"];
+  /** See `SoftStates`. A report to a soft state is not undone if the command fails afterwards. */
+  readonly softStates: ApplyContext["softStates"];
   /**
    * Runs a command of this machine once, after `delayMs`. Replaces a timer with the same id. Changes of the leader,
    * restarts and downtime do not extend the delay. If the timer's command throws, even a `Rejection`, that is
@@ -83,8 +83,8 @@ export interface CommandContext<Change = unknown> {
 export interface QueryContext {
   /** The present time on the scale of `elapsedMs`. Use it only for display, because it differs between nodes. */
   readonly nowMs: number;
-  /** See `IdleWorkers`. */
-  readonly idleWorkers: QueryTime["idleWorkers"];
+  /** See `SoftStates`. */
+  readonly softStates: QueryTime["softStates"];
   readonly revocations?: RevocationReader | undefined;
   /** The revision of the latest change. Subscribe from `revision + 1` to receive all later changes. */
   readonly revision: number;

@@ -4,10 +4,10 @@
 
 import { callListener } from "../../client/call-listener.ts";
 import type { CallOptions, ListOptions } from "../../client/options.ts";
-import type { Subscription } from "../../client/topics.ts";
 import { createActorProxy } from "../../features/actors/by-name.ts";
 import type { AnyActor, CalledMethods, MessageOf, Subscribe } from "../../features/actors/definition.ts";
 import type { Change, KeyValueEntry, KeyValuePage } from "../../features/key-value/responses.ts";
+import type { Subscription } from "../../features/topics/client.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { type ConclaveError, invalidArgument } from "../../platform/errors.ts";

@@ -3,8 +3,8 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { callListener } from "../../client/call-listener.ts";
-import type { SubscribeOptions, Subscription } from "../../client/topics.ts";
 import type { Positioned } from "../../features/actors/messages.ts";
+import type { SubscribeOptions, Subscription } from "../../features/topics/client.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { decodeValue } from "../../platform/codec/value-codec.ts";
 import { type ConclaveError, hasCode } from "../../platform/errors.ts";

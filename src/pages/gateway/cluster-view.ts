@@ -6,14 +6,14 @@
  * leader or the connection to it changes.
  */
 
-import type { Subscription } from "../../client/topics.ts";
 import type { GatewayContext } from "../../features/client.ts";
+import type { Subscription } from "../../features/topics/client.ts";
+import { REVOCATIONS } from "../../features/topics/protocol.ts";
 import { Backoff } from "../../platform/retry.ts";
 import { type Resolvers, withResolvers } from "../../platform/runtime/async/resolvers.ts";
 import type { Timer } from "../../platform/runtime/environment.ts";
 import { RevokedIds } from "../../platform/security/revoked-ids.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
-import { REVOCATIONS } from "../../transport/protocol/topics.ts";
 
 /** Pages wait this long for the cluster, which covers an election. Then another server might serve them better. */
 const LOST_AFTER_MS = 5_000;

@@ -10,12 +10,12 @@
 import { splitName } from "../../features/actors/machine/state.ts";
 import type { UserReport } from "../../features/actors/messages.ts";
 import type { GatewayContext } from "../../features/client.ts";
+import { USERS_PREFIX } from "../../features/topics/protocol.ts";
 import { textBytes } from "../../platform/codec/bytes.ts";
 import { hasCode, messageOf } from "../../platform/errors.ts";
 import { Backoff, isRetryable } from "../../platform/retry.ts";
 import { sleep } from "../../platform/runtime/async/abort.ts";
 import { warn } from "../../platform/runtime/process/warning.ts";
-import { USERS_PREFIX } from "../../transport/protocol/topics.ts";
 
 interface Batch {
   readonly type: string;

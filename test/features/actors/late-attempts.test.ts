@@ -2,12 +2,12 @@
 
 import * as assert from "uvu/assert";
 import { DEFAULT_TTL_MS } from "../../../src/client/leases.ts";
-import type { Route } from "../../../src/client/topics.ts";
 import { Actors } from "../../../src/features/actors/client.ts";
 import { Attempts, MAX_REPEATED } from "../../../src/features/actors/executor/attempts.ts";
 import { actors } from "../../../src/features/actors/machine/machine.ts";
 import { GENERATION_MS } from "../../../src/features/actors/machine/saved-calls.ts";
 import type { ActorCall, Messenger } from "../../../src/features/actors/messages.ts";
+import type { Route } from "../../../src/features/topics/client.ts";
 import { type Client, defineActor, Rejection } from "../../../src/index.ts";
 import { ConclaveError } from "../../../src/platform/errors.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";

@@ -15,10 +15,10 @@ import {
   type Messenger,
   type ResponseMessage,
 } from "../../../src/features/actors/messages.ts";
+import type { Forwarded } from "../../../src/features/topics/protocol.ts";
 import type { Client } from "../../../src/index.ts";
 import { encodeValue } from "../../../src/platform/codec/value-codec.ts";
 import { createClientEnvironment } from "../../../src/platform/runtime/client-environment.ts";
-import type { Forwarded } from "../../../src/transport/protocol/topics.ts";
 import { eventually } from "../../support/network.ts";
 import { tokenFor, withSecureCluster } from "../../support/secure-cluster.ts";
 

@@ -1,8 +1,8 @@
 /** Workers that wait for a job, beside others that have died or do not respond. */
 
 import * as assert from "uvu/assert";
+import { MAX_RESPONSE_MS } from "../../../src/features/queue/waits/leader.ts";
 import type { Client } from "../../../src/index.ts";
-import { MAX_RESPONSE_MS } from "../../../src/server/requests/waits.ts";
 import { type TestCluster, testCluster } from "../../../src/tools/testing/index.ts";
 import { eventually } from "../../support/network.ts";
 import { virtualSuite } from "../../support/suite.ts";

@@ -9,6 +9,15 @@ import * as assert from "uvu/assert";
 import { custom } from "../../../src/features/custom/machine.ts";
 import type { Command, KeyValueQuery } from "../../../src/features/key-value/commands.ts";
 import { BUILT_IN_MACHINES } from "../../../src/features/machines.ts";
+import { WAITS_ACTOR } from "../../../src/features/queue/waits/idle-workers.ts";
+import { type WaitMessage, waitsProtocol } from "../../../src/features/queue/waits/protocol.ts";
+import {
+  NO_VALUE,
+  TOPIC_RIGHTS,
+  TOPICS_ACTOR,
+  type TopicRequestType,
+  topicsProtocol,
+} from "../../../src/features/topics/protocol.ts";
 import { hasCode } from "../../../src/index.ts";
 import { ByteWriter } from "../../../src/platform/codec/bytes.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
@@ -28,13 +37,6 @@ import { encodeBatch, encodeList } from "../../../src/transport/protocol/entry.t
 import { encodeLeaseCommand } from "../../../src/transport/protocol/leases.ts";
 import { NODE_ACTOR, NODE_RIGHTS, type NodeMessage, nodeProtocol } from "../../../src/transport/protocol/node.ts";
 import { type Target, writeTarget } from "../../../src/transport/protocol/target.ts";
-import {
-  NO_VALUE,
-  TOPIC_RIGHTS,
-  TOPICS_ACTOR,
-  type TopicRequestType,
-  topicsProtocol,
-} from "../../../src/transport/protocol/topics.ts";
 import { SECRET, secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
 import { suite } from "../../support/suite.ts";
 import { choosePorts } from "../../support/virtual-time.ts";
@@ -108,9 +110,12 @@ const NODE_SAMPLES: { readonly [Type in NodeMessage["type"]]?: NodeMessage } = {
   "open-session": { type: "open-session", secret: "" },
   "keep-session": { type: "keep-session", session: 0, secret: "" },
   "renew-lease": { type: "renew-lease", id: "lease" },
+  "end-poll": { type: "end-poll", id: 1 },
+};
+
+const WAIT_SAMPLES: Record<WaitMessage["type"], WaitMessage> = {
   wait: { type: "wait", queue: "has a job", consumer: "t", count: 1 },
   "end-wait": { type: "end-wait", consumer: "other" },
-  "end-poll": { type: "end-poll", id: 1 },
 };
 
 const messagesTo = (to: string, actor: string, protocol: Protocol<unknown, unknown>, names: readonly string[]) =>
@@ -128,6 +133,10 @@ const CALLS: readonly Call[] = [
   ...messagesTo("the leader", TOPICS_ACTOR, topicsProtocol, Object.keys(TOPIC_RIGHTS)).map((call) => ({
     ...call,
     messages: [{ type: call.name as TopicRequestType, topic: KEY, id: "", value: NO_VALUE }],
+  })),
+  ...messagesTo("the leader", WAITS_ACTOR, waitsProtocol, Object.keys(WAIT_SAMPLES)).map((call) => ({
+    ...call,
+    messages: [WAIT_SAMPLES[call.name as WaitMessage["type"]]],
   })),
   ...callsOfSpace(""),
   ...MACHINE_CALLS,

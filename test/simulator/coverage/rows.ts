@@ -72,13 +72,12 @@ const ROWS: Readonly<Record<string, readonly string[]>> = {
     "server/membership/generation",
   ],
   "typed machines": ["machine/typed/", "client/machine-"],
-  "topics and presence": ["client/topic", "client/presence", "server/requests/topics"],
   client: ["client.ts", "features/base-", "features/client.ts", "features/options.ts"],
   security: ["platform/security/"],
   discovery: ["server/discovery/", "join/replica"],
   directory: ["server/directory/"],
   platform: ["index.ts"],
-  "features/shared": ["features/machines.ts", "features/backend.ts"],
+  "features/shared": ["features/machines.ts", "features/soft-states.ts", "features/backend.ts"],
 };
 
 /** Returns the row of a file in src/; null if it is not counted. A new folder gets a row of its own. */

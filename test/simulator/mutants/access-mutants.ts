@@ -88,7 +88,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     rule: "A secret that only reads can't call actors.",
     ...ADVERSARY,
     caughtBy: ["access-limited"],
-    edits: [{ file: "transport/protocol/topics.ts", find: 'call: "write"', replace: 'call: "read"' }],
+    edits: [{ file: "features/topics/protocol.ts", find: 'call: "write"', replace: 'call: "read"' }],
   },
   {
     name: "name-allows-longer-names",
@@ -246,7 +246,7 @@ export const ACCESS_MUTANTS: readonly Mutant[] = [
     caughtBy: ["secrets-kept"],
     edits: [
       {
-        file: "server/requests/topics.ts",
+        file: "features/topics/leader.ts",
         find: "        const caller = this.#byAddress.get(name);\n",
         replace:
           '        const caller = this.#byAddress.get(name);\n        for (const other of this.#byAddress.values()) {\n          if (other !== caller) this.#send(other, encode("response", RESPONSES, "", value));\n        }\n',

@@ -154,7 +154,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     profile: "faulty",
     features: ["topics"],
     caughtBy: ["topics-exact", "resources-released"],
-    edits: [{ file: "client/topics.ts", find: "() => reportGap(all),", replace: "() => {}," }],
+    edits: [{ file: "features/topics/client.ts", find: "() => reportGap(all),", replace: "() => {}," }],
   },
   {
     name: "dead-member-stays-present",
@@ -164,7 +164,7 @@ export const FEATURE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["resources-released"],
     edits: [
       {
-        file: "server/requests/topics.ts",
+        file: "features/topics/leader.ts",
         find: "for (const member of subscriber.members) yield* this.#leave(member);",
         replace: "",
       },

@@ -69,7 +69,7 @@ export const PAGE_MUTANTS: readonly Mutant[] = [
     caughtBy: ["access-limited"],
     edits: [
       {
-        file: "server/requests/topics.ts",
+        file: "features/topics/leader.ts",
         find: 'yield* this.#publish("broadcast", REVOCATIONS, encodeValue(delivery.event.revocation));',
         replace: "",
       },

@@ -21,7 +21,13 @@ export const USER_MUTANTS: readonly Mutant[] = [
     ...USERS,
     profile: "faulty",
     caughtBy: ["users-exact", "hooks-paired"],
-    edits: [{ file: "client/presence.ts", find: "for (const own of this.#own) {", replace: "for (const own of []) {" }],
+    edits: [
+      {
+        file: "features/topics/presence.ts",
+        find: "for (const own of this.#own) {",
+        replace: "for (const own of []) {",
+      },
+    ],
   },
   {
     name: "new-subject-not-reported",

@@ -2,10 +2,10 @@
 
 import type { Mutant } from "./mutant.ts";
 
-const LEADER = "server/requests/waits.ts";
-const CLIENT = "client/waits.ts";
+const LEADER = "features/queue/waits/leader.ts";
+const CLIENT = "features/queue/waits/client.ts";
 const SETTLE = "features/queue/machine/settle.ts";
-const REPORT = "context.idleWorkers?.handleChange(name);";
+const REPORT = "workerReportsOf(context)?.handleChange(name);";
 const WAITS = { profile: "calm", features: ["queue-waits"], caughtBy: ["jobs-start"] } as const;
 
 /** Reports the change of a queue only under a condition. */
@@ -95,7 +95,7 @@ export const WAIT_MUTANTS: readonly Mutant[] = [
     features: ["queues"],
     faultKinds: ["client-crash"],
     caughtBy: ["resources-released"],
-    edits: [{ file: "server/delivery-handler.ts", find: "waits.handleLinkLost(peer);", replace: "" }],
+    edits: [{ file: LEADER, find: "this.#handleLinkLost(delivery.peer);", replace: ";" }],
   },
   {
     name: "aborted-wait-stays",

@@ -56,8 +56,6 @@ const NODE_MESSAGES: { readonly [T in NodeMessage["type"]]: fc.Arbitrary<NodeMes
   "keep-session": fc.record({ type: literal("keep-session"), session: count, secret: name }),
   "renew-lease": fc.record({ type: literal("renew-lease"), id: fc.stringMatching(/^[\w-]{1,64}$/) }),
   poll: fc.record({ type: literal("poll"), id: count, waitMs: count, query: bytes }),
-  wait: fc.record({ type: literal("wait"), queue: name, consumer: name, count: fc.integer({ min: 1 }) }),
-  "end-wait": fc.record({ type: literal("end-wait"), consumer: name }),
   "end-poll": fc.record({ type: literal("end-poll"), id: count }),
   subscribe: fc.record({ type: literal("subscribe") }),
   status: fc.record({ type: literal("status") }),
@@ -120,7 +118,6 @@ const NODE_RESPONSES: { readonly [T in NodeResponse["type"]]: fc.Arbitrary<NodeR
   results: fc.record({ type: literal("results"), index: count, results: bytes }),
   session: fc.record({ type: literal("session"), session: count }),
   leader: fc.record({ type: literal("leader"), view }),
-  notified: fc.record({ type: literal("notified"), share: fc.option(fc.integer({ min: 1 }), { nil: null }) }),
   polled: fc.record({ type: literal("polled"), result: fc.option(bytes, { nil: null }) }),
   done: fc.record({ type: literal("done") }),
   description: fc.record({

@@ -17,7 +17,7 @@ import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { type TraceContexts, tracing } from "../../../platform/runtime/process/tracing.ts";
 import { HANDLED_BYTES_PER_MS, TokenRate } from "../../../platform/security/token-limits.ts";
-import { RESPONSES } from "../../../transport/protocol/topics.ts";
+import { RESPONSES } from "../../topics/protocol.ts";
 import type { ActorExecutor } from "../executor/executor.ts";
 import type { MethodRun } from "../executor/method-run.ts";
 import type { actors } from "../machine/machine.ts";

@@ -9,7 +9,7 @@ import { decodeUntrusted } from "../../../platform/codec/value-codec.ts";
 import { checkOptions } from "../../../platform/options.ts";
 import { sleep } from "../../../platform/runtime/async/abort.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import { RESPONSES } from "../../../transport/protocol/topics.ts";
+import { RESPONSES } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors, ExecutorRequest } from "../machine/machine.ts";
 import { SLOTS } from "../machine/state.ts";

@@ -9,9 +9,9 @@ import { sizeOf } from "../../../machine/size.ts";
 import { decodeState } from "../../../platform/codec/value-codec.ts";
 import { ConclaveError, invalidArgument, messageOf, shorten } from "../../../platform/errors.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import { NO_VALUE } from "../../../transport/protocol/topics.ts";
 import { linkExpiringSignal } from "../../shared/expiring-signal.ts";
 import type { Turns } from "../../shared/turns.ts";
+import { NO_VALUE } from "../../topics/protocol.ts";
 import type { ActorClient, AnyActor } from "../definition.ts";
 import { type ActorTimer, isSentCall, type TakenCall } from "../machine/state.ts";
 import {

@@ -14,8 +14,8 @@ import * as v from "valibot";
 import { ConclaveError } from "../../../platform/errors.ts";
 import { Alarm } from "../../../platform/runtime/async/alarm.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
-import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { COUNT } from "../../shared/arguments.ts";
+import type { Forwarded } from "../../topics/protocol.ts";
 import { type ActorCall, idOf, KEEP_ALIVE_MS, readBody } from "../messages.ts";
 import type { CallingMethod } from "./calling-method.ts";
 

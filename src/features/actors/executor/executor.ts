@@ -15,9 +15,9 @@ import { withoutContext } from "../../../platform/runtime/async/async-context.ts
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment } from "../../../platform/runtime/environment.ts";
 import { warn } from "../../../platform/runtime/process/warning.ts";
-import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { translateRejections } from "../../shared/rejections.ts";
 import { Turns } from "../../shared/turns.ts";
+import type { Forwarded } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
 import type { actors } from "../machine/machine.ts";
 import { splitName } from "../machine/state.ts";

@@ -6,13 +6,13 @@
  */
 
 import * as v from "valibot";
-import type { PresenceChange } from "../../../client/presence.ts";
 import { MAX_TOPIC_LENGTH } from "../../../platform/limits.ts";
 import { retryUntilAvailable } from "../../../platform/retry.ts";
 import { SeededMap } from "../../../platform/runtime/collections/seeded-map.ts";
 import type { ClientEnvironment, Timer } from "../../../platform/runtime/environment.ts";
-import { USERS_PREFIX } from "../../../transport/protocol/topics.ts";
 import { text } from "../../shared/arguments.ts";
+import type { PresenceChange } from "../../topics/presence.ts";
+import { USERS_PREFIX } from "../../topics/protocol.ts";
 import type { AnyActor } from "../definition.ts";
 import { USER } from "../machine/arguments.ts";
 import type { Messenger, UserReport } from "../messages.ts";

@@ -11,8 +11,8 @@ import type { ClientEnvironment } from "../../../platform/runtime/environment.ts
 import { warn } from "../../../platform/runtime/process/warning.ts";
 import { HANDLED_BYTES_PER_MS, TOKEN_LIMITS, TokenLimit, TokenRate } from "../../../platform/security/token-limits.ts";
 import { isTraceparent } from "../../../transport/protocol/entry.ts";
-import type { Forwarded } from "../../../transport/protocol/topics.ts";
 import { BYTES, COUNT, list, text } from "../../shared/arguments.ts";
+import type { Forwarded } from "../../topics/protocol.ts";
 import { CALLING_TIMER, MAX_CONVERSATION_LENGTH } from "../machine/arguments.ts";
 import { GENERATION_MS } from "../machine/saved-calls.ts";
 import { splitName } from "../machine/state.ts";

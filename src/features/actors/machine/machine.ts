@@ -13,7 +13,6 @@ import type { WorkKind } from "../../../machine/quota.ts";
 import { type CommandContext, defineChanges, defineMachine, Rejection } from "../../../machine/typed/definition.ts";
 import { NO_NAME } from "../../../machine/typed/tables.ts";
 import type { Metric } from "../../../platform/codec/prometheus.ts";
-import { ACTORS } from "../../../transport/protocol/topics.ts";
 import { full } from "../../shared/checks.ts";
 import { ACTOR_ARGS } from "./arguments.ts";
 import { type ActorChange, applyChange } from "./changes.ts";
@@ -114,7 +113,7 @@ const MAX_PAGE_SIZE = 1_000;
 
 /** The state machine of `client.actor`. */
 export const actors = defineMachine({
-  name: ACTORS,
+  name: "actors",
   state: () => new State(),
   key: "name",
   timerCommands: ["callDue", "resumeCalls", "forgetCalls", "deleteRows", "leave", "forgetExecutor"],

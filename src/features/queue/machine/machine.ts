@@ -14,7 +14,6 @@ import { consumerCommands } from "./attempts.ts";
 import { bullmqCommands, bullmqQueries } from "./bullmq/commands.ts";
 import { releaseWaitingParents } from "./bullmq/dependencies.ts";
 import { deduplicationCommands } from "./deduplication.ts";
-import { availableJobs } from "./groups.ts";
 import { journalCommands, journalQueries } from "./journal.ts";
 import { createQueueKinds } from "./kinds.ts";
 import { waitForChildren } from "./late-children.ts";
@@ -51,10 +50,6 @@ export const queues = defineMachine({
   // More changes would be most of the state of an empty queue, and would slow each snapshot and takeover.
   changes: defineChanges<QueueChange>({ maxCount: 16_384 }),
   metrics: metricsOf,
-  countJobs({ queues }, name, elapsedMs) {
-    const queue = queues.get(name);
-    return queue === undefined ? 0 : availableJobs(queue, { elapsedMs });
-  },
   args: createQueueArgs(),
   kinds: createQueueKinds(),
   commands: settling(

@@ -23,6 +23,7 @@ import {
   stateOfAny,
   sumOfBytes,
 } from "../records.ts";
+import { idleWorkersOf } from "../waits/idle-workers.ts";
 import { ITEM_BYTES } from "./batch.ts";
 import { holderOf } from "./deduplication.ts";
 import { groupRow, limitOfGroup, limitsOf, waitingFor } from "./groups.ts";
@@ -272,13 +273,13 @@ export function* namesOf({ queues, history }: State): Generator<string> {
 }
 
 /** Like `namesOf`, with the queues that have only idle workers. */
-export const namesInUse = (state: State, { idleWorkers }: QueryContext): Set<string> =>
-  new Set([...namesOf(state), ...(idleWorkers?.queues() ?? [])]);
+export const namesInUse = (state: State, context: QueryContext): Set<string> =>
+  new Set([...namesOf(state), ...(idleWorkersOf(context)?.queues() ?? [])]);
 
-function statusOf({ queues }: State, name: string, { idleWorkers }: QueryContext): QueueStatus {
+function statusOf({ queues }: State, name: string, context: QueryContext): QueueStatus {
   const queue = queues.get(name);
   return {
-    idleWorkers: idleWorkers?.countClients(name) ?? 0,
+    idleWorkers: idleWorkersOf(context)?.countClients(name) ?? 0,
     bytes: queue?.dataBytes ?? 0,
     ...toPauseStatus(queue?.row.pause ?? null),
   };

@@ -6,6 +6,7 @@
  */
 
 import type { Notice, Transition } from "../transitions.ts";
+import { workerReportsOf } from "../waits/idle-workers.ts";
 import { NO_STARTS, rateLimitEndMs } from "./limits.ts";
 import type { Context, QueueRow, QueueState, State } from "./state.ts";
 
@@ -99,7 +100,7 @@ function settle(queue: QueueState, context: Context): void {
   const { state, name } = queue;
   emitTransitions(queue, isDrained(queue), context);
   warnOfFailures(queue, context);
-  context.idleWorkers?.handleChange(name);
+  workerReportsOf(context)?.handleChange(name);
   const timerMs = nextWakeMs(queue);
   if (timerMs !== queue.row.timerMs) {
     queue.update({ timerMs });

@@ -11,6 +11,7 @@ import {
   type OpenJob,
   sumOfBytes,
 } from "../records.ts";
+import { workerReportsOf } from "../waits/idle-workers.ts";
 import { assign, cancelStalledAttempt, heldJob, restartDeadline, type Start } from "./attempts.ts";
 import { type JobRecordView, recordOf } from "./bullmq/inspect.ts";
 import { countThrottledStart, getThrottledMs, type Throttled } from "./bullmq/throttle.ts";
@@ -67,7 +68,7 @@ export interface TakeResponse {
 export function take(state: State, request: TakeRequest, context: Context): TakeResponse {
   const { queue: name, consumer, first } = request;
   const queue = openQueue(state, name);
-  context.idleWorkers?.handleTake(consumer);
+  workerReportsOf(context)?.handleTake(consumer);
   const jobs = takeJobs(queue, request, context);
   // Starts the counters of a new queue at 0, because an alert can see only the growth of a counter that exists.
   if (jobs.length === 0) state.statistics.count(name, [], 0, context.elapsedMs, state.queues);

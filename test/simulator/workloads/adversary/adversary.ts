@@ -4,6 +4,14 @@
  * its worker has an entrance, the attacker sends its messages through gateways, where it must have the same rights.
  */
 
+import { WAITS_ACTOR } from "../../../../src/features/queue/waits/idle-workers.ts";
+import { type Share, type WaitMessage, waitsProtocol } from "../../../../src/features/queue/waits/protocol.ts";
+import {
+  subscriberProtocol,
+  TOPICS_ACTOR,
+  type TopicRequest,
+  topicsProtocol,
+} from "../../../../src/features/topics/protocol.ts";
 import { ByteWriter } from "../../../../src/platform/codec/bytes.ts";
 import { ConclaveError, type ErrorCode } from "../../../../src/platform/errors.ts";
 import type { Network } from "../../../../src/platform/runtime/environment.ts";
@@ -16,12 +24,6 @@ import {
   type NodeResponse,
   nodeProtocol,
 } from "../../../../src/transport/protocol/node.ts";
-import {
-  subscriberProtocol,
-  TOPICS_ACTOR,
-  type TopicRequest,
-  topicsProtocol,
-} from "../../../../src/transport/protocol/topics.ts";
 import { CLUSTER, getUrl } from "../../cluster/settings.ts";
 import type { ReportViolation } from "../../invariants.ts";
 import type { Worker } from "../../workload.ts";
@@ -31,10 +33,12 @@ import {
   createCommand,
   createNodeMessage,
   createTopicRequest,
+  createWaitMessage,
   type Knowledge,
   mutateBytes,
   NODE_TYPES,
   TOPIC_TYPES,
+  WAIT_TYPES,
 } from "./attacks.ts";
 import { SECRET } from "./names.ts";
 import type { Role } from "./roles.ts";
@@ -100,6 +104,7 @@ export class Adversary {
       (options) => this.request(createTopicRequest(prng, prng.pick(TOPIC_TYPES), knowledge), options),
       (options) => this.request(createTopicRequest(prng, prng.pick(SUBSCRIPTIONS), knowledge), options),
       (options) => this.request(createActorCall(prng, knowledge), options),
+      (options) => this.wait(createWaitMessage(prng, prng.pick(WAIT_TYPES)), options),
     ];
     const url = prng.chance(0.2) ? getUrl(prng.pick(nodes)) : undefined;
     const send = () => prng.pick(attacks)({ url, isDamaged: prng.chance(0.15), isTell: prng.chance(0.1) });
@@ -112,6 +117,10 @@ export class Adversary {
 
   request(request: TopicRequest, options: SendOptions = {}): Promise<number | ErrorCode> {
     return this.#send(TOPICS_ACTOR, topicsProtocol, this.role.allowsRequest, request, options);
+  }
+
+  wait(message: WaitMessage, options: SendOptions = {}): Promise<Share | ErrorCode> {
+    return this.#send(WAITS_ACTOR, waitsProtocol, () => this.role.canWait, message, options);
   }
 
   async openSession(): Promise<number | undefined> {

@@ -17,8 +17,10 @@ import {
 } from "../../../../src/features/key-value/commands.ts";
 import { RATE_LIMITS } from "../../../../src/features/key-value/spaces.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
+import { WAIT_RIGHTS, type WaitMessage } from "../../../../src/features/queue/waits/protocol.ts";
 import { FIELDS } from "../../../../src/features/rate-limit/machine.ts";
 import { type DeclaredSchema, fields } from "../../../../src/features/shared/arguments.ts";
+import { MAX_MEMBER_BYTES, TOPIC_RIGHTS, type TopicRequest } from "../../../../src/features/topics/protocol.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
 import { ByteReader, ByteWriter } from "../../../../src/platform/codec/bytes.ts";
 import { MIN_PAYLOAD_BYTES, PayloadHandle } from "../../../../src/platform/codec/payload.ts";
@@ -29,7 +31,6 @@ import { encodeLeaseCommand, MAX_TTL_MS, MIN_TTL_MS } from "../../../../src/tran
 import { encodeCall } from "../../../../src/transport/protocol/machine-calls.ts";
 import { FIRST_RAFT_KIND, NODE_RIGHTS, type NodeMessage } from "../../../../src/transport/protocol/node.ts";
 import { readTarget, type Target, writeTarget } from "../../../../src/transport/protocol/target.ts";
-import { MAX_MEMBER_BYTES, TOPIC_RIGHTS, type TopicRequest } from "../../../../src/transport/protocol/topics.ts";
 import type { Prng } from "../../engine/prng.ts";
 import { COUNTS, extremesOf } from "./extremes.ts";
 import { ADVERSARY, INTRUDER, idOf, PUBLIC, SECRET, SPACES, USER_TYPE, VICTIMS } from "./names.ts";
@@ -345,15 +346,6 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
     }
     case "poll":
       return { type, id: pickCount(1), waitMs: pickCount(20), query: createQuery(prng) };
-    case "wait":
-      return {
-        type,
-        queue: prng.pick([INTRUDER, "", "\0", "x".repeat(1_024)]),
-        consumer: INTRUDER,
-        count: pickCount(1) || 1,
-      };
-    case "end-wait":
-      return { type, consumer: INTRUDER };
     case "disk-offer":
       return { type, maxBytes: prng.pick(COUNTS), bytes: prng.pick(COUNTS) };
     case "read-payloads":
@@ -366,6 +358,14 @@ export function createNodeMessage(prng: Prng, type: NodeMessage["type"], session
         changes: [{ type: "remove", id: "n1" }],
       } as NodeMessage;
   }
+}
+
+export const WAIT_TYPES = keysOf(WAIT_RIGHTS);
+
+export function createWaitMessage(prng: Prng, type: WaitMessage["type"]): WaitMessage {
+  if (type === "end-wait") return { type, consumer: INTRUDER };
+  const queue = prng.pick([INTRUDER, "", "\0", "x".repeat(1_024)]);
+  return { type, queue, consumer: INTRUDER, count: vary(prng, 1, COUNTS) || 1 };
 }
 
 /**

@@ -3,6 +3,7 @@
  * file uses neither the tables of rights nor the code that checks tokens, so a new message counts as forbidden.
  */
 
+import type { TopicRequest } from "../../../../src/features/topics/protocol.ts";
 import { decodeText, encodeText } from "../../../../src/platform/codec/bytes.ts";
 import { decodeBase64, encodeBase64 } from "../../../../src/platform/runtime/network/http.ts";
 import { deriveBytes, parseSecret, type Secret } from "../../../../src/platform/security/secret.ts";
@@ -10,7 +11,6 @@ import { SecretAuthenticator } from "../../../../src/platform/security/secret-au
 import type { Security } from "../../../../src/platform/security/security.ts";
 import { SECURITY_DEFAULTS } from "../../../../src/platform/security/security.ts";
 import type { NodeMessage } from "../../../../src/transport/protocol/node.ts";
-import type { TopicRequest } from "../../../../src/transport/protocol/topics.ts";
 import { CLIENT_SECURITY, createSecretWith, createToken, type SimulatedGrant } from "../../cluster/secrets.ts";
 import { CLIENT_GRANT } from "../features/tokens.ts";
 import { ADVERSARY, allowFor, INTRUDER } from "./names.ts";
@@ -24,6 +24,8 @@ export interface Role extends Credentials {
   readonly canConnect: boolean;
   readonly allowsMessage: (message: NodeMessage) => boolean;
   readonly allowsRequest: (request: TopicRequest) => boolean;
+  /** Whether the role may wait for jobs. */
+  readonly canWait: boolean;
 }
 
 export interface PageRole {
@@ -48,15 +50,7 @@ const READING: readonly NodeMessage["type"][] = [
   "queries",
   "poll",
 ];
-const WRITING: readonly NodeMessage["type"][] = [
-  ...READING,
-  "open-session",
-  "keep-session",
-  "renew-lease",
-  "commands",
-  "wait",
-  "end-wait",
-];
+const WRITING: readonly NodeMessage["type"][] = [...READING, "open-session", "keep-session", "renew-lease", "commands"];
 const LISTENING: readonly TopicRequest["type"][] = [
   ...(["subscribe", "subscribe-responses", "subscribe-broadcasts", "unsubscribe"] as const),
   ...(["watch-members", "list-members", "unwatch-members", "ask-executor"] as const),
@@ -116,6 +110,7 @@ export const READER: Role = {
   createSecurity: () => securityOf(derive(READ_GRANT, ADMIN_GRANT)),
   allowsMessage: ({ type }) => READING.includes(type),
   allowsRequest: ({ type }) => LISTENING.includes(type),
+  canWait: false,
 };
 
 export const writerRole = (id: string): Role => ({
@@ -124,6 +119,7 @@ export const writerRole = (id: string): Role => ({
   createSecurity: () => securityOf(derive({ ...CLIENT_GRANT, id, subject: ADVERSARY }, ADMIN_GRANT)),
   allowsMessage: ({ type }) => WRITING.includes(type),
   allowsRequest: () => true,
+  canWait: true,
 });
 
 /** The processes that must get no reply to any message. */
@@ -137,7 +133,7 @@ export const UNAUTHENTICATED: readonly Role[] = Object.entries<Role["createSecur
   "a secret with a second subject": () => securityOf(derive(READ_GRANT, { ...ADMIN_GRANT, subject: "other" })),
 }).map(([name, createSecurity]) => ({
   ...{ name, createSecurity, canConnect: false },
-  ...{ allowsMessage: () => false, allowsRequest: () => false },
+  ...{ allowsMessage: () => false, allowsRequest: () => false, canWait: false },
 }));
 
 /** All secrets and tokens that must not open a link for another client. */

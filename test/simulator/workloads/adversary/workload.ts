@@ -22,9 +22,11 @@ import {
   createAllQueries,
   createNodeMessage,
   createTopicRequest,
+  createWaitMessage,
   type Knowledge,
   NODE_TYPES,
   TOPIC_TYPES,
+  WAIT_TYPES,
 } from "./attacks.ts";
 import { DelegationAttacks } from "./delegations.ts";
 import { ADVERSARY, allowFor, createUser, INTRUDER, idOf, PUBLIC, USER_TYPE, type User, VICTIMS } from "./names.ts";
@@ -177,7 +179,7 @@ class AdversaryWorkload implements FeatureWorkload {
   /** Sends each forbidden kind of message and query. No faults occur, so even a missing reply is a violation. */
   async #checkAllForbidden(worker: Worker, adversary: Adversary): Promise<void> {
     const { prng } = worker;
-    const { name, allowsMessage, allowsRequest } = adversary.role;
+    const { name, allowsMessage, allowsRequest, canWait } = adversary.role;
     const knowledge = await this.#learn(worker);
     const messages: NodeMessage[] = [
       ...NODE_TYPES.filter((type) => !["commands", "queries", "poll"].includes(type)).map((type) =>
@@ -195,6 +197,7 @@ class AdversaryWorkload implements FeatureWorkload {
         topic,
       })),
     );
+    const waits = WAIT_TYPES.map((type) => createWaitMessage(prng, type));
     const check = ({ type }: { readonly type: string }, reply: unknown): void => {
       if (reply !== "FORBIDDEN") this.#context.report("access-limited", `${name} gets ${reply} for "${type}"`);
     };
@@ -202,6 +205,7 @@ class AdversaryWorkload implements FeatureWorkload {
     const attempts = [
       ...messages.map((one) => async () => allowsMessage(one) || check(one, await adversary.ask(one, options))),
       ...requests.map((one) => async () => allowsRequest(one) || check(one, await adversary.request(one, options))),
+      ...waits.map((one) => async () => canWait || check(one, await adversary.wait(one, options))),
     ];
     while (attempts.length > 0) await Promise.all(attempts.splice(0, MAX_OPEN_ATTEMPTS).map((attempt) => attempt()));
   }

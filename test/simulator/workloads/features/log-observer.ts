@@ -7,6 +7,8 @@ import type { Emission } from "../../../../src/client/machine-client.ts";
 import { encodeQuery } from "../../../../src/features/key-value/commands.ts";
 import { decodeChanges, type Change as KeyChange } from "../../../../src/features/key-value/responses.ts";
 import { BUILT_IN_MACHINES } from "../../../../src/features/machines.ts";
+import { WAITS_ACTOR, type WorkerReports, workerReportsOf } from "../../../../src/features/queue/waits/idle-workers.ts";
+import { countAvailableJobs } from "../../../../src/features/queue/waits/leader.ts";
 import type { ApplyContext, MachineWarning, RawMachine } from "../../../../src/machine/index.ts";
 import { OverQuota } from "../../../../src/machine/quota.ts";
 import type { AnyMachine } from "../../../../src/machine/typed/definition.ts";
@@ -161,6 +163,14 @@ export class LogObserver {
   }
 
   #observeEffects(machines: RawMachine, context: ApplyContext): ApplyContext {
+    const waits = workerReportsOf(context);
+    const reports: WorkerReports = {
+      handleChange: (queue) => {
+        this.#reportedQueues.add(queue);
+        waits?.handleChange(queue);
+      },
+      handleTake: (consumer) => waits?.handleTake(consumer),
+    };
     return {
       ...context,
       countPayloads: (bytes) => {
@@ -171,13 +181,7 @@ export class LogObserver {
         this.warnings.push(warning);
         context.warn?.(warning);
       },
-      idleWorkers: {
-        handleChange: (queue) => {
-          this.#reportedQueues.add(queue);
-          context.idleWorkers?.handleChange(queue);
-        },
-        handleTake: (consumer) => context.idleWorkers?.handleTake(consumer),
-      },
+      softStates: new Map([[WAITS_ACTOR, reports]]),
       timers: {
         set: (id, delayMs, options) => {
           this.timers.set(id, delayMs, options?.monotonic === true);
@@ -243,7 +247,7 @@ export class LogObserver {
       snapshot: () => this.#payloads.snapshotOf(machines),
     };
     for (const queue of machine === "queues" ? this.#reportedQueues : []) {
-      this.offeredJobs.set(queue, machines.countJobs?.(queue, this.elapsedMs) ?? 0);
+      this.offeredJobs.set(queue, countAvailableJobs(machines, queue, this.elapsedMs));
       this.#reportedQueues.delete(queue);
     }
     for (const listener of this.#listeners.get(machine) ?? []) listener(event, reader);

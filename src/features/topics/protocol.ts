@@ -10,8 +10,8 @@
 
 import { ByteReader } from "../../platform/codec/bytes.ts";
 import type { Principal, Right } from "../../platform/security/rights.ts";
-import { TrafficClass } from "../link/index.ts";
-import { type Codec, NO_RESPONSE, type Protocol } from "../mailbox/index.ts";
+import { TrafficClass } from "../../transport/link/index.ts";
+import { type Codec, NO_RESPONSE, type Protocol } from "../../transport/mailbox/index.ts";
 
 /** The name of the actor, both on nodes and on clients. */
 export const TOPICS_ACTOR = "topics";
@@ -37,9 +37,6 @@ interface TopicMessage<Type extends string> {
   readonly id: string;
   readonly value: Uint8Array;
 }
-
-/** The name of the machine for virtual actors. */
-export const ACTORS = "actors";
 
 /** The requests to the leader, each with the right that it requires. */
 export const TOPIC_RIGHTS = {

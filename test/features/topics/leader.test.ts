@@ -1,18 +1,18 @@
 /** The leader's part of publish/subscribe and presence, with clients that read slowly or ask for too much. */
 
 import * as assert from "uvu/assert";
+import { Topics } from "../../../src/features/topics/leader.ts";
+import { NO_VALUE, subscriberProtocol, type TopicRequest } from "../../../src/features/topics/protocol.ts";
 import { ByteReader } from "../../../src/platform/codec/bytes.ts";
 import type { ConclaveError } from "../../../src/platform/errors.ts";
 import { DEFAULT_LIMITS } from "../../../src/platform/limits.ts";
 import { UNRESTRICTED } from "../../../src/platform/security/rights.ts";
-import { Topics } from "../../../src/server/requests/topics.ts";
 import { parseFrames, TrafficClass } from "../../../src/transport/link/frame.ts";
 import type { Peer } from "../../../src/transport/mailbox/index.ts";
 import { readEnvelope } from "../../../src/transport/mailbox/protocol.ts";
-import { NO_VALUE, subscriberProtocol, type TopicRequest } from "../../../src/transport/protocol/topics.ts";
+import { createPeer } from "../../server/context.ts";
 import { ManualClock, turns } from "../../support/network.ts";
 import { suite } from "../../support/suite.ts";
-import { createPeer } from "../context.ts";
 
 const test = suite("node: topics");
 
@@ -36,6 +36,7 @@ function createHub() {
   const context = { watch: (peer: Peer) => void watched.add(peer), post: () => {} };
   const topics = new Topics(context, {
     clock,
+    timers: clock,
     limits: DEFAULT_LIMITS,
     getTerm: () => state.term,
     replicated: { revocations: state.revoked, quotaBytes: Number.POSITIVE_INFINITY },

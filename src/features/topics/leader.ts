@@ -6,16 +6,17 @@
  * All of this is only in memory, and ends with the node's leadership. Clients then subscribe again at the next leader.
  */
 
-import type { ReplicatedState } from "../../machine/index.ts";
 import type { RevocationReader } from "../../machine/machine.ts";
+import type { Metric } from "../../platform/codec/prometheus.ts";
 import { encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, checkSize, invalidArgument } from "../../platform/errors.ts";
-import type { Limits } from "../../platform/limits.ts";
 import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
 import { Alarm } from "../../platform/runtime/async/alarm.ts";
 import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
-import type { Clock } from "../../platform/runtime/environment.ts";
 import type { Revocation } from "../../platform/security/rights.ts";
+import { MAX_TURN_MS } from "../../server/applier.ts";
+import { counter, gauge } from "../../server/monitoring/metrics.ts";
+import type { SoftState, SoftStateHost, StartSoftState } from "../../server/soft-state.ts";
 import {
   type ActorContext,
   type Behaviour,
@@ -37,9 +38,9 @@ import {
   TOPICS_ACTOR,
   type TopicNotification,
   type TopicRequest,
+  topicsProtocol,
   USERS_PREFIX,
-} from "../../transport/protocol/topics.ts";
-import { MAX_TURN_MS } from "../applier.ts";
+} from "./protocol.ts";
 
 /** One client can have this many subscriptions, and as many presence members. */
 const MAX_CLIENT_ENTRIES = 10_000;
@@ -104,12 +105,8 @@ interface Member {
   readonly joined: Uint8Array;
 }
 
-export interface TopicsOptions {
-  readonly clock: Clock;
-  readonly limits: Limits;
-  /** Returns the term that this node leads; null if it does not lead. */
-  getTerm(): number | null;
-  readonly replicated: Pick<ReplicatedState, "quotaBytes"> & { readonly revocations: Pick<RevocationReader, "has"> };
+interface Host extends Pick<SoftStateHost, "clock" | "timers" | "limits" | "getTerm"> {
+  readonly replicated: { readonly quotaBytes: number; readonly revocations: Pick<RevocationReader, "has"> };
 }
 
 /**
@@ -126,11 +123,14 @@ const encode = (type: TopicNotification["type"], topic = "", id = "", value = NO
 
 const idOf = (kind: string, name: string): string => `${kind} ${name}`;
 
-export class Topics {
+export const startTopics: StartSoftState = (host) =>
+  host.spawn(TOPICS_ACTOR, topicsProtocol, (actor: ActorContext<Internal>) => new Topics(actor, host));
+
+export class Topics implements SoftState {
   /** How many messages were sent to subscribers, and how many were dropped because a subscriber reads too slowly. */
   readonly counts = { sent: 0, dropped: 0 };
-  readonly #options: TopicsOptions;
-  readonly #context: Pick<ActorContext<Internal>, "watch" | "post">;
+  readonly #host: Host;
+  readonly #actor: Pick<ActorContext<Internal>, "watch" | "post">;
   readonly #maxBufferedBytes: number;
   #subscribers = new Map<Peer, Subscriber>();
   #byAddress = new Map<string, Subscriber>();
@@ -146,11 +146,11 @@ export class Topics {
   readonly #slowAlarm: Alarm;
   #turn = { number: 0, links: 0, endMs: 0 };
 
-  constructor(context: Pick<ActorContext<Internal>, "watch" | "post">, options: TopicsOptions) {
-    this.#context = context;
-    this.#options = options;
-    this.#maxBufferedBytes = options.limits.maxSendBufferBytes * BUFFER_SHARE;
-    this.#slowAlarm = new Alarm(options.clock, () => this.#checkSlow());
+  constructor(actor: Pick<ActorContext<Internal>, "watch" | "post">, host: Host) {
+    this.#actor = actor;
+    this.#host = host;
+    this.#maxBufferedBytes = host.limits.maxSendBufferBytes * BUFFER_SHARE;
+    this.#slowAlarm = new Alarm(host.timers, () => this.#checkSlow());
   }
 
   /** The number of subscriptions and present members, of all clients. */
@@ -158,21 +158,27 @@ export class Topics {
     return this.#entries;
   }
 
-  /**
-   * Has to be called when the node has stepped down. Subscribers are then told at once, so that they find the next
-   * leader.
-   */
-  updateRole(): void {
-    if (this.#subscribers.size > 0) this.#context.post({ type: "role-changed" });
+  metrics(): readonly Metric[] {
+    const { sent, dropped } = this.counts;
+    return [
+      gauge("topics_subscriptions", "Subscriptions and present members of topics, on the leader.", this.size),
+      counter("topics_messages_sent_total", "Messages of topics that were sent to subscribers.", sent),
+      counter(
+        "topics_messages_dropped_total",
+        "Messages of topics that were not sent, because a subscriber reads too slowly.",
+        dropped,
+      ),
+    ];
+  }
+
+  /** Notifies the subscribers at once, so that they find the next leader. */
+  handleStepDown(): void {
+    if (this.#subscribers.size > 0) this.#actor.post({ type: "role-changed" });
   }
 
   /** Tells the gateways, which have the tokens of pages. */
   handleRevocation({ id, expiresAt }: Revocation): void {
-    if (this.#subscribers.size > 0) this.#context.post({ type: "revoked", revocation: { id, expiresAt } });
-  }
-
-  stop(): void {
-    this.#slowAlarm.cancel();
+    if (this.#subscribers.size > 0) this.#actor.post({ type: "revoked", revocation: { id, expiresAt } });
   }
 
   /**
@@ -186,14 +192,14 @@ export class Topics {
 
   async #continue(work: Work): Promise<void> {
     do {
-      await new Promise<void>((resolve) => this.#options.clock.defer(resolve));
+      await new Promise<void>((resolve) => this.#host.clock.defer(resolve));
       this.#startTurn();
     } while (work.next().done !== true);
   }
 
   *#handleAll(batch: Parameters<Topics["behaviour"]>[0]): Work {
     for (const delivery of batch) {
-      const term = this.#options.getTerm();
+      const term = this.#host.getTerm();
       if (term !== this.#term) yield* this.#reset(term);
       if (delivery.type === "link" && !delivery.up) yield* this.#removeSubscriber(delivery.peer);
       if (delivery.type === "internal" && delivery.event.type === "revoked") {
@@ -203,7 +209,7 @@ export class Topics {
       // Ignores most requests whose sender expects no answer, because only the answer can slow a sender down.
       if (delivery.responder === null && !WITHOUT_RESPONSE.includes(delivery.message.type)) continue;
       // A revocation closes the link, but requests of that link may still be waiting here from earlier turns.
-      const { clock, replicated } = this.#options;
+      const { clock, replicated } = this.#host;
       if (delivery.sender.peer.identity.secretIds.some((id) => replicated.revocations.has(id, clock.timeMs())))
         continue;
       yield* this.#handle(delivery.message, delivery.sender.peer, delivery.responder);
@@ -229,7 +235,7 @@ export class Topics {
     if (name === "" || !fitsWithSuffix(name, MAX_TOPIC_LENGTH)) {
       throw invalidArgument(`A topic has 1 to ${MAX_TOPIC_LENGTH} characters.`);
     }
-    if (isSending(type)) checkSize("value", value.byteLength, this.#options.limits.maxValueBytes);
+    if (isSending(type)) checkSize("value", value.byteLength, this.#host.limits.maxValueBytes);
     switch (type) {
       case "publish":
         return yield* this.#publish("message", name, value);
@@ -301,7 +307,7 @@ export class Topics {
       replyTo,
       caller: identity.caller,
       secretIds: identity.secretIds,
-      quotaBytes: this.#options.replicated.quotaBytes,
+      quotaBytes: this.#host.replicated.quotaBytes,
       body,
     };
     return topic === undefined ? 0 : yield* this.#broadcast(topic, encode(type, executor, "", encodeValue(call)));
@@ -409,7 +415,7 @@ export class Topics {
     const subscriber: Subscriber = { peer, address, topics: new Set(), members: new Set(), turn: 0 };
     this.#subscribers.set(peer, subscriber);
     this.#byAddress.set(address, subscriber);
-    this.#context.watch(peer);
+    this.#actor.watch(peer);
     return subscriber;
   }
 
@@ -463,7 +469,7 @@ export class Topics {
     if (!this.#slow.has(subscriber)) {
       if (subscriber.peer.bufferedBytes <= this.#maxBufferedBytes) return this.#sendNow(subscriber, encoded);
       this.#slow.add(subscriber);
-      this.#slowAlarm.setFor(this.#options.clock.nowMs() + BUFFER_CHECK_MS);
+      this.#slowAlarm.setFor(this.#host.clock.nowMs() + BUFFER_CHECK_MS);
     }
     this.counts.dropped++;
     return false;
@@ -485,14 +491,14 @@ export class Topics {
       this.#slow.delete(subscriber);
       this.#sendNow(subscriber, encode("messages-dropped"));
     }
-    if (this.#slow.size > 0) this.#slowAlarm.setFor(this.#options.clock.nowMs() + BUFFER_CHECK_MS);
+    if (this.#slow.size > 0) this.#slowAlarm.setFor(this.#host.clock.nowMs() + BUFFER_CHECK_MS);
   }
 
   get #isTurnOver(): boolean {
-    return this.#turn.links >= MAX_LINKS_PER_TURN || this.#options.clock.nowMs() >= this.#turn.endMs;
+    return this.#turn.links >= MAX_LINKS_PER_TURN || this.#host.clock.nowMs() >= this.#turn.endMs;
   }
 
   #startTurn(): void {
-    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#options.clock.nowMs() + MAX_TURN_MS };
+    this.#turn = { number: this.#turn.number + 1, links: 0, endMs: this.#host.clock.nowMs() + MAX_TURN_MS };
   }
 }

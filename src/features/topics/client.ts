@@ -2,16 +2,23 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { encodeProgramValue } from "../platform/codec/program-values.ts";
-import { decodeUntrusted } from "../platform/codec/value-codec.ts";
-import { checkSize, invalidArgument } from "../platform/errors.ts";
-import { fitsWithSuffix, MAX_TOPIC_LENGTH } from "../platform/limits.ts";
-import type { OptionTypes } from "../platform/options.ts";
-import { onAbort } from "../platform/runtime/async/abort.ts";
-import { bindCallbacks } from "../platform/runtime/async/async-context.ts";
-import { SeededMap } from "../platform/runtime/collections/seeded-map.ts";
-import type { Timer } from "../platform/runtime/environment.ts";
-import type { ActorSystem, Peer } from "../transport/mailbox/index.ts";
+import type { OpenOptions } from "../../client/call.ts";
+import { callListener } from "../../client/call-listener.ts";
+import type { LeaderAccess } from "../../client/client-actor.ts";
+import { abortedError } from "../../client/errors.ts";
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import type { Request } from "../../client/request-queue.ts";
+import { encodeProgramValue } from "../../platform/codec/program-values.ts";
+import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import { checkSize, invalidArgument } from "../../platform/errors.ts";
+import { DEFAULT_LIMITS, fitsWithSuffix, MAX_TOPIC_LENGTH } from "../../platform/limits.ts";
+import type { OptionTypes } from "../../platform/options.ts";
+import { onAbort } from "../../platform/runtime/async/abort.ts";
+import { bindCallbacks } from "../../platform/runtime/async/async-context.ts";
+import { SeededMap } from "../../platform/runtime/collections/seeded-map.ts";
+import type { Timer } from "../../platform/runtime/environment.ts";
+import type { Peer } from "../../transport/mailbox/index.ts";
+import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
 import {
   MAX_MEMBER_BYTES,
   MAX_REPORT_BYTES,
@@ -20,14 +27,8 @@ import {
   subscriberProtocol,
   TOPICS_ACTOR,
   type TopicNotification,
-} from "../transport/protocol/topics.ts";
-import type { OpenOptions } from "./call.ts";
-import { callListener } from "./call-listener.ts";
-import { abortedError } from "./errors.ts";
-import { CALL_OPTIONS, type CallOptions } from "./options.ts";
-import { MemberLists, type Presence, type PresenceOptions } from "./presence.ts";
-import type { Request } from "./request-queue.ts";
-import { type RequestFields, TopicRequests, type TopicRequestsOptions } from "./topic-requests.ts";
+} from "./protocol.ts";
+import { type RequestFields, TopicRequests } from "./requests.ts";
 
 /** The options of `subscribe`. */
 export interface SubscribeOptions extends CallOptions {
@@ -73,13 +74,9 @@ const idOf = ({ kind, topic }: Channel): string => `${kind} ${topic}`;
 /** The receiver of a message. */
 export type Route = Omit<RequestFields, "value">;
 
-export interface TopicsOptions extends TopicRequestsOptions {
-  readonly system: ActorSystem;
-  readonly maxValueBytes: number;
-}
-
 export class Topics {
-  readonly #options: TopicsOptions;
+  readonly #options: LeaderAccess;
+  readonly #maxValueBytes: number;
   readonly #requests: TopicRequests;
   /** In a gateway, users choose the topics. */
   readonly #listeners = new SeededMap<Listeners>();
@@ -90,7 +87,9 @@ export class Topics {
   #restoreTimer: Timer | null = null;
   #hasLeader = false;
 
-  constructor(options: TopicsOptions) {
+  constructor(options: LeaderAccess, maxValueBytes = DEFAULT_LIMITS.maxValueBytes) {
+    this.#maxValueBytes = maxValueBytes;
+    options.listeners.add(this);
     this.#options = options;
     this.#requests = new TopicRequests(options);
     this.#memberLists = new MemberLists(options.environment, this.#requests);
@@ -119,7 +118,7 @@ export class Topics {
   /** Like `publish`, for any kind of message. */
   async send(route: Route, message: unknown, options: OpenOptions<Request> = {}): Promise<number> {
     checkTopic(route.topic);
-    const value = encodeMessage(message, this.#options.maxValueBytes);
+    const value = encodeMessage(message, this.#maxValueBytes);
     return this.#requests.ask({ ...route, value }, options);
   }
 

@@ -1,15 +1,15 @@
 /** Publish/subscribe, with whole clusters in memory, and over real sockets where keys are involved. */
 
 import * as assert from "uvu/assert";
-import type { SubscribeOptions } from "../../src/client/topics.ts";
-import type { Client } from "../../src/client.ts";
-import { testCluster } from "../../src/tools/testing/index.ts";
-import { codeOf, Events, eventually } from "../support/network.ts";
-import { NO_SIGNALS } from "../support/platform.ts";
-import { secretFor, withSecureCluster } from "../support/secure-cluster.ts";
-import { virtualSuite } from "../support/suite.ts";
-import { type Fakes, withFakes } from "./fakes.ts";
-import { startMember } from "./member-process.ts";
+import type { Client } from "../../../src/client.ts";
+import type { SubscribeOptions } from "../../../src/features/topics/client.ts";
+import { testCluster } from "../../../src/tools/testing/index.ts";
+import { type Fakes, withFakes } from "../../client/fakes.ts";
+import { startMember } from "../../client/member-process.ts";
+import { codeOf, Events, eventually } from "../../support/network.ts";
+import { NO_SIGNALS } from "../../support/platform.ts";
+import { secretFor, withSecureCluster } from "../../support/secure-cluster.ts";
+import { virtualSuite } from "../../support/suite.ts";
 
 const test = virtualSuite("client: topics");
 

@@ -1,22 +1,13 @@
 /** Sends requests about topics to the leader, in their order. */
 
-import { hasCode, retryAfterMs } from "../platform/errors.ts";
-import { MAX_CLIENT_WINDOW } from "../platform/limits.ts";
-import { retryUntilAvailable } from "../platform/retry.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { ActorContext, ActorRef } from "../transport/mailbox/index.ts";
-import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "../transport/protocol/topics.ts";
-import { type CallStart, Calls, type CallsOptions, type OpenOptions } from "./call.ts";
-import type { LeaderTracker } from "./leader-tracker.ts";
-import { type Attempt, Request, type RequestKind, type RequestQueue } from "./request-queue.ts";
-import type { Requests } from "./requests.ts";
-
-export interface TopicRequestsOptions extends CallsOptions {
-  readonly environment: ClientEnvironment;
-  readonly context: ActorContext;
-  readonly leaderTracker: LeaderTracker;
-  readonly requests: Requests;
-}
+import { type CallStart, Calls, type OpenOptions } from "../../client/call.ts";
+import type { LeaderAccess } from "../../client/client-actor.ts";
+import { type Attempt, Request, type RequestKind, type RequestQueue } from "../../client/request-queue.ts";
+import { hasCode, retryAfterMs } from "../../platform/errors.ts";
+import { MAX_CLIENT_WINDOW } from "../../platform/limits.ts";
+import { retryUntilAvailable } from "../../platform/retry.ts";
+import type { ActorRef } from "../../transport/mailbox/index.ts";
+import { isSending, NO_VALUE, TOPICS_ACTOR, type TopicRequest, topicsProtocol } from "./protocol.ts";
 
 /** Roughly the time that a leader needs to accept one connection. */
 const CONNECT_MS = 1;
@@ -38,7 +29,7 @@ class OpenRequest extends Request<number> {
 }
 
 export class TopicRequests {
-  readonly #options: TopicRequestsOptions;
+  readonly #options: LeaderAccess;
   readonly #calls: Calls;
   readonly #queue: RequestQueue<OpenRequest>;
   /** Signals have a queue of their own, so that they do not wait for the window of the other requests. */
@@ -47,7 +38,7 @@ export class TopicRequests {
   /** The highest number of subscribed clients that a leader has reported. */
   #clients = 0;
 
-  constructor(options: TopicRequestsOptions) {
+  constructor(options: LeaderAccess) {
     this.#options = options;
     this.#calls = new Calls(options);
     const createQueue = () =>

@@ -5,18 +5,18 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { decodeUntrusted } from "../platform/codec/value-codec.ts";
-import type { OptionTypes } from "../platform/options.ts";
-import { onAbort } from "../platform/runtime/async/abort.ts";
-import { Alarm } from "../platform/runtime/async/alarm.ts";
-import { bindContext } from "../platform/runtime/async/async-context.ts";
-import type { ClientEnvironment } from "../platform/runtime/environment.ts";
-import type { TopicNotification } from "../transport/protocol/topics.ts";
-import { callListener } from "./call-listener.ts";
-import { abortedError } from "./errors.ts";
-import { CALL_OPTIONS, type CallOptions } from "./options.ts";
-import type { Request } from "./request-queue.ts";
-import type { RequestFields, TopicRequests } from "./topic-requests.ts";
+import { callListener } from "../../client/call-listener.ts";
+import { abortedError } from "../../client/errors.ts";
+import { CALL_OPTIONS, type CallOptions } from "../../client/options.ts";
+import type { Request } from "../../client/request-queue.ts";
+import { decodeUntrusted } from "../../platform/codec/value-codec.ts";
+import type { OptionTypes } from "../../platform/options.ts";
+import { onAbort } from "../../platform/runtime/async/abort.ts";
+import { Alarm } from "../../platform/runtime/async/alarm.ts";
+import { bindContext } from "../../platform/runtime/async/async-context.ts";
+import type { ClientEnvironment } from "../../platform/runtime/environment.ts";
+import type { TopicNotification } from "./protocol.ts";
+import type { RequestFields, TopicRequests } from "./requests.ts";
 
 /** A member of a topic. */
 export interface PresentMember {

@@ -1,8 +1,8 @@
 /**
- * The waits of idle workers. A wait is a request that the leader answers when a job of its queue can start. It is not
+ * The waits of idle workers. A wait is a request to which the leader responds when a job of its queue can start. It is not
  * replicated: it ends with its connection, and the client repeats it at the next leader.
  *
- * The answer is a *notification*. It reserves no job, and only tells the worker to send a command. A dead worker
+ * The response is a *notification*. It reserves no job, and only tells the worker to send a command. A dead worker
  * therefore blocks nothing, and it is always safe to notify more workers. But each command is a log entry, so the leader
  * notifies only as many workers as it has jobs for.
  *
@@ -10,14 +10,17 @@
  * because every notification has a deadline.
  */
 
-import type { IdleWorkers } from "../../machine/index.ts";
-import type { ConclaveError } from "../../platform/errors.ts";
-import { Alarm } from "../../platform/runtime/async/alarm.ts";
-import type { Peer, Responder } from "../../transport/mailbox/index.ts";
-import type { NodeResponse, WaitRequest } from "../../transport/protocol/node.ts";
-import type { NodeContext } from "../context.ts";
-import type { Admission } from "./admission.ts";
-import type { PendingItem } from "./pending-requests.ts";
+import type { RawMachine } from "../../../machine/index.ts";
+import { ConclaveError } from "../../../platform/errors.ts";
+import { Alarm } from "../../../platform/runtime/async/alarm.ts";
+import type { PendingItem } from "../../../server/requests/pending-requests.ts";
+import type { SoftState, SoftStateHost, StartSoftState } from "../../../server/soft-state.ts";
+import type { ActorContext, Behaviour, Peer, Responder } from "../../../transport/mailbox/index.ts";
+import { availableJobs } from "../machine/groups.ts";
+import { queues } from "../machine/machine.ts";
+import type { State } from "../machine/state.ts";
+import { type IdleWorkers, WAITS_ACTOR, type WorkerReports } from "./idle-workers.ts";
+import { type Share, type WaitMessage, type WaitRequest, waitsProtocol } from "./protocol.ts";
 
 /**
  * The time in which a notified worker should ask for its jobs, before other workers are notified. A late request is
@@ -29,8 +32,8 @@ export const MAX_RESPONSE_MS = 200;
  * frozen clients delay a job by only log n timeouts.
  */
 const REPLACEMENTS = 2;
-/** The answer that lets a worker take as many jobs as it wants. */
-const TAKE_ANY: NodeResponse = { type: "notified", share: null };
+/** The response that lets a worker take as many jobs as it wants. */
+const TAKE_ANY: Share = null;
 
 /** The connection of a client, or null for the node itself. */
 type Client = Peer | null;
@@ -38,7 +41,7 @@ type Client = Peer | null;
 interface Wait extends Omit<WaitRequest, "queue"> {
   readonly queue: Queue;
   readonly client: Client;
-  readonly responder: Responder<NodeResponse>;
+  readonly responder: Responder<Share>;
   readonly item: PendingItem;
 }
 
@@ -53,7 +56,7 @@ interface Notification {
 /** A queue that has waits or notifications. */
 interface Queue {
   readonly name: string;
-  /** The waits without an answer. The first client is notified next, and then moves to the end. */
+  /** The waits without a response. The first client is notified next, and then moves to the end. */
   readonly waiting: Map<Client, Set<Wait>>;
   /** The sum of `Notification.jobs`. No further worker is notified for these jobs. */
   expectedJobs: number;
@@ -61,9 +64,12 @@ interface Queue {
   replacements: number;
 }
 
-export class Waits implements IdleWorkers {
-  readonly #context: NodeContext;
-  readonly #admission: Admission;
+export const startWaits: StartSoftState = (host) =>
+  host.spawn(WAITS_ACTOR, waitsProtocol, (actor) => new Waits(actor, host));
+
+class Waits implements SoftState, WorkerReports, IdleWorkers {
+  readonly #actor: ActorContext;
+  readonly #host: SoftStateHost;
   readonly #queues = new Map<string, Queue>();
   /** The queues that `run` has to check. */
   readonly #due = new Set<Queue>();
@@ -74,31 +80,45 @@ export class Waits implements IdleWorkers {
   readonly #notified = new Map<Wait, Notification>();
   readonly #alarm: Alarm;
 
-  constructor(context: NodeContext, admission: Admission) {
-    this.#context = context;
-    this.#admission = admission;
-    this.#alarm = new Alarm(context.timers, context.requestAdvance);
-    context.replicated.setIdleWorkers(this);
+  constructor(actor: ActorContext, host: SoftStateHost) {
+    this.#actor = actor;
+    this.#host = host;
+    this.#alarm = new Alarm(host.timers, host.requestRun);
   }
 
-  /** @throws ConclaveError `NOT_LEADER`, `BUSY` */
-  add({ queue: name, consumer, count }: WaitRequest, client: Client, responder: Responder<NodeResponse>): void {
-    const { polls } = this.#admission;
-    this.#admission.checkLeadership();
-    this.#admission.checkRead();
-    const available = this.#context.replicated.countJobs(name);
+  readonly behaviour: Behaviour<WaitMessage, Share> = (batch) => {
+    for (const delivery of batch) {
+      if (delivery.type === "link" && !delivery.up) this.#handleLinkLost(delivery.peer);
+      if (delivery.type !== "message") continue;
+      const { message, sender, responder } = delivery;
+      try {
+        if (message.type === "end-wait") this.#cancel(message.consumer, sender.peer);
+        else if (responder !== null) this.#add(message, sender.peer, responder);
+      } catch (error) {
+        if (!(error instanceof ConclaveError)) throw error;
+        responder?.fail(error);
+      }
+    }
+    if (this.#due.size > 0) this.#host.requestRun();
+  };
+
+  /** @throws ConclaveError as `SoftStateHost.checkLeadership` */
+  #add({ queue: name, consumer, count }: WaitRequest, client: Client, responder: Responder<Share>): void {
+    const { openRequests } = this.#host;
+    this.#host.checkLeadership();
+    const available = this.#countJobs(name);
     try {
-      polls.check(client);
+      openRequests.check(client);
     } catch (error) {
-      // A worker that has no room to wait tries again after a pause, and has to get its jobs that way.
+      // A worker whose wait is rejected tries again after a pause, and has to get its jobs that way.
       if (available === 0) throw error;
       responder.ok(TAKE_ANY);
       return;
     }
-    // A client that has reconnected repeats its wait. The two requests can arrive in any order, so both need an answer.
+    // A client that has reconnected repeats its wait. The two requests can arrive in any order, so both need a response.
     const earlier = this.#byConsumer.get(consumer);
     if (earlier !== undefined) this.#remove(earlier)?.ok(TAKE_ANY);
-    if (client !== null) this.#context.actor.watch(client);
+    if (client !== null) this.#actor.watch(client);
     const queue = this.#queues.get(name) ?? { name, waiting: new Map(), expectedJobs: 0, replacements: 0 };
     const wait: Wait = {
       queue,
@@ -106,7 +126,7 @@ export class Waits implements IdleWorkers {
       count,
       client,
       responder,
-      item: polls.add(client, name.length + consumer.length),
+      item: openRequests.add(client, name.length + consumer.length),
     };
     this.#queues.set(name, queue);
     this.#byConsumer.set(consumer, wait);
@@ -116,20 +136,19 @@ export class Waits implements IdleWorkers {
   }
 
   /** Ends the wait or the notification of a worker that no longer wants a job. */
-  cancel(consumer: string, client: Client): void {
+  #cancel(consumer: string, client: Client): void {
     const wait = this.#byConsumer.get(consumer);
     if (wait?.client === client) this.#remove(wait);
   }
 
-  handleLinkLost(client: Peer): void {
+  #handleLinkLost(client: Peer): void {
     for (const wait of this.#byClient.get(client) ?? []) this.#remove(wait);
   }
 
-  rejectAll(error: ConclaveError): void {
+  handleStepDown(error: ConclaveError): void {
     for (const wait of this.#byConsumer.values()) this.#remove(wait)?.fail(error);
   }
 
-  /** Called when a snapshot has replaced the state. */
   handleRestore(): void {
     for (const queue of this.#queues.values()) this.#due.add(queue);
   }
@@ -152,7 +171,7 @@ export class Waits implements IdleWorkers {
     return this.#queues.get(name)?.waiting.size ?? 0;
   }
 
-  /** Sends the notifications that are due. Called in every turn, after the entries were applied. */
+  /** Sends the notifications that are due. */
   run(): void {
     if (this.#due.size + this.#notified.size === 0) return;
     this.#replaceLateWorkers();
@@ -166,14 +185,14 @@ export class Waits implements IdleWorkers {
   }
 
   #replaceLateWorkers(): void {
-    const { clock, raft, replicated } = this.#context;
+    const { clock, replicated } = this.#host;
     for (const [wait, notification] of this.#notified) {
       if (clock.nowMs() < notification.deadlineMs) {
         this.#alarm.setFor(notification.deadlineMs);
         return;
       }
       // A slow disk must not make workers late, because their replacements would add further entries.
-      notification.lastIndex ??= raft.log.lastIndex;
+      notification.lastIndex ??= this.#host.getLastIndex();
       if (replicated.appliedIndex < notification.lastIndex) continue;
       this.#remove(wait);
       wait.queue.replacements += REPLACEMENTS;
@@ -184,10 +203,10 @@ export class Waits implements IdleWorkers {
 
   /** Notifies one worker for each job that no worker is expected to take. A burst is split into equal shares. */
   #notify(queue: Queue): void {
-    const available = this.#context.replicated.countJobs(queue.name);
+    const available = this.#countJobs(queue.name);
     if (available === 0) return;
     const waits = takeTurns(queue, Math.max(available - queue.expectedJobs, queue.replacements));
-    const deadlineMs = this.#context.clock.nowMs() + MAX_RESPONSE_MS;
+    const deadlineMs = this.#host.clock.nowMs() + MAX_RESPONSE_MS;
     // Begins with the workers that want the fewest jobs, so that the other workers share the rest.
     for (const [i, wait] of waits.sort((a, b) => a.count - b.count).entries()) {
       const share = Math.max(1, Math.ceil((available - queue.expectedJobs) / (waits.length - i)));
@@ -195,14 +214,19 @@ export class Waits implements IdleWorkers {
       queue.expectedJobs += jobs;
       this.#notified.set(wait, { jobs, deadlineMs });
       this.#alarm.setFor(deadlineMs);
-      wait.responder.ok(waits.length === 1 ? TAKE_ANY : { type: "notified", share });
+      wait.responder.ok(waits.length === 1 ? TAKE_ANY : share);
     }
   }
 
-  /** Forgets a wait and its notification. Returns its `answer`, or null if it was answered already. */
-  #remove(wait: Wait): Responder<NodeResponse> | null {
+  #countJobs(name: string): number {
+    const { replicated } = this.#host;
+    return countAvailableJobs(replicated, name, replicated.time.elapsedMs);
+  }
+
+  /** Forgets a wait and its notification. Returns its responder, or null if the worker was notified already. */
+  #remove(wait: Wait): Responder<Share> | null {
     const { queue } = wait;
-    this.#admission.polls.complete(wait.item);
+    this.#host.openRequests.complete(wait.item);
     this.#byConsumer.delete(wait.consumer);
     deleteFrom(this.#byClient, wait);
     deleteFrom(queue.waiting, wait);
@@ -210,6 +234,12 @@ export class Waits implements IdleWorkers {
     this.#due.add(queue);
     return this.#notified.delete(wait) ? null : wait.responder;
   }
+}
+
+/** Returns the number of a queue's jobs that can start. */
+export function countAvailableJobs(machine: Pick<RawMachine, "getTables">, name: string, elapsedMs: number): number {
+  const queue = (machine.getTables?.(queues.name) as State | undefined)?.queues.get(name);
+  return queue === undefined ? 0 : availableJobs(queue, { elapsedMs });
 }
 
 /** Takes up to `count` waits out of `Queue.waiting`, one from each client in turn. */

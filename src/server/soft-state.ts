@@ -1,0 +1,81 @@
+/**
+ * Soft state is state that a feature keeps in the memory of the leader, and not in the log: the subscriptions of topics,
+ * for example. It ends with the leadership, and the clients create it again at the next leader.
+ *
+ * Each soft state is an actor beside the node, with its own mailbox and protocol. This file is all that the node and a
+ * soft state know of each other.
+ */
+
+import type { ReplicatedState } from "../machine/index.ts";
+import type { Metric } from "../platform/codec/prometheus.ts";
+import { ConclaveError } from "../platform/errors.ts";
+import type { Revocation } from "../platform/security/rights.ts";
+import type { ActorContext, Behaviour, Protocol } from "../transport/mailbox/index.ts";
+import type { NodeContext } from "./context.ts";
+import type { Admission } from "./requests/admission.ts";
+
+/** The methods that the node calls. The machines can call further methods, see `ApplyContext.softStates`. */
+export interface SoftState {
+  /** Called in each turn of the node, after it has applied entries. */
+  run?(): void;
+  /** Called when the node has stepped down, or has failed. `error` is the response to requests that are still open. */
+  handleStepDown(error: ConclaveError): void;
+  /** Called when a snapshot has replaced the replicated state. */
+  handleRestore?(): void;
+  handleRevocation?(revocation: Revocation): void;
+  metrics?(): readonly Metric[];
+}
+
+/** The node as a soft state sees it. */
+export interface SoftStateHost extends Pick<NodeContext, "clock" | "timers" | "limits"> {
+  readonly replicated: Pick<ReplicatedState, "appliedIndex" | "time" | "quotaBytes" | "revocations" | "getTables">;
+  /** The limit on requests that stay open until something happens. Watches share it. */
+  readonly openRequests: Admission["polls"];
+  /** Returns the term that the node leads; null if it does not lead, or has stopped. */
+  getTerm(): number | null;
+  /** Returns the index of the last entry in the log. */
+  getLastIndex(): number;
+  /** @throws ConclaveError `NOT_LEADER`, `BUSY`, `UNREACHABLE` unless the node leads, and can respond to clients */
+  checkLeadership(): void;
+  /** Requests a turn of the node, and so a call of `run`. */
+  requestRun(): void;
+  /** Starts the actor of a soft state. */
+  spawn<M, A, I = never>(
+    name: string,
+    protocol: Protocol<M, A>,
+    create: (actor: ActorContext<I>) => SoftState & { readonly behaviour: Behaviour<M, A, I> },
+  ): void;
+}
+
+/** Starts a soft state with `host.spawn`. */
+export type StartSoftState = (host: SoftStateHost) => void;
+
+/** Starts the soft states of a node, and returns them. */
+export function startSoftStates(context: NodeContext, admission: Admission): readonly SoftState[] {
+  const { clock, timers, limits, replicated, raft, state, system } = context;
+  const started = new Map<string, SoftState>();
+  const host: SoftStateHost = {
+    clock,
+    timers,
+    limits,
+    replicated,
+    openRequests: admission.polls,
+    getTerm: () => (raft.role.name === "leader" && !state.isStopped ? raft.term : null),
+    getLastIndex: () => raft.log.lastIndex,
+    checkLeadership: () => {
+      if (state.isStopped) throw new ConclaveError("UNREACHABLE", `${raft.config.id} has stopped.`);
+      admission.checkLeadership();
+      admission.checkRead();
+    },
+    requestRun: context.requestAdvance,
+    spawn: (name, protocol, create) =>
+      system.spawn(name, protocol, (actor: Parameters<typeof create>[0]) => {
+        const softState = create(actor);
+        started.set(name, softState);
+        return softState.behaviour;
+      }),
+  };
+  for (const start of context.softStates) start(host);
+  replicated.setSoftStates(started);
+  return [...started.values()];
+}
