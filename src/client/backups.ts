@@ -92,7 +92,7 @@ function takeSnapshot(
 ): Promise<KeptSnapshot> {
   const to = id === undefined ? "any" : { id };
   return requests.run({ to, preferred, asksAllNodes: true, repeatable: true, timeoutMs, signal }, async (attempt) => {
-    // Waits for the answer even after the attempt has ended, and then releases the snapshot. Otherwise the node would
+    // Waits for the response even after the attempt has ended, and then releases the snapshot. Otherwise the node would
     // keep the snapshot, and reject other backups.
     const response = await attempt.ask({ type: "take-snapshot" }, { timeoutMs: timeoutMs + PART_TIMEOUT_MS });
     if (attempt.waiting === 0) leaderTracker.tell(attempt.url, { type: "release-snapshot", index: response.index });
@@ -122,7 +122,7 @@ async function* readParts(
   }
 }
 
-/** Returns true if an answer continues the snapshot at `offset`, and stays within the announced size. */
+/** Returns true if a response continues the snapshot at `offset`, and stays within the announced size. */
 function isNextPart({ bytes, next, total }: Chunks, offset: number, announced: number): boolean {
   const end = offset + bytes.byteLength;
   return total === announced && bytes.byteLength > 0 && end === (next ?? total) && end <= total;

@@ -60,7 +60,7 @@ const DEFAULT_MAX_CALLS = 100_000;
  */
 const SILENCE_MAX_MS = 4_000;
 /**
- * A silent connection is pinged after this time. A node that is blocked for 2 s can then still answer within
+ * A silent connection is pinged after this time. A node that is blocked for 2 s can then still respond within
  * `SILENCE_MAX_MS`.
  */
 const PING_AFTER_MS = 1_500;

@@ -50,8 +50,8 @@ class Command extends Request {
   }
 
   /**
-   * Ends the call with the cluster's answer. "gap" means that earlier commands have not been applied yet. This command
-   * then stays open, and is sent again after them.
+   * Ends the call with the cluster's response. "gap" means that earlier commands have not been applied yet. This
+   * command then stays open, and is sent again after them.
    */
   settle(outcome: Outcome): void {
     switch (outcome.type) {
@@ -194,8 +194,8 @@ export class Commands {
       if (outcomes.length !== batch.length) throw invalidResponse();
       for (const { trace } of batch) if (trace !== null) trace.index = response.index;
       lastSeen.advanceFromLeader(response.index, seenBefore);
-      // Each answer that shows progress restarts the default timeouts. In a large burst, later commands would otherwise
-      // time out with `UNKNOWN_OUTCOME` while they only wait for their turn.
+      // Each response that shows progress restarts the default timeouts. In a large burst, later commands would
+      // otherwise time out with `UNKNOWN_OUTCOME` while they only wait for their turn.
       if (outcomes[0]?.type !== "gap") this.#calls.postpone();
       for (const [i, outcome] of outcomes.entries()) batch[i]?.settle(outcome);
     } catch (error) {
@@ -207,7 +207,7 @@ export class Commands {
   async #openSession(attempt: Attempt): Promise<void> {
     attempt.hasEffect = false;
     if (this.#opening?.leader !== attempt.leader) {
-      // Keeps waiting for the answer even if the attempt ends. Otherwise the nodes would keep a session open that the
+      // Keeps waiting for the response even if the attempt ends. Otherwise the nodes would keep a session open that the
       // client never learned of.
       const response: Promise<void> = attempt
         .ask({ type: "open-session", secret: this.#secret }, { timeoutMs: attempt.options.timeoutMs })

@@ -30,7 +30,7 @@ export function endReason(error: unknown, signal: AbortSignal): unknown {
 export const closedError = (): ConclaveError => new ConclaveError("CLOSED", "The client is closed.");
 
 export const timeoutError = (timeoutMs: number): ConclaveError =>
-  new ConclaveError("TIMEOUT", `The cluster did not answer within ${timeoutMs} ms.`);
+  new ConclaveError("TIMEOUT", `The cluster did not respond within ${timeoutMs} ms.`);
 
 /** Returns the sentences for an error after a deadline if data was still being sent, and otherwise null. */
 export const describeTransfer = (transferMs: number, nowMs: number): string | null =>
@@ -41,7 +41,7 @@ export const describeTransfer = (transferMs: number, nowMs: number): string | nu
 export const unknownOutcome = (why: string, cause?: unknown): ConclaveError =>
   new ConclaveError("UNKNOWN_OUTCOME", `The request may or may not have taken effect: ${why}`, { cause });
 
-/** The error for an answer that does not fit the request. */
+/** The error for a response that does not fit the request. */
 export const invalidResponse = (): ConclaveError =>
   new ConclaveError("BAD_MESSAGE", "The node sent an invalid response.");
 
@@ -72,9 +72,9 @@ export function checkBytes(name: string, bytes: unknown): void {
   if (!(bytes instanceof Uint8Array)) throw invalidArgument(`The ${name} must be a Uint8Array.`);
 }
 
-/** The error of a command for which the quota has no room. */
+/** The error of a command that would exceed the quota. */
 export function quotaExceeded({ machine, name, isDisk }: QuotaOwner): ConclaveError {
-  const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no room for more data of ${describeOwner({ machine, name })}.`;
+  const message = `The ${isDisk ? "disk quota" : "quota"} of the cluster has no capacity for more data of ${describeOwner({ machine, name })}.`;
   const details = { machine, name, quota: isDisk ? "disk" : "memory" };
   const remedy =
     (isDisk ? DISK_QUOTA_REMEDY : QUOTA_REMEDY) +

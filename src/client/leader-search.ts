@@ -33,7 +33,7 @@ export interface Source {
   /** True if the search needs a link to this source. */
   isWanted: boolean;
   /**
-   * The name of the process that answers at this URL, or null without a link. Behind a load balancer, it can change.
+   * The name of the process that listens at this URL, or null without a link. Behind a load balancer, it can change.
    */
   linkedTo: string | null;
   /** True if the linked node has another URL than this one, which then belongs to a load balancer or a tunnel. */
@@ -48,7 +48,7 @@ export interface Source {
 interface Report extends LeaderView {
   /** True if a node has reported this leader, and not only a directory. */
   isConfirmed: boolean;
-  /** True if the leader has rejected a request or not answered. Other nodes are asked before it is tried again. */
+  /** True if the leader has rejected a request or has not responded. Other nodes are asked before it is tried again. */
   isSuspect: boolean;
 }
 
@@ -85,7 +85,7 @@ export type SearchEvent =
   | { readonly type: "tick" }
   /** A call needs the leader now. */
   | { readonly type: "call" }
-  /** The leader rejected a request because it does not lead, or did not answer. */
+  /** The leader rejected a request because it does not lead, or did not respond. */
   | { readonly type: "suspect" }
   | { readonly type: "report"; readonly from: string | null; readonly view: LeaderView }
   | { readonly type: "members"; readonly members: readonly Member[] }
@@ -103,7 +103,7 @@ export type SearchEffect =
   | { readonly type: "fetch-members" }
   /** A leader is connected: a new one, or the same one in a new term or over a new link. */
   | { readonly type: "connected"; readonly leader: LeaderInfo }
-  /** The connected leader is no longer trusted. Its link might stay open, but its answers might never come. */
+  /** The connected leader is no longer trusted. Its link might stay open, but its responses might never come. */
   | { readonly type: "lost" }
   | { readonly type: "announce"; readonly leader: LeaderInfo | null }
   /** Emitted once for each URL and reason, until the URL can be reached again. */
@@ -139,7 +139,7 @@ const MAX_IDLE_CONNECT_MS = 10_000;
 /**
  * If a call is open for this long, the client asks all nodes for the leader. The leader might be cut off, together with
  * the sources that would report its successor. This time is not shorter than `maxProposalWaitMs`, because a busy leader
- * can take that long to answer.
+ * can take that long to respond.
  */
 const HANG_MS = 2_000;
 /**

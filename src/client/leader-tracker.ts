@@ -96,7 +96,7 @@ export class LeaderTracker {
   readonly #routes: ClientRoutes;
   readonly #alarm: Alarm;
   #leader: ConnectedLeader | null = null;
-  /** The leader that was asked for the members, until it has answered. */
+  /** The leader that was asked for the members, until it has responded. */
   #askedForMembers: ConnectedLeader | null = null;
   #hadLink = false;
   #isClosed = false;
@@ -237,7 +237,7 @@ export class LeaderTracker {
   }
 
   /**
-   * Starts looking for another leader, because this leader has rejected a request as a follower, or has not answered.
+   * Starts looking for another leader, because this leader has rejected a request as a follower, or has not responded.
    */
   suspect(leader: ConnectedLeader): void {
     if (this.#leader === leader) this.#step({ type: "suspect" });

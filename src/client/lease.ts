@@ -182,7 +182,7 @@ export class SharedLease {
     if (this.#endReason !== null) return;
     if (environment.clock.nowMs() - sentMs < this.ttlMs / 2) this.#extend(sentMs);
     else {
-      // The answer was so slow that half of the time to live is gone. Renews first, so that the holder gets enough
+      // The response was so slow that half of the time to live is gone. Renews first, so that the holder gets enough
       // time.
       this.#setTimer(safeTtlMs(this.ttlMs), () => void this.end(expired));
       await this.#renew();
@@ -198,8 +198,8 @@ export class SharedLease {
   }
 
   /**
-   * Sends a renewal if one is due, and sets the timer again. A renewal does not wait for the answer to the previous
-   * renewal, because the lease would then have to outlast two slow answers in a row.
+   * Sends a renewal if one is due, and sets the timer again. A renewal does not wait for the response to the previous
+   * renewal, because the lease would then have to outlast two slow responses in a row.
    */
   #keepAlive(): void {
     if (this.endReason !== null) return;
@@ -308,7 +308,7 @@ export class LeaseHandle implements Lease {
   /**
    * Makes a call that might attach something to this handle. Opens the lease first if necessary.
    *
-   * @param send sends the call. It calls `isEmpty` if the answer shows that nothing was attached
+   * @param send sends the call. It calls `isEmpty` if the response shows that nothing was attached
    * @throws ConclaveError `LOST` if the handle has ended; the error with which the lease could not be opened
    */
   async use<T>(send: (id: string, isEmpty: () => void) => Promise<T>): Promise<T> {

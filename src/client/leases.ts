@@ -40,7 +40,7 @@ const TOO_EARLY = "The cluster was just restored or forced, and waits until earl
 export interface AcquireOptions {
   readonly ttlMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** If true, the attempt is repeated until the cluster answers. */
+  /** If true, the attempt is repeated until the cluster responds. */
   readonly wait: boolean;
   /** The subject of the error messages of the handle's signal, such as `The lock "a"`. Default: "The lease". */
   readonly what?: string;
@@ -247,7 +247,7 @@ export class Leases {
 function decodeResult(bytes: Uint8Array): LeaseResult {
   const result = decodeLeaseResult(bytes);
   if (result.status === "ended") throw new ConclaveError("LOST", "The lease has ended.");
-  if (result.status === "full") throw busy("The cluster has no room for more leases.", REOPEN_MS);
+  if (result.status === "full") throw busy("The cluster has no capacity for more leases.", REOPEN_MS);
   if (result.status === "early") throw busy(TOO_EARLY, REOPEN_MS);
   return result;
 }

@@ -68,8 +68,8 @@ export function isRejectedForGood(all: readonly Source[], wasAccepted: boolean):
   // might have a wrong clock.
   const isCertain =
     code !== "SECRET_EXPIRED" || all.some(reportsRevocation) || all.every((source) => hasRejected(source, code));
-  // A client that was accepted before keeps trying after a "wrong secret", because any process can answer that, such as
-  // a node that was started with the wrong secret. Only the real cluster can report an expired secret.
+  // A client that was accepted before keeps trying after a "wrong secret", because any process can send that rejection,
+  // such as a node that was started with the wrong secret. Only the real cluster can report an expired secret.
   return isCertain && (code === "SECRET_EXPIRED" || !wasAccepted);
 }
 
@@ -82,7 +82,7 @@ function describeRejection(code: RejectionCode, tried: string): string {
 }
 
 function reasonOf({ linkedTo, view, failure }: Source): string {
-  if (linkedTo === null) return failure?.reason ?? "it has not answered";
+  if (linkedTo === null) return failure?.reason ?? "it has not responded";
   return view?.leader ? `the last known leader is ${view.leader.id}` : "it knows no leader";
 }
 

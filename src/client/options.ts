@@ -11,12 +11,12 @@ import type { Consistency } from "../transport/protocol/node.ts";
 export interface ConnectOptions {
   /**
    * The URLs of directories, as `ws://host:port`. A directory is an optional name server that knows the leader. It is
-   * enough if one of them answers.
+   * enough if one of them responds.
    */
   readonly directories?: readonly string[];
   /**
-   * The URLs of nodes, or of a load balancer or a tunnel that leads to them. One URL that answers is enough. If there
-   * are `directories`, these nodes are asked only while the directories know no leader that answers.
+   * The URLs of nodes, or of a load balancer or a tunnel that leads to them. One reachable URL is enough. If there
+   * are `directories`, these nodes are asked only while the directories know no reachable leader.
    */
   readonly nodes?: readonly string[];
   /** @internal The URL of the node in this process. */
@@ -46,7 +46,7 @@ export interface ConnectOptions {
   /**
    * The timeout of calls that have no `timeoutMs` of their own, counted from the start of each call.
    *
-   * Default: 5,000 ms. For a write, this default starts again whenever the cluster answers an earlier write of this
+   * Default: 5,000 ms. For a write, this default starts again whenever the cluster responds to an earlier write of this
    * client, so that a large burst of writes does not time out. For any call, it also starts again while data crosses a
    * slow link.
    */
@@ -137,7 +137,7 @@ export interface ReadOptions extends CallOptions {
    * too, and can be faster, but relies on the nodes' clocks. `stale` can return an older value, from any node.
    */
   readonly consistency?: Consistency;
-  /** The id of the node that answers. Default: the leader; for `stale`, any node. */
+  /** The id of the node that serves the read. Default: the leader; for `stale`, any node. */
   readonly node?: string;
 }
 
@@ -175,7 +175,10 @@ export const WATCH_OPTIONS: OptionTypes<WatchOptions> = {
 
 /** Options of backups. */
 export interface BackupOptions {
-  /** The id of the node to read from. Default: the leader, or another node if the leader has no room for a snapshot. */
+  /**
+   * The id of the node to read from. Default: the leader, or another node if the leader lacks the disk space for a
+   * snapshot.
+   */
   readonly node?: string;
   /** The backup fails after this time without progress. Default 60,000 ms. */
   readonly timeoutMs?: number;

@@ -1,6 +1,6 @@
 /**
- * Sends queries to the leader or to other nodes. Queries of the same tick share a message. A query is always safe to
- * repeat.
+ * Sends queries to the leader or to other nodes. Queries of the same tick share a message. Queries are idempotent, so
+ * they can always be retried.
  */
 
 import { hasCode } from "../platform/errors.ts";
@@ -67,7 +67,9 @@ export class Queries {
     return queue;
   }
 
-  /** Sends a batch of queries. @param anywhere true if the node should answer even if it is not the leader */
+  /**
+   * Sends a batch of queries. @param anywhere true if the node should serve the queries even if it is not the leader
+   */
   async #send(attempt: Attempt, batch: readonly Query[], consistency: Consistency, anywhere: boolean): Promise<void> {
     const { lastSeen } = this.#options;
     const seenBefore = lastSeen.index;

@@ -18,9 +18,9 @@ import {
 } from "./request-queue.ts";
 
 export interface RequestOptions extends RouteOptions {
-  /** If true, the request is sent again when its answer is lost. If false, it then fails with `UNKNOWN_OUTCOME`. */
+  /** If true, the request is sent again when its response is lost. If false, it then fails with `UNKNOWN_OUTCOME`. */
   readonly repeatable: boolean;
-  /** True for a repeatable request that changes something: if all its answers are lost, its outcome is unknown. */
+  /** True for a repeatable request that changes something: if all its responses are lost, its outcome is unknown. */
   readonly isWrite?: boolean;
   /** Default: the `timeoutMs` of the client. Can be Infinity. */
   readonly timeoutMs?: number | undefined;
@@ -45,7 +45,7 @@ export class Requests {
   }
 
   /**
-   * Sends a message, with retries, until a node has answered it. The message never waits behind other requests.
+   * Sends a message, with retries, until a node has responded. The message never waits behind other requests.
    *
    * @throws ConclaveError a permanent error of the node; `UNKNOWN_OUTCOME` if the request might have taken effect.
    * Otherwise `ABORTED` or `CLOSED`, and at the deadline `TIMEOUT`, `NO_LEADER` or the most recent rejection, such as
@@ -55,7 +55,7 @@ export class Requests {
     return this.run(options, (attempt) => attempt.ask(message));
   }
 
-  /** Like `request`, with a function that creates the message of each attempt, and reads its answer. */
+  /** Like `request`, with a function that creates the message of each attempt, and reads its response. */
   run<T>(options: RequestOptions, send: (attempt: Attempt) => Promise<T>): Promise<T> {
     const { repeatable: isRepeatable, isWrite = !isRepeatable } = options;
     return this.#calls.open(options, (start: CallStart<T>) => {

@@ -1,5 +1,5 @@
 /**
- * Decides when a client reaches a node through a gateway: a process at one of the URLs that the client was given.
+ * Decides when a client reaches a node through a relay: a process at one of the URLs that the client was given.
  * The client first tries the node's own URL.
  */
 
@@ -9,7 +9,7 @@ import type { Search } from "./leader-search.ts";
 export class ClientRoutes implements Routes {
   readonly #search: Search;
   readonly #isHeld: (url: string) => boolean;
-  /** Counts the choices, so that the gateways take turns. */
+  /** Counts the choices, to rotate through the relays. */
   #turn = 0;
 
   /** @param isHeld returns whether a request waits for the node at a URL */
@@ -19,7 +19,7 @@ export class ClientRoutes implements Routes {
   }
 
   /**
-   * Whether the search should dial a node. A link through a gateway costs two handshakes, so the search opens such
+   * Whether the search should dial a node. A link through a relay costs two handshakes, so the search opens such
    * a link only to the leader.
    */
   isWorthDialing(url: string): boolean {

@@ -1,13 +1,13 @@
 /**
  * Watches: streams of changes, each delivered once and in order. The client asks a node for the changes from a revision
- * on, and the node answers as soon as there are any (long polling). The nodes keep no state for a watch between polls,
+ * on, and the node responds as soon as there are any (long polling). The nodes keep no state for a watch between polls,
  * so the client can switch to any node.
  *
  * Watches that wait for the same page share one request. A slow watch requests its pages alone until it has caught up,
  * so it does not delay the other watches.
  *
- * The cluster drops changes after an hour (`machine/change-feed.ts`). So that this never ends the watch of a slow
- * consumer, the client fetches the changes that such a watch has not read every few minutes, into a bounded buffer.
+ * The cluster drops changes after an hour (`machine/change-feed.ts`). To keep a slow consumer from losing its watch
+ * that way, the client prefetches its unread changes into a bounded buffer every few minutes.
  */
 
 import { copyOfBytes } from "../platform/codec/bytes.ts";
@@ -37,16 +37,16 @@ export interface WatchesOptions {
 }
 
 /**
- * The time for which a node may wait for changes before it answers. The first poll that goes to a node is short, so
+ * The time for which a node may wait for changes before it responds. The first poll that goes to a node is short, so
  * that a dead node is noticed soon.
  */
 const POLL_MS = 10_000;
 const FIRST_POLL_MS = 500;
 /** Replaces `POLL_MS` at the leader, because the client moves its polls as soon as it has connected to a new leader. */
 const LEADER_POLL_MS = 60_000;
-/** The extra time that the client waits for the answer to a poll. */
+/** The extra time that the client waits for the response to a poll. */
 const POLL_GRACE_MS = 1_000;
-/** The maximum number of changes in one answer, which also bounds the client's memory. */
+/** The maximum number of changes in one response, which also bounds the client's memory. */
 const MAX_PAGE_SIZE = 1_000;
 /** The timeout of each attempt to find the first revision of a watch. A rejected secret is reported after this time. */
 const START_TIMEOUT_MS = 5_000;
@@ -63,10 +63,10 @@ const MAX_UNREAD_BYTES = { watch: 8 * 1024 * 1024, all: 32 * 1024 * 1024, whenFu
 export interface WatchSource<Change> {
   /** Equal for sources that have the same queries. */
   readonly id: string;
-  /** A query that a node answers without waiting. `newest` reads the latest revision from its answer. */
+  /** A query that a node serves without waiting. `newest` reads the latest revision from its response. */
   readonly newestQuery: Uint8Array;
   newest(response: Uint8Array): number;
-  /** A query for the changes from a revision on, whose answer `read` decodes. */
+  /** A query for the changes from a revision on, whose response `read` decodes. */
   query(fromRevision: number, limit: number): Uint8Array;
   read(response: Uint8Array): WatchPage<Change>;
 }
@@ -91,7 +91,7 @@ interface Watch<Change> {
   /** True while the consumer waits for a page. */
   isWaiting: boolean;
   /**
-   * The node that answered most recently, and the leader at that time. The watch stays with that node until the leader
+   * The node that responded most recently, and the leader at that time. The watch stays with that node until the leader
    * changes.
    */
   last: { readonly url: string; readonly leader: ConnectedLeader | null } | null;
@@ -138,7 +138,7 @@ export class Watches {
 
   /**
    * Starts a watch. Without `fromRevision`, it first has to ask for the latest revision. Later commands of this client
-   * wait for that answer, so that the watch is sure to include their changes.
+   * wait for that response, so that the watch is sure to include their changes.
    */
   watch<Change>(
     source: WatchSource<Change>,
@@ -233,7 +233,7 @@ export class Watches {
   }
 
   /**
-   * Returns the revision that the next change will get. Uses a linearizable read, and retries until a leader answers.
+   * Returns the revision that the next change will get. Uses a linearizable read, and retries until a leader responds.
    */
   async #findStart<Change>(source: WatchSource<Change>, ...signals: (AbortSignal | undefined)[]): Promise<number> {
     const { environment, queries } = this.#options;

@@ -59,7 +59,7 @@ const EMPTY_SECRETS =
   'pass ["none"] to run without one.';
 
 const TLS_WITHOUT_SECRET =
-  "A certificate encrypts connections, but does not keep strangers out. Set CONCLAVE_SECRET, or `requestCertificates` for " +
+  "A certificate encrypts connections, but does not keep unauthenticated clients out. Set CONCLAVE_SECRET, or `requestCertificates` for " +
   "mutual TLS.";
 
 const UNUSED_PROXIES = "`proxies` only has an effect with a `server`. Pass your HTTP server, or leave `proxies` out.";

@@ -90,7 +90,7 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   const { maxConnections, maxMessageBytes, maxSendBufferBytes } = deriveLimits(config.limits);
   const network = acceptOn(server as Server, gatewayPathOf(options));
   const system = new ActorSystem({
-    // Without the name of the process, because strangers get the hello.
+    // Without the name of the process, because unauthenticated clients get the hello too.
     environment: { clock: environment.clock, random: environment.random, network, security },
     cluster: config.cluster,
     name: "gateway",

@@ -35,7 +35,7 @@ export interface ReplicaOptions
   readonly discover: string | readonly string[];
   /**
    * Chooses the replica that starts the cluster, in place of the command `conclave bootstrap`. A replica that has no
-   * data and finds no cluster calls this function with its id, and retries until it gets an answer. The function must
+   * data and finds no cluster calls this function with its id, and retries until it gets a response. The function must
    * return true for only one id in the life of the cluster, for example for the first id that was inserted into a
    * table.
    */

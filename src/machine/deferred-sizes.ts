@@ -48,9 +48,9 @@ export class DeferredSizes {
     let growth = 0;
     for (const [ownId, item] of changes) {
       const id = machine + COLON + ownId;
-      const present = this.#dataOf(id);
+      const current = this.#dataOf(id);
       if (item !== null) growth += sizeOfDeferred(id, item.data);
-      if (present !== undefined) growth -= sizeOfDeferred(id, present);
+      if (current !== undefined) growth -= sizeOfDeferred(id, current);
     }
     return growth;
   }

@@ -45,7 +45,7 @@ export class FailureReports {
     this.#getElapsedMs = getElapsedMs;
   }
 
-  /** Counts a failure. Reports the first different failures of each period, with shortened texts. */
+  /** Counts a failure. Reports the first different failures of each period, with truncated messages and stacks. */
   add(index: number, thrown: unknown, command?: CommandDescription): void {
     this.count++;
     const period = Math.floor(this.#getElapsedMs() / PERIOD_MS);
@@ -58,7 +58,7 @@ export class FailureReports {
     const description = describeFailure(failure);
     if (this.#reported.has(description)) return;
     this.#reported.add(description);
-    // A stack starts with the message, and a long message would leave no room for the frames.
+    // A stack starts with the message, and a long message would crowd out the frames.
     const stack = stackOf(thrown).replace(message, () => error);
     this.#onFailure({ ...failure, stack: shorten(stack, MAX_STACK_LENGTH) });
   }

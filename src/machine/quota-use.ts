@@ -14,7 +14,7 @@ export const describeQuotas = ({ stateBytes, quotaBytes, diskBytes, diskQuotaByt
 
 function describeUse(bytes: number, quotaBytes: number): QuotaUse {
   if (quotaBytes === 0) return { text: "0, as snapshots fail", state: "withdrawn" };
-  if (!Number.isFinite(quotaBytes)) return { text: "not set", state: "has-room" };
+  if (!Number.isFinite(quotaBytes)) return { text: "not set", state: "has-capacity" };
   const text = `${Math.floor((100 * bytes) / quotaBytes)} % of ${byteSize(quotaBytes)}`;
-  return { text, state: bytes >= WARNING_SHARE * quotaBytes ? "nearly-used" : "has-room" };
+  return { text, state: bytes >= WARNING_SHARE * quotaBytes ? "nearly-used" : "has-capacity" };
 }

@@ -4,8 +4,9 @@
  * commands.
  *
  * One rule divides both quotas, the dynamic threshold of shared buffers (Choudhury and Hahne, 1998): a name, such as a
- * queue, can fill only a share of the room that all other data leaves. The share depends on the `WorkKind` of the
- * command. New work is rejected first, so that accepted work has room to finish, and other names have room after that.
+ * queue, can fill only a share of the capacity that is not used by other data. The share depends on the `WorkKind` of
+ * the command. New work is rejected first, so that accepted work can still finish, and even then some capacity remains
+ * for other names.
  *
  * All fractions of the quotas are in this file, and `guides/reference/limits.md` explains them.
  */
@@ -23,12 +24,15 @@ import type { DeferredChanges, DeferredSizes } from "./deferred-sizes.ts";
  */
 export type WorkKind = "new" | "follow-up" | "accepted";
 
-/** The room that each node is allowed to use for its state. */
+/** The limits on the size of the state, which are the same on every node. */
 export interface Quota {
   /** The size of the memory quota. Infinity until a leader has set it. */
   readonly bytes: number;
-  readonly room: Room;
-  /** Returns the data that has no room for a claim, or null. A claim that adds nothing always has room. */
+  readonly capacity: Capacity;
+  /**
+   * Returns the owner whose share a claim would exceed, or null if the claim fits. A claim that adds nothing always
+   * fits.
+   */
   findShortage(kind: WorkKind, claim: Claim): QuotaOwner | null;
 }
 
@@ -38,7 +42,7 @@ export interface Growth {
   readonly payloadBytes: number;
 }
 
-/** The room that a command needs. */
+/** The capacity that a command needs. */
 export interface Claim extends Growth {
   /** "" for the machine without a name. */
   readonly machine: string;
@@ -63,8 +67,8 @@ export interface Share {
   readonly bytes: number;
 }
 
-/** The room for data that can be dropped. */
-export interface Room {
+/** The capacity for data that can be dropped. */
+export interface Capacity {
   /** The largest size of each history of changes or of finished jobs, and of each rate limiter. */
   readonly historyBytes: number;
   /** The largest size of the payloads in such a history. */
@@ -73,21 +77,21 @@ export interface Room {
   readonly cacheBytes: number;
 }
 
-/** Ends a command for which there is no room. */
+/** Aborts a command that would exceed the quota. */
 export class OverQuota extends Error {
   readonly owner: QuotaOwner;
 
   constructor(owner: QuotaOwner) {
-    super("The quota has no room for this command.");
+    super("This command would exceed the quota.");
     this.owner = owner;
   }
 }
 
-/** The share that one name can fill of the room that all other data leaves. */
+/** One name can fill this share of the capacity that is not used by other data. */
 const SHARES: Readonly<Record<WorkKind, number>> = { new: 0.75, "follow-up": 0.9, accepted: 0.95 };
-/** A name counts as at least this share of its machine, so that a flood of small names leaves room too. */
+/** A name counts as at least this share of its machine, so that a flood of small names can't fill the quota either. */
 const MIN_NAME_SHARE = 0.1;
-/** Each machine has this share of the memory quota as its room, even if other machines leave less. */
+/** Each machine is guaranteed a capacity of this share of the memory quota, even if other machines leave less. */
 const MIN_MACHINE_SHARE = 0.05;
 /** The share of the free memory that all caches can fill. */
 const CACHE_SHARE = 0.9;
@@ -106,13 +110,13 @@ export const clientBytesOf = (quotaBytes: number): number => quotaBytes * SMALL_
 export const maxCountOf = (quotaBytes: number, bytes: number): number => Math.floor(clientBytesOf(quotaBytes) / bytes);
 
 /** Returns true if less than a tenth of the memory quota is free. */
-export const isNearlyFull = ({ bytes, room }: Pick<Quota, "bytes" | "room">): boolean =>
-  room.cacheBytes < bytes * SMALL_SHARE * CACHE_SHARE;
+export const isNearlyFull = ({ bytes, capacity }: Pick<Quota, "bytes" | "capacity">): boolean =>
+  capacity.cacheBytes < bytes * SMALL_SHARE * CACHE_SHARE;
 
 /** A quota that rejects nothing. */
 export const UNLIMITED: Quota = {
   bytes: Number.POSITIVE_INFINITY,
-  room: {
+  capacity: {
     historyBytes: Number.POSITIVE_INFINITY,
     historyPayloadBytes: Number.POSITIVE_INFINITY,
     cacheBytes: Number.POSITIVE_INFINITY,
@@ -155,8 +159,8 @@ const KEPT_HISTORY_BYTES = 4 * 1024 * 1024;
  * Returns the largest size of a history without its payloads. Snapshots contain the history, so it could otherwise fill
  * a small disk quota, and keep an empty queue from getting jobs.
  */
-export const historyBytesOnDisk = (room: Omit<Room, "cacheBytes">): number =>
-  Math.min(room.historyBytes, room.historyPayloadBytes);
+export const historyBytesOnDisk = (capacity: Omit<Capacity, "cacheBytes">): number =>
+  Math.min(capacity.historyBytes, capacity.historyPayloadBytes);
 
 export class StateQuota implements Quota {
   bytes = Number.POSITIVE_INFINITY;
@@ -174,13 +178,13 @@ export class StateQuota implements Quota {
     return this.bytes !== before;
   }
 
-  /** A disk quota that falls leaves room for accepted work, because only finishing that work frees the disk. */
+  /** Even a lowered disk quota keeps capacity for accepted work, because only finishing that work frees the disk. */
   setDisk({ bytes, maxBytes }: Omit<DiskQuota, "acceptedBytes">): void {
     const neededBytes = Math.ceil((this.#usage.usedBytes() + this.#usage.payloadBytes()) / SHARES.new);
     this.disk = { bytes, maxBytes, acceptedBytes: Math.max(bytes, Math.min(neededBytes, this.disk.acceptedBytes)) };
   }
 
-  get room(): Room {
+  get capacity(): Capacity {
     const usedBytes = this.#usage.usedBytes();
     const freeBytes = Math.max(0, this.bytes - usedBytes);
     const freeDiskBytes = this.disk.bytes - usedBytes - this.#usage.payloadBytes();

@@ -236,7 +236,7 @@ export class ReplicatedState {
     this.#runner.beginEntry(index, this.#version.active, this.#deadlines, this.#leases, this.#revocations);
     this.#leases.beginEntry(index, this.#quota.bytes);
     const applied = this.#applyData(index, decoded, times.timeMs);
-    this.#machine.trim(this.#quota.room, () => this.#runner.nextContext());
+    this.#machine.trim(this.#quota.capacity, () => this.#runner.nextContext());
     // Without a history there is no timer, so a cluster that has nothing to forget writes nothing.
     if (!this.#deadlines.has("timer", HISTORY_TIMER) && this.#machine.hasHistory) {
       this.#deadlines.set("timer", HISTORY_TIMER, AGING_PERIOD_MS);

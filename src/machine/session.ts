@@ -88,7 +88,9 @@ export function dropBefore(session: Session, floor: number): void {
   if (floor > session.next) session.next = floor;
 }
 
-/** Returns the memory of a stored outcome. Its payloads count in full, because that also bounds the size of answers. */
+/**
+ * Returns the memory of a stored outcome. Its payloads count in full, because that also bounds the size of responses.
+ */
 export function bytesOf(outcome: Outcome): number {
   if (outcome.type === "applied")
     return OUTCOME_BYTES + BINARY_BYTES + outcome.result.byteLength + bytesInHoles(outcome.holes);

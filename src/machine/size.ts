@@ -12,7 +12,7 @@ import { isLeaf, isObject, type PlainObject } from "../platform/codec/plain-valu
 
 /** The size of an object or array without its content. */
 const OBJECT_BYTES = 48;
-/** An element and a property include room for a number, so that changing a number never changes the size. */
+/** An element and a property reserve space for a number, so that changing a number never changes the size. */
 const ELEMENT_BYTES = 16;
 const PROPERTY_BYTES = 20;
 /** A Map or Set with its first hash table. */

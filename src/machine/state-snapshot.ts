@@ -157,7 +157,7 @@ function* itemsOf(sessions: SessionTree, payloads: PayloadHandle[]): Generator<(
   }
 }
 
-/** A session can be the last holder of a payload, because its job can end before the client has got the result. */
+/** A session can be the last holder of a payload, because its job can end before the client receives the result. */
 function writeStoredOutcome(writer: ByteWriter, number: number, outcome: Outcome, payloads: PayloadHandle[]): void {
   const holes = outcome.type === "applied" ? outcome.holes : undefined;
   writeOutcome(writer.u8(holes === undefined ? Item.outcome : Item.outcomeWithHoles).u53(number), outcome);

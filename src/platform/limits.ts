@@ -83,7 +83,7 @@ const MiB = 1024 * KiB;
 export const MIN_QUOTA_BYTES = 4 * MiB;
 /** The disk quota of a storage whose free space is unknown, such as PostgreSQL. */
 export const DEFAULT_DISK_QUOTA_BYTES = 2_048 * MiB;
-/** The maximum number of commands that a client has sent without an answer yet. */
+/** The maximum number of commands that a client has sent without a response yet. */
 export const MAX_CLIENT_WINDOW = 2_048;
 /**
  * The maximum total bytes of commands or queries in one message from a client. A larger command or query is sent alone.
@@ -91,7 +91,7 @@ export const MAX_CLIENT_WINDOW = 2_048;
 export const MAX_CLIENT_BATCH_BYTES = 512 * KiB;
 /** The maximum total bytes of a client's unanswered commands, and separately of its unanswered queries. */
 export const MAX_CLIENT_WINDOW_BYTES = 4 * MiB;
-/** The maximum number of query messages that a client has sent without an answer yet. */
+/** The maximum number of query messages that a client has sent without a response yet. */
 export const MAX_CLIENT_READS = 256;
 /**
  * The largest encoded result of a machine or an actor. It fits into a message of the default size. It is not a setting,

@@ -97,7 +97,7 @@ function failureOf(error: unknown): Failure {
   const { isSent, isFinal } = error.details;
   // The secret was rejected, but might be accepted later.
   if (isFinal === false) return NOT_DONE_HERE;
-  // Without an answer, the outcome depends on whether the message has left this process.
+  // Without a response, the outcome depends on whether the message has left this process.
   if (typeof isSent === "boolean" && error.code !== "ABORTED") return isSent ? UNKNOWN : NOT_DONE_HERE;
   return FAILURES[error.code];
 }
@@ -105,7 +105,7 @@ function failureOf(error: unknown): Failure {
 /** Errors without a code, such as the rejections of a state machine, are final. */
 export const outcomeOf = (error: unknown): FailureKind => failureOf(error).outcome;
 
-/** Returns true if a call that is safe to repeat should be repeated after this error. */
+/** Returns true if an idempotent call should be retried after this error. */
 export const isRetryable = (error: unknown): boolean => outcomeOf(error) !== "final";
 
 /** Returns true if the same request might succeed on another node. */
@@ -184,7 +184,7 @@ export class Backoff {
 }
 
 /**
- * Repeats a call until the cluster answers. The call must be safe to repeat.
+ * Retries a call until the cluster responds. The call must be idempotent.
  *
  * @param signal ends the wait between two calls. Pass it to the call as well
  * @throws final errors of the call; ConclaveError `ABORTED`

@@ -29,12 +29,12 @@ export function formatStack(thrown: unknown): string {
  * message of the value, followed by the messages of its causes that add information. Never throws.
  */
 export function describeThrown(thrown: unknown): string {
-  const texts = [describeValue(thrown)];
+  const messages = [describeValue(thrown)];
   for (const error of withCauses(thrown)) {
     const text = describeValue(error);
-    if (text !== UNKNOWN_OBJECT && !texts.some((earlier) => earlier.includes(text))) texts.push(text);
+    if (text !== UNKNOWN_OBJECT && !messages.some((earlier) => earlier.includes(text))) messages.push(text);
   }
-  return texts.join(": ").toWellFormed();
+  return messages.join(": ").toWellFormed();
 }
 
 function describeValue(value: unknown): string {

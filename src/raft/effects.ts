@@ -23,7 +23,7 @@ export type RaftInput =
   | { readonly type: "change"; readonly ticket: number; readonly changes: readonly ConfigurationChange[] }
   /**
    * A client wants to read. The result is in `Effects.reads`, with the same ticket. With `canUseLease`, a leader that
-   * holds a lease answers without a round of heartbeats (thesis, section 6.4.1).
+   * holds a lease serves the read without a round of heartbeats (thesis, section 6.4.1).
    */
   | { readonly type: "read"; readonly ticket: number; readonly canUseLease: boolean }
   /** The `Persist` with this `seq`, and all before it, are durable. */

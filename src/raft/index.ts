@@ -4,7 +4,7 @@
  * Diego Ongaro's thesis ("Consensus: Bridging Theory and Practice").
  *
  * `step(raft, inputs, nowMs)` takes what has happened (messages, client requests, completed writes, passing time) and
- * returns what the driver has to do (send messages, write to disk, apply entries, answer clients). The driver is in
+ * returns what the driver has to do (send messages, write to disk, apply entries, respond to clients). The driver is in
  * src/server.
  *
  * | file | contains | paper | thesis |

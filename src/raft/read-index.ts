@@ -88,7 +88,9 @@ export function handleHeartbeatResponse(
   checkConfirmedRounds(raft, effects, leader);
 }
 
-/** Renews the lease and answers the reads if a quorum has responded to their round of heartbeats, or to a later one. */
+/**
+ * Renews the lease and confirms the reads if a quorum has responded to their round of heartbeats, or to a later one.
+ */
 function checkConfirmedRounds(raft: Raft, effects: Effects, leader: Leader): void {
   const confirmed = getQuorumValue(getConfiguration(raft), (voter) =>
     voter === raft.config.id ? leader.heartbeatRound : (leader.followers.get(voter)?.heartbeatRound ?? 0),

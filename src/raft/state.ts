@@ -39,7 +39,7 @@ export interface Progress {
   pendingSnapshot: Position | null;
   snapshotSentMs: number;
   /**
-   * The index that ends the present round of catching up: the leader's last entry when the round began (thesis, 4.2.1).
+   * The index that ends the current round of catching up: the leader's last entry when the round began (thesis, 4.2.1).
    */
   catchUpTarget: LogIndex;
   catchUpStartMs: number;

@@ -54,7 +54,7 @@ export class Announcer {
     for (const url of [...this.#connections.keys()]) this.#disconnect(url);
   }
 
-  /** Subscribes a client to changes of the leader, and returns the present leader. */
+  /** Subscribes a client to changes of the leader, and returns the current leader. */
   subscribe(peer: Peer | null, name: string): LeaderView {
     if (peer !== null) {
       this.#subscribers.add(peer, name);

@@ -6,7 +6,7 @@ import type { NodeContext } from "./context.ts";
 import type { SnapshotRule } from "./snapshots/snapshot-rule.ts";
 
 const MAX_SLICE_BYTES = 256 * 1024;
-/** How long one turn of the node (see `node.ts`) spends on applying entries, and how long on answering reads. */
+/** How long one turn of the node (see `node.ts`) spends on applying entries, and how long on serving reads. */
 export const MAX_TURN_MS = 5;
 
 export interface AppliedEntry {

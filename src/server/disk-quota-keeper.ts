@@ -99,7 +99,7 @@ export class DiskQuotaKeeper {
     let maxBytes = diskQuotaBytes ?? DEFAULT_DISK_QUOTA_BYTES;
     let bytes = maxBytes;
     if (space !== null) {
-      // Adds what the quota already covers, and leaves room for a second snapshot.
+      // Adds what the quota already covers, and reserves space for a second snapshot.
       const spaceBytes = space.freeBytes + store.payloads.bytes + wal.bytes - (store.latest?.bytes ?? 0);
       maxBytes = Math.min(diskQuotaBytes ?? Number.POSITIVE_INFINITY, quotaFor(space.totalBytes, limits.maxLogBytes));
       bytes = Math.min(maxBytes, quotaFor(spaceBytes, limits.maxLogBytes));

@@ -15,8 +15,8 @@ export function announceState(context: NodeContext, to: readonly Peer[] = contex
 }
 
 export function handlePeerState(context: NodeContext, peer: Peer, state: ServiceState): void {
-  // Answers a peer's first report with this node's state. The peer may have dropped the earlier message, if it still
-  // had a link to the previous process of this node.
+  // Responds to a peer's first report with this node's state. The peer may have dropped the earlier message, if it
+  // still had a link to the previous process of this node.
   if (context.peers.setState(peer, state)) announceState(context, [peer]);
   else submitIneligible(context);
 }

@@ -22,7 +22,7 @@ const NODE_BYTES = 24 * MiB;
 const MEMORY_PER_QUOTA = 4;
 /**
  * A warning ends only when the used share of the quota has fallen to this fraction of the share that caused it, so that
- * `quota-nearly-used` and `quota-has-room` do not keep alternating.
+ * `quota-nearly-used` and `quota-has-capacity` do not keep alternating.
  */
 const RELIEF_FACTOR = 0.85;
 
@@ -73,10 +73,10 @@ export class QuotaKeeper {
   /** Returns the entry that the leader should propose now, or null. */
   getDue(): EntryData | null {
     const { raft, replicated } = this.#context;
-    const present = this.#proposed ?? replicated.quotaBytes;
+    const current = this.#proposed ?? replicated.quotaBytes;
     const lowest = Math.min(...this.#offers.values());
     const canRaise = this.#offers.size === getConfiguration(raft).members.length && Number.isFinite(lowest);
-    if (lowest === present || (lowest > present && !canRaise)) return null;
+    if (lowest === current || (lowest > current && !canRaise)) return null;
     this.#proposed = lowest;
     return { type: "set-quota", bytes: lowest, canRaise };
   }
@@ -119,13 +119,16 @@ export class QuotaKeeper {
 
 /** Decides when to warn about one quota. */
 class QuotaWarning {
-  /** The data that had no room, for the first command that the quota has rejected since the previous `update`. */
+  /** The owner whose share was full, for the first command that the quota has rejected since the previous `update`. */
   rejected: QuotaOwner | undefined;
   /** The warning that is in effect, and the used share of the quota below which it ends. */
   #warning: { readonly endShare: number; hasRejected: boolean } | null = null;
 
   /** A very large command can be rejected before the used share has reached `WARNING_SHARE`. */
-  update(share: number, report: (change: "nearly-used" | "exceeded" | "has-room", owner: QuotaOwner) => void): void {
+  update(
+    share: number,
+    report: (change: "nearly-used" | "exceeded" | "has-capacity", owner: QuotaOwner) => void,
+  ): void {
     const isRejecting = this.rejected !== undefined;
     const owner = { machine: this.rejected?.machine ?? "", name: this.rejected?.name ?? "" };
     this.rejected = undefined;
@@ -139,7 +142,7 @@ class QuotaWarning {
       report("exceeded", owner);
     } else if (!isRejecting && share < this.#warning.endShare) {
       this.#warning = null;
-      report("has-room", owner);
+      report("has-capacity", owner);
     }
   }
 }

@@ -21,7 +21,7 @@ const SETTLE_POLL_MS = 20;
 export interface StartedNode extends RunningNode {
   /**
    * Waits until the node is ready, has reported that it has no leader, or leaves. This delays the program, because a
-   * deployment without a readiness probe stops the old replicas as soon as the new programs answer.
+   * deployment without a readiness probe stops the old replicas as soon as the new programs respond.
    * @param awaitsReadiness the wait ends when this returns false. By default, only nodes with `discover` wait
    * @throws ConclaveError the failure of a node with `discover` that stops during the wait
    */

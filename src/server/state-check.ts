@@ -116,7 +116,7 @@ export class StateCheck {
     this.#isProposed = false;
   }
 
-  /** Called periodically: sends the newest digest again, and stops waiting for nodes that do not answer. */
+  /** Called periodically: sends the newest digest again, and stops waiting for nodes that do not respond. */
   maintain(): void {
     this.resetProposal();
     const newest = this.#own.at(-1);

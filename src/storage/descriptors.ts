@@ -1,6 +1,6 @@
 /**
  * Lets disk operations wait while the process or the system has no free file descriptor, for example during a burst of
- * connections. An operation that fails for this reason has had no effect, so it is safe to repeat.
+ * connections. An operation that fails for this reason has had no effect, so it is safe to retry.
  */
 
 import { sleep } from "../platform/runtime/async/abort.ts";

@@ -19,7 +19,7 @@ export const lostLockError = (folder: string): ConclaveError =>
       "file. Exclude the folder from that program, and start the node again.",
   );
 
-/** Calls `use` with the result of `isHeld`, without a delay if the lock answers at once. */
+/** Calls `use` with the result of `isHeld`, without a delay if the lock responds at once. */
 export function checkLock<T>(lock: Pick<FolderLock, "isHeld">, use: (isHeld: boolean) => Promise<T>): Promise<T> {
   const isHeld = lock.isHeld();
   return typeof isHeld === "boolean" ? use(isHeld) : isHeld.then(use);

@@ -31,7 +31,7 @@ export const diskFull = (what: string, cause: unknown): ConclaveError =>
   new ConclaveError("DISK_FULL", `${what}: ${messageOf(cause)}. Free some space, or enlarge the disk.`, { cause });
 
 /** Returns the error for a snapshot that does not fit. @param found the free bytes, or the error of a write */
-export function noRoomError(neededBytes: number, found: number | Error): ConclaveError {
+export function noSpaceError(neededBytes: number, found: number | Error): ConclaveError {
   const but = typeof found === "number" ? `only ${byteSize(found)} are free` : found.message;
   return new ConclaveError(
     "DISK_FULL",

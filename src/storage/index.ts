@@ -34,7 +34,7 @@ export {
 export type { BackupReader } from "./backup-reader.ts";
 export { waitForDescriptors } from "./descriptors.ts";
 export { checkLock, fenceDisk, lostLockError } from "./fenced-disk.ts";
-export { DAMAGE_ADVICE, isNotFoundError, noRoomError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
+export { DAMAGE_ADVICE, isNotFoundError, noSpaceError, REJOIN_ADVICE, readFile, toDiskError } from "./files.ts";
 export { installNewClusterSnapshot, writeNewClusterSnapshot } from "./force-new-cluster.ts";
 export {
   findIdentity,

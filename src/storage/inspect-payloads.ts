@@ -62,8 +62,8 @@ export async function inspectPayloadFiles(
     start += bytes;
   }
   // A running node deletes a payload file after the snapshots that list it. Such a file is not missing.
-  const present = new Set(await disk.list(folder));
-  const remaining = snapshots.filter(({ file }) => present.has(file));
+  const existing = new Set(await disk.list(folder));
+  const remaining = snapshots.filter(({ file }) => existing.has(file));
   const needed = new Set(remaining.flatMap(({ payloadFiles }) => payloadFiles.map(({ name }) => name)));
   return reports.filter(({ file, isMissing }) => !isMissing || needed.has(file));
 }

@@ -35,8 +35,8 @@ export function watchForMissingFiles(
     });
     if (timer === null) return;
     if (names instanceof ConclaveError) return onMissing(names);
-    const present = new Set(names);
-    const missing = names === null ? [] : getNeeded().filter((name) => !present.has(name));
+    const existing = new Set(names);
+    const missing = names === null ? [] : getNeeded().filter((name) => !existing.has(name));
     const confirmed = missing.find((name) => suspects.includes(name));
     if (confirmed === undefined) timer = clock.setTimer(CHECK_INTERVAL_MS, () => void check(missing));
     else onMissing(missingFileError(`${folder}/${confirmed}`));

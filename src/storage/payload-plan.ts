@@ -6,7 +6,10 @@ import { CHUNK_HEADER_BYTES } from "./snapshot-format.ts";
 
 /** In a large backlog, a file counts as small if it has less than this share of all bytes. That bounds their number. */
 const SMALL_FILE_SHARE = 1 / 4_096;
-/** A new file has the size of this many small files, so that a nearly full disk has room to replace one of them. */
+/**
+ * A new file has the size of this many small files, so that a nearly full disk has enough free space to replace one of
+ * them.
+ */
 const SMALL_FILES_PER_FILE = 4;
 /** A smaller file would still take a whole block of the disk. */
 const MIN_FILE_BYTES = 4_096;
@@ -17,12 +20,12 @@ const MIN_COPIED_FILES = 32;
 /** The bounds of the payloads that a snapshot copies out of other files. */
 export interface CopyBudget {
   /** The space that the disk has for the copies. */
-  readonly roomBytes: number;
+  readonly spareBytes: number;
   /** The size of the snapshot's own file. A snapshot that copies less might write more than it frees. */
   readonly snapshotBytes: number;
 }
 
-export const ANY_BUDGET: CopyBudget = { roomBytes: Number.POSITIVE_INFINITY, snapshotBytes: 0 };
+export const ANY_BUDGET: CopyBudget = { spareBytes: Number.POSITIVE_INFINITY, snapshotBytes: 0 };
 
 export interface PayloadPlan {
   /** The files that the snapshot can keep. Payloads in any other file are copied. */
@@ -49,8 +52,8 @@ export function planFiles(
   const enoughBytes = Math.max(MIN_COPIED_FILES * smallBytes, liveBytes * COPIED_SHARE, budget.snapshotBytes);
   for (const file of wasteful.sort((a, b) => a.liveBytes / a.bytes - b.liveBytes / b.bytes)) {
     if (plan.copiedBytes >= enoughBytes) break;
-    // Counts earlier copies twice, so that about half of the room stays free for the log.
-    if (2 * plan.copiedBytes + file.liveBytes > budget.roomBytes) continue;
+    // Counts earlier copies twice, so that about half of the space stays free for the log.
+    if (2 * plan.copiedBytes + file.liveBytes > budget.spareBytes) continue;
     kept.delete(file.name);
     plan.copiedBytes += file.liveBytes;
   }

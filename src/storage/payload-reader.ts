@@ -35,7 +35,7 @@ export class PayloadReader {
   readonly #folder: string;
   readonly #unreadable: UnreadableFiles;
   readonly #onDamaged: (payload: PayloadHandle, file: string, offset: number) => void;
-  /** The requests that are not answered yet. The first ones are being read. */
+  /** The requests that have not completed yet. The first ones are being read. */
   readonly #requests: Request[] = [];
 
   constructor(

@@ -60,9 +60,7 @@ export interface WalOptions {
  * The maximum size up to which appends are combined in one frame. A larger frame would delay the first appends in it.
  */
 const MAX_FRAME_BYTES = 4 * 1024 * 1024;
-/**
- * A good value for `reserveBytes`. Writing it takes less than a millisecond, and it has room for hundreds of frames.
- */
+/** A good value for `reserveBytes`. Writing it takes less than a millisecond, and it can hold hundreds of frames. */
 export const RESERVE_BYTES = 256 * 1024;
 /** Space is reserved only after frames up to this size. For larger frames, reserving costs more time than it saves. */
 const MAX_SMALL_FRAME_BYTES = 16 * 1024;

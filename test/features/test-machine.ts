@@ -54,7 +54,7 @@ export class TestMachine<C extends Functions, Q extends Functions> {
 
   /** Trims the history of changes to its share of the quota, as a node does after its commands. */
   trim(): void {
-    this.#machines.trim(this.quota.room, () => this.#context());
+    this.#machines.trim(this.quota.capacity, () => this.#context());
   }
 
   /** Applies a command, with the lease of that name if one is given. @throws RejectedCall */

@@ -163,7 +163,7 @@ function adversarialResponses(value: unknown): Readonly<Record<string, object>> 
   const queue = { name, status: cell, figures: [{ label: MARKUP, cell }], chart: [[1, 1, 1]], buttons: [] };
   const queues = [{ ...queue, lastFailure: { reason: name, ago: MARKUP } }];
   const trouble = { title: MARKUP, details: MARKUP, link: { text: MARKUP, command: ["javascript:alert(1)"] } };
-  const use = { text: MARKUP, state: "has-room" } as const;
+  const use = { text: MARKUP, state: "has-capacity" } as const;
   const quotas = { memory: use, disk: use };
   return {
     "/ui/overview": { trouble, queues, queueCount: 1, failedCount: 1, others: null, period: MARKUP },

@@ -80,11 +80,11 @@ test("a history gets 10 % of the free room, or 1 % of the quota if that is more,
   const state = new Fixture();
   state.quota.setDisk({ bytes: QUOTA_BYTES + 10_000_000, maxBytes: 20_000_000 });
   state.sizes.set("queues/mail", QUOTA_BYTES - 10_000);
-  assert.equal(state.quota.room, { historyBytes: 1_000, historyPayloadBytes: 1_001_000, cacheBytes: 9_000 });
+  assert.equal(state.quota.capacity, { historyBytes: 1_000, historyPayloadBytes: 1_001_000, cacheBytes: 9_000 });
   state.sizes.set("queues/mail", 2 * QUOTA_BYTES);
-  assert.equal(state.quota.room, { historyBytes: 320, historyPayloadBytes: 996_800, cacheBytes: 0 });
+  assert.equal(state.quota.capacity, { historyBytes: 320, historyPayloadBytes: 996_800, cacheBytes: 0 });
   state.quota.setDisk({ bytes: 0, maxBytes: 20_000_000 });
-  assert.is(state.quota.room.historyPayloadBytes, 200_000, "a disk quota that has fallen leaves that 1 %");
+  assert.is(state.quota.capacity.historyPayloadBytes, 200_000, "a disk quota that has fallen leaves that 1 %");
 });
 
 test("a command that does not grow passes, also if the quota was lowered below the size of the state", () => {

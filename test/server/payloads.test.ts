@@ -186,7 +186,7 @@ test.virtual.slow(
     await queue.push(dataOf(0, 100_000));
     assert.equal(
       events.map(({ type }) => type).filter((type) => type.startsWith("disk-quota")),
-      ["disk-quota-nearly-used", "disk-quota-exceeded", "disk-quota-has-room"],
+      ["disk-quota-nearly-used", "disk-quota-exceeded", "disk-quota-has-capacity"],
     );
     await eventually("the space", () => bytesOf(diskOf(hosts, "n1")) < MiB);
   }),

@@ -111,7 +111,7 @@ test.virtual(
     assert.ok((await flood((id) => client.put(`k/new ${id}`, LARGE))).count <= 1);
     await client.deletePrefix("k/");
     await client.put("new", LARGE);
-    assert.is(quotaEvents(events).at(-1), "quota-has-room");
+    assert.is(quotaEvents(events).at(-1), "quota-has-capacity");
   }),
 );
 

@@ -67,8 +67,8 @@ const REJECTED: readonly number[] = [
   Grpc.outOfRange,
 ];
 /**
- * A missing lease is recognized by its text. Its gRPC code is also the answer for an unknown path, as from a proxy or a
- * starting member.
+ * A missing lease is recognized by its text. Its gRPC code is also the response for an unknown path, as from a proxy or
+ * a starting member.
  */
 const NO_LEASE = /lease not found/;
 const OUTDATED_TOKEN = /invalid auth token|auth store is old/;
@@ -78,16 +78,17 @@ const NEEDS_TOKEN = /user name is empty|permission denied/;
 const NO_LEADER = /no leader|proposal dropped|not leader|not capable|not supported for learner/;
 const CERTIFICATE_WITH_NAME =
   "An etcd cluster with users rejects the certificate of this client, because it has a common name. Use one without, and the option `user`.";
-const MAKE_ROOM = "Compact and defragment etcd, or raise its --quota-backend-bytes. Then run `etcdctl alarm disarm`.";
+const FULL_DISK_HINT =
+  "Compact and defragment etcd, or raise its --quota-backend-bytes. Then run `etcdctl alarm disarm`.";
 /** A request that is not repeatable is not sent again with less time than this. */
 const MIN_ATTEMPT_MS = 50;
 /**
- * If a member does not answer a repeatable request in this time, the next member is tried. The time doubles with each
- * attempt.
+ * If a member does not respond to a repeatable request in this time, the next member is tried. The time doubles with
+ * each attempt.
  */
 const ATTEMPT_TIMEOUT_MS = 1_500;
 
-/** While a watch is open, its member has to answer a test request at this interval, and within this timeout. */
+/** While a watch is open, its member has to respond to a test request at this interval, and within this timeout. */
 const CHECK_MS = 5_000;
 const CHECK_TIMEOUT_MS = 3_000;
 
@@ -134,7 +135,7 @@ export class EtcdApi {
     if (this.#openCalls >= maxCalls && !isUrgent) throw tooManyCalls(maxCalls);
     const body = JSON.stringify(request);
     const deadlineMs = environment.clock.nowMs() + timeoutMs;
-    let last = new AttemptFailure("no member has answered", false);
+    let last = new AttemptFailure("no member has responded", false);
     const backoff = new Backoff(this.environment);
     this.#openCalls++;
     try {
@@ -197,8 +198,8 @@ export class EtcdApi {
   }
 
   /**
-   * Aborts a stream when its member no longer answers other requests: the member's process might be paused. Ends with
-   * the stream.
+   * Aborts a stream when its member no longer responds to other requests: the member's process might be paused. Ends
+   * with the stream.
    */
   async #checkMember(stream: AbortController): Promise<void> {
     const { signal } = stream;
@@ -209,7 +210,7 @@ export class EtcdApi {
         await sleep(this.environment.clock, CHECK_MS, signal);
         signal.throwIfAborted();
         timeout.setFor(this.environment.clock.nowMs() + CHECK_TIMEOUT_MS);
-        // Any answer will do, also an error.
+        // Any response counts, even an error.
         for await (const _ of await this.#post("kv/range", "{}", null, { signal, isStream: true }, url));
         timeout.cancel();
       }
@@ -384,7 +385,7 @@ function parseResponse<Message>(text: string): Reply<Message> {
 }
 
 const notFromEtcd = (text: string): AttemptFailure =>
-  new AttemptFailure(`The server did not answer like etcd: ${text.slice(0, 100)}`, true);
+  new AttemptFailure(`The server did not respond like etcd: ${text.slice(0, 100)}`, true);
 
 /** Returns the gRPC code of an error that etcd has reported; null for other errors. */
 const grpcCodeOf = (error: unknown): unknown =>
@@ -397,7 +398,7 @@ function toError({ code, message }: Reported): Error {
   if (NO_LEADER.test(message)) return new AttemptFailure(message, false, true);
   if (!REJECTED.includes(code) && !NO_LEASE.test(message)) return new AttemptFailure(message, true);
   const ownCode = errorCodeOf({ code, message });
-  const text = ownCode === "DISK_FULL" ? `${message}. ${MAKE_ROOM}` : message;
+  const text = ownCode === "DISK_FULL" ? `${message}. ${FULL_DISK_HINT}` : message;
   return new ConclaveError(ownCode, text, { details: { grpcCode: code } });
 }
 
@@ -435,4 +436,4 @@ const unknownOutcome = (failure: AttemptFailure, signal: AbortSignal | undefined
   });
 
 const lateError = (timeoutMs: number, { hasNoLeader, message }: AttemptFailure): ConclaveError =>
-  new ConclaveError(hasNoLeader ? "NO_LEADER" : "TIMEOUT", `etcd did not answer within ${timeoutMs} ms: ${message}`);
+  new ConclaveError(hasNoLeader ? "NO_LEADER" : "TIMEOUT", `etcd did not respond within ${timeoutMs} ms: ${message}`);

@@ -27,7 +27,8 @@ import { EtcdSpace } from "./space.ts";
 /** Options of `connect` for etcd. */
 export interface EtcdOptions extends Pick<ConnectOptions, "maxKeyBytes" | "maxValueBytes" | "maxCalls" | "ttlMs"> {
   /**
-   * The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One that answers is enough.
+   * The URLs of the members of the etcd cluster, `http://host:2379` or `https://host:2379`. One reachable member is
+   * enough.
    */
   readonly nodes: readonly string[];
   /**

@@ -1,5 +1,5 @@
 /**
- * The time of day of etcd. etcd has no request for the time, but each answer has the header `date`, in whole seconds.
+ * The time of day of etcd. etcd has no request for the time, but each response has the header `date`, in whole seconds.
  * This class corrects the clock of this process by the smallest offset that agrees with that header.
  */
 
@@ -15,7 +15,7 @@ export class EtcdClock {
   }
 
   /**
-   * In milliseconds since 1970. After an answer, it differs from the clock of the etcd member by at most about a
+   * In milliseconds since 1970. After a response, it differs from the clock of the etcd member by at most about a
    * second.
    */
   timeMs(): number {
@@ -23,7 +23,7 @@ export class EtcdClock {
   }
 
   /**
-   * Corrects the offset with the header `date` of an answer that has just arrived.
+   * Corrects the offset with the header `date` of a response that has just arrived.
    *
    * @param sentMs `nowMs` before the request
    */

@@ -46,12 +46,12 @@ type Content = Pick<KeyValueEntry, "value" | "ttlMs">;
 
 const isLasting = ({ ttlMs, isLeased }: KeyValueEntry): boolean => ttlMs === undefined && isLeased !== true;
 
-/** Repeats a write, which must be safe to repeat. @throws ConclaveError `QUOTA_EXCEEDED` if the target is full */
+/** Retries a write, which must be idempotent. @throws ConclaveError `QUOTA_EXCEEDED` if the target is full */
 export const retryWrite = (environment: ClientEnvironment, write: () => Promise<unknown>): Promise<unknown> =>
   retryUntilAvailable(environment, () =>
     write().catch((cause) => {
       if (!hasCode(cause, "DISK_FULL", "QUOTA_EXCEEDED")) throw cause;
-      const message = `The new store is full. Make room, and copy again with --replace. It reports: ${cause.message}`;
+      const message = `The new store is full. Free some space, and copy again with --replace. It reports: ${cause.message}`;
       throw new ConclaveError("QUOTA_EXCEEDED", message, { cause });
     }),
   );
@@ -74,7 +74,7 @@ class Writer {
     this.#options = options;
   }
 
-  /** Resolves as soon as there is room for the next write. @throws the error of an earlier write */
+  /** Resolves as soon as the next write can start. @throws the error of an earlier write */
   async write(key: string, value: Content | null): Promise<void> {
     while (this.#open.size >= MAX_WRITES && !this.#open.has(key)) await Promise.race(this.#open.values());
     if (this.#error !== null) throw this.#error;
@@ -136,13 +136,13 @@ export function readAll(
 export async function writeDifferences(options: KeyCopyOptions): Promise<Comparison> {
   const { environment, source, target, firstKey } = options;
   const writer = new Writer(options);
-  const present = new Map((await readAll(environment, target)).entries.map((entry) => [entry.key, entry]));
+  const existing = new Map((await readAll(environment, target)).entries.map((entry) => [entry.key, entry]));
   const { entries: all, revision } = await readAll(environment, source);
   const entries = all.filter(({ key, isLeased }) => isLeased !== true && key >= firstKey);
   const different = new Set<string>();
   for (const entry of entries) {
-    const copied = present.get(entry.key);
-    present.delete(entry.key);
+    const copied = existing.get(entry.key);
+    existing.delete(entry.key);
     const { ttlMs = Number.POSITIVE_INFINITY } = entry;
     const hasValue = copied !== undefined && copied.isLeased !== true && areEqual(copied.value, entry.value);
     if (hasValue && isLasting(copied) === isLasting(entry)) {
@@ -152,7 +152,7 @@ export async function writeDifferences(options: KeyCopyOptions): Promise<Compari
     } else if (ttlMs > TTL_TOLERANCE_MS) different.add(entry.key);
     await writer.write(entry.key, entry);
   }
-  for (const entry of present.values()) {
+  for (const entry of existing.values()) {
     if (isLasting(entry)) different.add(entry.key);
     await writer.write(entry.key, null);
   }

@@ -116,12 +116,12 @@ export async function copyState(options: CopyOptions): Promise<Copied> {
   }
   throw new ConclaveError(
     "BUSY",
-    "The stores differ, because programs still write to the old one, or the new one has no room for all entries of " +
+    "The stores differ, because programs still write to the old one, or the new one is too small for all entries of " +
       "Keyv. Stop the programs or raise the quota, and copy again with --replace.",
   );
 }
 
-/** Makes the calls, which must be safe to repeat, several at a time. */
+/** Makes the calls, which must be idempotent, several at a time. */
 async function callAll<Item>(
   environment: ClientEnvironment,
   items: readonly Item[],
@@ -141,8 +141,8 @@ async function copyRuns({ environment, source, target }: CopyOptions): Promise<{
     });
     return new Map(entries.map(({ key, doneMs }) => [key, Math.max(0, doneMs)]));
   };
-  const [present, all] = [await read(target), await read(source)];
-  const later = [...all].filter(([name, doneMs]) => doneMs > (present.get(name) ?? -1));
+  const [existing, all] = [await read(target), await read(source)];
+  const later = [...all].filter(([name, doneMs]) => doneMs > (existing.get(name) ?? -1));
   await callAll(environment, later, ([name, timeMs]) => target.runBackend.finish({ name, timeMs }));
   return { keys: all.size, different: later.length };
 }

@@ -94,7 +94,7 @@ export class ExpiryLeases {
   async encode(value: Value, { expiry, due }: TimedWrite, options: CallOptions): Promise<object> {
     const fields = await this.#leaseOf(expiry, options);
     if (this.#shared === undefined) return { ...fields, value: encodeStored(value) };
-    // Reads the clock after the request for the lease, whose answer has corrected the clock even in a client's first
+    // Reads the clock after the request for the lease, whose response has corrected the clock even in a client's first
     // call.
     const dueMs = due ?? dueAfter(expiry, undefined, this.#api.clock.timeMs());
     return { ...fields, value: encodeWithDue(value, typeof dueMs === "number" ? dueMs : undefined) };
@@ -112,7 +112,7 @@ export class ExpiryLeases {
     }
   }
 
-  /** Removes leases that have got no key. If that fails, they expire. */
+  /** Removes leases that got no key. If that fails, they expire. */
   revoke(): void {
     for (const ID of this.#granted.values()) {
       this.#api.call("lease/revoke", { ID }, { isRepeatable: false }).catch(() => {});

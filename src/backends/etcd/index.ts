@@ -19,7 +19,7 @@ export * from "../../features/base-exports.ts";
 export type { EtcdClient, EtcdOptions } from "./client.ts";
 
 /**
- * Connects to an etcd cluster. Resolves at once: calls wait, within their deadline, for a member to answer.
+ * Connects to an etcd cluster. Resolves at once: calls wait, within their deadline, for a member to respond.
  *
  * @experimental Any release can change or remove this API.
  *

@@ -92,7 +92,7 @@ export class EtcdKeyValue implements KeyValueStore {
   readonly #starting = new Set<Promise<unknown>>();
   /** For each key, a promise that resolves when the queued transactions that begin with this key have ended. */
   readonly #turns = new Map<string, Promise<unknown>>();
-  /** The latest revision in an answer. */
+  /** The latest revision in a response. */
   #lastRevision = 0;
 
   constructor(options: EtcdKeyValueOptions) {
@@ -123,7 +123,7 @@ export class EtcdKeyValue implements KeyValueStore {
         // All keys of the page have expired, and many more expired keys might follow.
         [from, count] = [last, Math.min(2 * count, MAX_LIST_LIMIT)];
       } catch (error) {
-        // Early releases of etcd 3.4 limit an answer to 4 MiB.
+        // Early releases of etcd 3.4 limit a response to 4 MiB.
         if (!hasCode(error, "TOO_LARGE") || count === 1) throw error;
         count = Math.ceil(count / 4);
       }
@@ -253,7 +253,7 @@ export class EtcdKeyValue implements KeyValueStore {
       const timed = writes.map((write) => ({ ...write, due: dueAfter(write.expiry, entries.get(write.key), nowMs) }));
       found = await this.#writeIf(compare, timed, { ...rest(), lease }, reads);
       if (found.succeeded) return { result, before, revision: found.revision };
-      // The failed write has returned the present keys. Every second attempt uses them at once, and so is ahead of the
+      // The failed write has returned the current keys. Every second attempt uses them at once, and so is ahead of the
       // client that has won, which has to read them again. The other attempts wait for a random time.
       if (attempt % 2 === 1) continue;
       await sleep(clock, Math.min(2 ** attempt, MAX_CONFLICT_DELAY_MS) * random.next());
@@ -395,7 +395,7 @@ export class EtcdKeyValue implements KeyValueStore {
     }
   }
 
-  /** Returns the revision of an answer, and remembers the latest. */
+  /** Returns the revision of a response, and remembers the latest. */
   #seen(revision: number): number {
     this.#lastRevision = Math.max(this.#lastRevision, revision);
     return revision;
@@ -432,5 +432,5 @@ function withRevision(outcome: TransactionOutcome, before: number, revision: num
 /** @throws ConclaveError `NOT_SUPPORTED` */
 function rejectNode({ node }: Pick<ReadOptions, "node">): void {
   if (node !== undefined)
-    throw new ConclaveError("NOT_SUPPORTED", "With etcd, a call can't choose the node that answers.");
+    throw new ConclaveError("NOT_SUPPORTED", "With etcd, a call can't choose the node that serves it.");
 }

@@ -15,7 +15,7 @@ const REPEATABLE = { isRepeatable: true } as const;
 
 export const leaseLost = (): ConclaveError => new ConclaveError("LOST", "The lease has ended.");
 
-/** Returns false if the lease exists, for example because the answer to an earlier attempt was lost. */
+/** Returns false if the lease exists, for example because the response to an earlier attempt was lost. */
 export async function grantLease(api: EtcdApi, id: string, seconds: number, options: CallOptions): Promise<boolean> {
   try {
     await api.call("lease/grant", { ID: id, TTL: `${seconds}` }, { ...options, ...REPEATABLE });
@@ -79,7 +79,7 @@ export class EtcdLeases implements LeaseBackend {
   }
 
   /**
-   * If this client has asked to end the lease and has no answer yet, ends it now and returns true. Otherwise returns
+   * If this client has asked to end the lease and has no response yet, ends it now and returns true. Otherwise returns
    * false.
    */
   async finishEnd(id: string, options: CallOptions): Promise<boolean> {

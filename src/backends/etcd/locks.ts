@@ -190,13 +190,13 @@ export function etcdLocks(records: OwnedRecords, leases: EtcdLeases, environment
           }
         },
       });
-      let present = new Map<string, Record>();
+      let existing = new Map<string, Record>();
       let last: Record | null | undefined;
       for await (const update of updates) {
-        if (update.type === "current") present = new Map(update.entries.map((record) => [record.key, record]));
-        else if (update.change.type === "put") present.set(update.change.key, update.change.record);
-        else present.delete(update.change.key);
-        const holder = [...present.values()].reduce<Record | null>(
+        if (update.type === "current") existing = new Map(update.entries.map((record) => [record.key, record]));
+        else if (update.change.type === "put") existing.set(update.change.key, update.change.record);
+        else existing.delete(update.change.key);
+        const holder = [...existing.values()].reduce<Record | null>(
           (first, record) => (first === null || record.created < first.created ? record : first),
           null,
         );

@@ -31,7 +31,7 @@ const MAX_POLL_MS = 200;
 interface Call {
   readonly args: unknown;
   readonly deadlineMs: number;
-  /** Whether the call is part of a write that has no answer yet. */
+  /** Whether the call is part of a write that has no response yet. */
   isSent: boolean;
   resolve(result: unknown): void;
   reject(error: unknown): void;

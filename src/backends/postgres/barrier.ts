@@ -92,7 +92,7 @@ export class Barrier {
     const blocked = found.has(call) ? queue : targets.find((name) => full.has(name));
     if (blocked === undefined) return null;
     const { name: table } = this.#table;
-    const place = `in the table ${table} for room in the queue "${shorten(blocked, MAX_NAME_SHOWN)}"`;
+    const place = `in the table ${table} for capacity in the queue "${shorten(blocked, MAX_NAME_SHOWN)}"`;
     const problem =
       id === null
         ? `Jobs of committed transactions wait ${place}, and a later job must not overtake them.`

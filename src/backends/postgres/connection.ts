@@ -69,7 +69,7 @@ export class Connection {
   /** The most recently queued attempt. The next attempt waits for it, so that attempts run one after the other. */
   #last: Promise<unknown> = Promise.resolve();
   #timeoutMs = MIN_TIMEOUT_MS;
-  /** Lets the present attempt fail. */
+  /** Fails the current attempt. */
   #giveUp: (error: Error) => void = () => {};
   /** The number of `#listeners` for which the current session has run `LISTEN`. */
   #listeningCount = 0;
@@ -93,7 +93,7 @@ export class Connection {
   }
 
   /**
-   * Repeats statements until the database answers. A failed attempt might have taken effect, or might still do so.
+   * Retries statements until the database responds. A failed attempt might have taken effect, or might still do so.
    *
    * @param signal null for the start of a process, which fails instead of waiting for long
    * @throws ConclaveError `ABORTED`; `DATABASE_REJECTED` if a table is missing; without a signal, also for other
@@ -175,8 +175,8 @@ export class Connection {
   }
 
   /**
-   * Fails the present attempt after a timeout. The timeout starts again as long as bytes keep arriving, as for a long
-   * answer.
+   * Fails the current attempt after a timeout. The timeout starts again as long as bytes keep arriving, as for a long
+   * response.
    */
   #giveUpIfSilent(client: DriverClient, timeoutMs: number): Timer {
     const { clock } = this.#environment;
@@ -187,9 +187,10 @@ export class Connection {
         if (isCancelled) return;
         if ((client.connection?.stream?.bytesRead ?? 0) > before + MIN_ARRIVING_BYTES_PER_MS * timeoutMs)
           timer = start();
-        else this.#giveUp(new Timeout("it does not answer"));
+        else this.#giveUp(new Timeout("it does not respond"));
       };
-      // Defers the check, because after a block of the event loop the answer might have arrived without being read yet.
+      // Defers the check, because after a block of the event loop the response might have arrived without being read
+      // yet.
       return clock.setTimer(timeoutMs, () => clock.defer(check));
     };
     let timer = start();
@@ -228,7 +229,7 @@ export class Connection {
 
   #disconnect(): void {
     this.#client?.end().catch(() => {});
-    // Destroys the socket, because the driver would wait for the server's answer, and so keep the process running.
+    // Destroys the socket, because the driver would wait for the server's response, and so keep the process running.
     this.#client?.connection?.stream?.destroy();
     this.#client = null;
   }

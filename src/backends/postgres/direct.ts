@@ -54,7 +54,7 @@ export function offerDirectLinks(tableNetwork: Network, port: DirectPort | null)
   return { connect: tableNetwork.connect, listen };
 }
 
-/** Answers the first message if that is a ticket. Clients that connect by the address send none. */
+/** Responds to the first message if it is a ticket. Clients that connect by the address send none. */
 function checkTicket(socket: AcceptedSocket, ticket: string): AcceptedSocket {
   const handle = socket.handle.bind(socket);
   socket.handle = (handlers) => {
@@ -122,7 +122,7 @@ export function preferDirectLinks(tableNetwork: Network, direct: Network, clock:
 }
 
 function warnOfDetour(url: string, reason: string): void {
-  const problem = `This process has no direct link to the node at ${url}: ${reason || "it does not answer"}.`;
+  const problem = `This process has no direct link to the node at ${url}: ${reason || "it does not respond"}.`;
   warn("no-direct-link", `${problem} Its calls go through the database, which is slower.`);
 }
 

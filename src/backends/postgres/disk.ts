@@ -41,7 +41,9 @@ export class TableDisk implements Disk {
   readonly #reader: FileReader;
   readonly #files = new Map<string, File>();
   #lastId = 0;
-  /** The most recently queued deletion. Files are deleted one after the other, to leave room for other writes. */
+  /**
+   * The most recently queued deletion. Files are deleted one after the other, so that other writes can run in between.
+   */
   #deleted: Promise<void> = Promise.resolve();
   /** See `DELETE_BYTES`. */
   #appendedBytes = 0;

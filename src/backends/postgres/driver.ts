@@ -130,7 +130,7 @@ function pickAccessOptions(options: Settings): Settings {
 
 function checkPool(database: unknown): { readonly Client: ClientClass; readonly options: Settings } {
   if (database === undefined || database === "") {
-    throw invalidArgument("`postgres` has got no URL. Is its environment variable, such as DATABASE_URL, set?");
+    throw invalidArgument("`postgres` got no URL. Is its environment variable, such as DATABASE_URL, set?");
   }
   const { Client, options } = Object(database);
   if (typeof Client === "function" && typeof options === "object") return { Client, options };

@@ -111,7 +111,7 @@ export class Epoch implements Pick<HeldNodeLock, "lost" | "release"> {
     return write.done;
   }
 
-  /** See `SharedStorage.confirm`. This is a write, because an old primary can still answer a read after a failover. */
+  /** See `SharedStorage.confirm`. This is a write, because an old primary can still serve a read after a failover. */
   readonly confirm = (): Promise<void> => this.write(RENEW);
 
   /** Ends the start, and so its grace period, as soon as this holder has done without it for `MAX_SILENCE_MS`. */

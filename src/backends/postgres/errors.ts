@@ -43,7 +43,7 @@ const OWN_POOL =
   'Give Conclave a pool of its own: see "Behind PgBouncer" in the guide to PostgreSQL. Otherwise check that the ' +
   "database runs.";
 
-/** The remedies for rejections, by the code or the text of the error. PgBouncer and `pg` itself have only texts. */
+/** The remedies for rejections, by the code or the text of the error. PgBouncer and `pg` itself report no codes. */
 const REMEDIES: readonly (readonly [RegExp, string | ((session: Session) => string)])[] = [
   [/pg_hba/, `Allow this host and user in pg_hba.conf. Or does the server require TLS? ${TLS}`],
   [/^28...|password|SASL|no such user/, "Check the user and the password."],
@@ -118,7 +118,7 @@ export function toDatabaseError(cause: unknown, session: Session): ConclaveError
 export const isConflict = (error: unknown): boolean => codeOf(error) === SERIALIZATION_FAILURE;
 
 /**
- * Returns the error that PostgreSQL gives for a write to a standby. Conclave also raises it for a read, whose answer
+ * Returns the error that PostgreSQL gives for a write to a standby. Conclave also raises it for a read, whose result
  * could be outdated.
  */
 export const standbyError = (): Error => Object.assign(new Error("it is a standby"), { code: READ_ONLY });

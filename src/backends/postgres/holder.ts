@@ -96,7 +96,7 @@ export async function startHolder(
   const outbox = new OutboxTable({ connection: forOutbox, schema: tables.schema });
   const mover = new Mover(outbox, environment.clock);
   const { prepare } = new Barrier(outbox, mover, environment.clock, stopped.signal);
-  /** Ends the start when the node has applied its log, which is the case once it answers a read of any key. */
+  /** Ends the start when the node has applied its log, which is the case once it serves a read of any key. */
   const settle = async (client: Client): Promise<void> => {
     const { signal } = stopped;
     await retryUntilAvailable(environment, () => client.get("started", { signal }), signal);

@@ -16,7 +16,7 @@
  * | `tables.ts` | has the SQL of the files above |
  * | `barrier.ts` | delays the calls of queues until the jobs of committed transactions are in their queues |
  * | `mover.ts`, `outbox.ts`, `transaction.ts` | move the jobs that transactions of the program have inserted into their queues |
- * | `connection.ts`, `errors.ts`, `driver.ts` | run a statement until the database answers, and say why it does not |
+ * | `connection.ts`, `errors.ts`, `driver.ts` | run a statement until the database responds, and say why it does not |
  *
  * @example
  * ```ts

@@ -10,9 +10,9 @@
  *
  * This class also notices if the database goes back in time. Each new holder records in the table `epochs` at which
  * index the log ended when it took over. Each process remembers the most recent holder that it has seen, and the
- * highest index in that holder's answers. If that holder is missing from `epochs`, or a later holder has started below
- * that index, acknowledged writes are lost. The process then marks the tables, which stops all other processes too.
- * Losing only heartbeats has no effect.
+ * highest index in that holder's responses. If that holder is missing from `epochs`, or a later holder has started
+ * below that index, acknowledged writes are lost. The process then marks the tables, which stops all other processes
+ * too. Losing only heartbeats has no effect.
  */
 
 import type { HeldNodeLock, Holder, NodeLock } from "../../join/takeover/takeover.ts";
@@ -59,7 +59,7 @@ export class DatabaseLock implements NodeLock<HeldDatabaseLock> {
   readonly place: string;
   /** The network for the client of this process. Its URLs are those of `Holder`. */
   readonly network: Network;
-  /** Returns the highest index that an answer to the client of this process has shown. */
+  /** Returns the highest index that a response to the client of this process has shown. */
   getSeenIndex = (): number => 0;
   readonly #tables: PostgresTables;
   readonly #environment: Pick<Environment, "clock" | "random">;

@@ -51,7 +51,7 @@ interface PageResult {
   readonly stopped: Set<string>;
 }
 
-/** The queues whose rows wait for room, each with the reason. */
+/** The queues whose rows wait for free capacity, each with the reason. */
 export type FullQueues = ReadonlyMap<string, string>;
 
 /** The queues for which rows might be left after a visit of all queues. */
@@ -154,7 +154,7 @@ export class Mover {
     }
   }
 
-  /** Visits each queue that has room or is wanted by a flush, and some or all of the other full queues. */
+  /** Visits each queue that has free capacity or is wanted by a flush, and some or all of the other full queues. */
   async #runTurn(wanted: ReadonlySet<string>, signal: AbortSignal): Promise<void> {
     if (this.#clock.nowMs() >= this.#retryAtMs) {
       const after = this.#retryAfter;
@@ -265,7 +265,7 @@ export class Mover {
     if (row.state !== state) marks.push({ receipt: row.receipt, state, reason });
     if (state === "waiting") {
       this.#left.full.set(row.queue, shorten(reason, MAX_BRIEF_REASON_LENGTH));
-      warn("outbox-waiting", `Jobs for the queue "${row.queue}" wait in ${name} until there is room.`, reason);
+      warn("outbox-waiting", `Jobs for the queue "${row.queue}" wait in ${name} until the queue has capacity.`, reason);
     } else {
       const remedy = `It stays in ${name}: delete it, or correct it and set its state to 'new'.`;
       warn("outbox-rejected", `Job "${row.id}" can't be added to the queue "${row.queue}". ${remedy}`, reason);

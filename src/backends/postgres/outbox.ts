@@ -30,7 +30,7 @@ export const FIRST_COMMIT_DELAY_MS = 1_500;
 /** The values of the sequence `outbox_use`. A sequence is the mark, because others see it change before the commit. */
 const Use = { never: 1, announced: 2, known: 3 } as const;
 
-/** A row is "waiting" if its queue has had no room for it, and "rejected" if it can never be added. */
+/** A row is "waiting" if its queue was too full for it, and "rejected" if it can never be added. */
 type RowState = "new" | "waiting" | "rejected";
 
 export interface OutboxRow {

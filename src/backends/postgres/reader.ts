@@ -1,5 +1,5 @@
 /**
- * Reads parts of files. Concurrent reads share a statement, because an answer to a worker can need hundreds of small
+ * Reads parts of files. Concurrent reads share a statement, because a response to a worker can need hundreds of small
  * parts from many files. Only a scan, such as that of a snapshot, reads ahead.
  */
 

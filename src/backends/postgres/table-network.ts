@@ -179,7 +179,8 @@ export class TableNetwork implements Network {
   }
 
   #takeRows(): OutgoingRow[] {
-    // A link without an answer keeps sending rows, because only a later row shows the peer that the first row was lost.
+    // A link without a response keeps sending rows, because only a later row shows the peer that the first row was
+    // lost.
     for (const end of this.#open.values()) if (end.receivedCount === 0) this.#sending.add(end);
     const rows: OutgoingRow[] = [];
     let leftBytes = MAX_STATEMENT_BYTES;
@@ -215,10 +216,10 @@ export class TableNetwork implements Network {
     const listener = this.#listener;
     if (listener === null || packet.closing !== null) return;
     const end = this.#createEnd(packet.sender, packet.link, listener.options.maxMessageBytes);
-    const hasRoom = this.#open.size <= listener.options.maxConnections;
-    if (packet.number === 0 && hasRoom) listener.accept(end);
+    const hasCapacity = this.#open.size <= listener.options.maxConnections;
+    if (packet.number === 0 && hasCapacity) listener.accept(end);
     end.receive(packet);
-    if (!hasRoom) end.close(CloseCode.tryAgainLater, "too many connections");
+    if (!hasCapacity) end.close(CloseCode.tryAgainLater, "too many connections");
   }
 }
 
@@ -337,5 +338,5 @@ function decodePacket(bytes: Uint8Array): Packet | null {
   }
 }
 
-/** The valid addresses. An answer to any other text could make PostgreSQL reject the whole statement. */
+/** The valid addresses. A response to any other string could make PostgreSQL reject the whole statement. */
 const IS_ADDRESS = /^[\w-]{1,63}$/;

@@ -226,7 +226,7 @@ export class PostgresTables {
   /**
    * Makes a change, in one transaction with the check that `cluster` still has the values of the fence.
    *
-   * @returns "fenced" if the values differ; "unknown" if they differ after an earlier attempt whose answer was lost,
+   * @returns "fenced" if the values differ; "unknown" if they differ after an earlier attempt whose response was lost,
    * because that attempt might have changed them itself
    */
   write(fence: Fence, change: Change, signal: AbortSignal): Promise<"done" | "fenced" | "unknown"> {
@@ -251,7 +251,7 @@ export class PostgresTables {
 
   /**
    * Reconnects until the connection leads to a server that has all writes up to `fence`. After a failover, the old
-   * primary might still answer every statement that does not wait for a standby.
+   * primary might still run every statement that does not wait for a standby.
    */
   reachPrimary(fence: Fence, connection: Connection, signal: AbortSignal): Promise<void> {
     return connection.run(signal, async (query) => {
@@ -318,7 +318,7 @@ const IS_STILL_HELD = "writes >= $1 AND holder = $2";
 const LIMIT_WAIT = "set_config('lock_timeout', '2s', true) IS NOT NULL";
 
 /**
- * Turns `synchronous_commit` on for this transaction, so that the database answers only after it and its standby have
+ * Turns `synchronous_commit` on for this transaction, so that the database responds only after it and its standby have
  * flushed.
  */
 const COMMIT_DURABLY = `

@@ -10,7 +10,7 @@ import type {
   SnapshotLoader,
   Topic,
 } from "../../machine/machine.ts";
-import { historyBytesOnDisk, OverQuota, type Quota, type Room, type WorkKind } from "../../machine/quota.ts";
+import { type Capacity, historyBytesOnDisk, OverQuota, type Quota, type WorkKind } from "../../machine/quota.ts";
 import type { Metric } from "../../platform/codec/prometheus.ts";
 import { decodeUntrusted, encodeValue } from "../../platform/codec/value-codec.ts";
 import { ConclaveError, messageOf } from "../../platform/errors.ts";
@@ -83,7 +83,7 @@ type Update = (key: string, args: unknown, context: UpdateContext) => unknown;
 export interface UpdateContext {
   /** The cluster's `elapsedMs`. */
   readonly nowMs: number;
-  readonly quota: Pick<Quota, "bytes" | "room">;
+  readonly quota: Pick<Quota, "bytes" | "capacity">;
   /** The group of the key. */
   readonly group: Readonly<Group>;
   find(key: string): StoredEntry | undefined;
@@ -122,9 +122,9 @@ export class KeyValueMachine implements NamedMachine {
     return this.#state.usage.cacheBytes;
   }
 
-  trim(room: Room, getContext: (machine: string) => ApplyContext): void {
-    const { cacheBytes } = room;
-    this.#state.changes.trim(historyBytesOnDisk(room), this.#feedOwner);
+  trim(capacity: Capacity, getContext: (machine: string) => ApplyContext): void {
+    const { cacheBytes } = capacity;
+    this.#state.changes.trim(historyBytesOnDisk(capacity), this.#feedOwner);
     if (this.cacheBytes > cacheBytes) this.#evict(cacheBytes, getContext(this.#space.name));
     this.#cacheBytesBefore = this.cacheBytes;
   }

@@ -78,7 +78,7 @@ function tryAdd(
 ): boolean {
   const { quota, nowMs, group } = context;
   const write = toWrite(key, inherit(next, shared, nowMs), call === "counts");
-  if (group.bytes < quota.room.historyBytes && tryWrite([write], context)) return true;
+  if (group.bytes < quota.capacity.historyBytes && tryWrite([write], context)) return true;
   const { evictable, count } = group;
   if (evictable.size < Math.max(MIN_EVICTABLE, count / 2)) return false;
   const oldest = evictable.get(evictable.minKey() ?? 0) ?? "";

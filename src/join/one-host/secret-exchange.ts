@@ -46,7 +46,7 @@ const remove = (file: string): Promise<void> => retryWhileInUse(() => fsp.rm(fil
 export const isOffered = (secret: string, offer: SecretOffer): boolean =>
   hashOf(offer.salt, secret) === offer.secretHash;
 
-/** Answers requests for the secret until `close` is called. */
+/** Serves requests for the secret until `close` is called. */
 export async function offerSecret(
   folder: string,
   secret: string,
@@ -73,7 +73,7 @@ export async function offerSecret(
 }
 
 /**
- * Requests the secret. Returns null if the offering process has ended or does not answer, or if the signal is aborted.
+ * Requests the secret. Returns null if the offering process has ended or does not respond, or if the signal is aborted.
  */
 export async function requestSecret(folder: string, offer: SecretOffer, signal: AbortSignal): Promise<string | null> {
   const nonce = randomBytes(NONCE_BYTES);
@@ -87,7 +87,7 @@ export async function requestSecret(folder: string, offer: SecretOffer, signal: 
   }
 }
 
-/** Returns "" if no answer arrives. */
+/** Returns "" if no response arrives. */
 function ask(url: string, nonce: Uint8Array, signal: AbortSignal): Promise<string> {
   const { network, clock } = realEnvironment;
   const options = { maxMessageBytes: MAX_BYTES };

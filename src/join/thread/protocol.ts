@@ -54,7 +54,7 @@ export type ThreadFunctions = SocketFunctions & {
   whyNotReady(): Promise<string | null>;
   settle(): Promise<void>;
   leave(): Promise<boolean>;
-  /** Answers with a `LeaveResult` in shared memory, because the program's thread is blocked. */
+  /** Responds with a `LeaveResult` in shared memory, because the program's thread is blocked. */
   leaveAndNotify(result: Int32Array): void;
   close(): Promise<void>;
 };

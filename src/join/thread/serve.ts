@@ -17,7 +17,7 @@ import { environmentOf } from "../environment.ts";
 import type { EmbeddedNode, Shape } from "../node-interface.ts";
 import { LeaveResult, type ProgramFunctions, type ThreadData, type ThreadFunctions } from "./protocol.ts";
 
-/** Answers the calls of the program's thread. */
+/** Handles the calls of the program's thread. */
 export function serveNode<Own>(startNode: Shape<Own>["start"]): void {
   const data: ThreadData = workerData;
   if (parentPort === null || data.version !== VERSION) throw new Error(`its file is that of version ${VERSION}`);

@@ -54,7 +54,7 @@ function ofQuotas({ memory, disk }: Quotas): Verdict | null {
     const details = "From 81 % on, writes can be rejected. Delete data, or give every node more memory.";
     return verdict("warn", "The memory quota is nearly used.", details);
   }
-  if (disk.state === "has-room") return null;
+  if (disk.state === "has-capacity") return null;
   const details = "From 90 % on, new jobs can be rejected. Run or remove jobs, or raise the quota.";
   return verdict("warn", "The disk quota is nearly used.", details);
 }

@@ -9,7 +9,7 @@ import { MAX_RESPONSE_BYTES } from "../../platform/limits.ts";
 import type { QuotaOwner } from "../../transport/protocol/outcome.ts";
 import { checkTimer } from "../deadlines.ts";
 import type { ApplyContext, RevocationReader, TimerOptions } from "../machine.ts";
-import { type Claim, type Growth, OverQuota, type Quota, type Room, type WorkKind } from "../quota.ts";
+import { type Claim, type Growth, OverQuota, type Quota, type Capacity, type WorkKind } from "../quota.ts";
 import type { MachineWarning } from "../warnings.ts";
 import { type AnyMachine, type CommandContext, Rejection } from "./definition.ts";
 import type { Tables } from "./tables.ts";
@@ -48,7 +48,7 @@ export class CommandEffects implements CommandContext {
   readonly #definition: AnyMachine;
   readonly #tables: Tables;
   readonly #quota: Quota;
-  #room: Room | undefined;
+  #capacity: Capacity | undefined;
   readonly #hasLease: boolean;
   /** The bytes that are left for changes, timers and attachments. */
   #bytesLeft = MAX_RESPONSE_BYTES;
@@ -70,11 +70,11 @@ export class CommandEffects implements CommandContext {
   }
 
   get historyBytes(): number {
-    return this.#getRoom().historyBytes;
+    return this.#getCapacity().historyBytes;
   }
 
   get historyPayloadBytes(): number {
-    return this.#getRoom().historyPayloadBytes;
+    return this.#getCapacity().historyPayloadBytes;
   }
 
   toPayload<T>(value: T): T | PayloadHandle {
@@ -114,7 +114,7 @@ export class CommandEffects implements CommandContext {
     return this.#quota.findShortage(kind, this.#toClaim(growth, name));
   }
 
-  /** Checks that the quotas have room for all that the command has added. @throws OverQuota */
+  /** Checks that everything that the command has added fits into the quotas. @throws OverQuota */
   admit(command: string, args: unknown, growth: Growth): void {
     const declared = this.#definition.kinds?.[command] ?? "new";
     if (declared === "bookkeeping") return;
@@ -144,10 +144,10 @@ export class CommandEffects implements CommandContext {
     return { machine: this.#definition.name, machineBytes, canHavePayloads, bytes, payloadBytes, share };
   }
 
-  /** The room does not change during a command, and computing it visits all machines. */
-  #getRoom(): Room {
-    this.#room ??= this.#quota.room;
-    return this.#room;
+  /** The capacity does not change during a command, and computing it visits all machines. */
+  #getCapacity(): Capacity {
+    this.#capacity ??= this.#quota.capacity;
+    return this.#capacity;
   }
 
   /** Encodes a call of a command that is applied later. */

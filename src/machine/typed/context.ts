@@ -50,8 +50,8 @@ export interface CommandContext<Change = unknown> {
   /** Clears a timer. Does nothing if it is not set. */
   clearTimer(id: string): void;
   /**
-   * Returns null if the quotas had room for this growth of a name when the command began. Otherwise returns the data
-   * that has no room. A `bookkeeping` command asks before it stores anything else.
+   * Returns null if this growth of a name fitted into the quotas when the command began. Otherwise returns the owner
+   * whose share is full. A `bookkeeping` command asks before it stores anything else.
    */
   findShortage(kind: WorkKind, name: string, growth: Growth): QuotaOwner | null;
   readonly revocations?: RevocationReader | undefined;
@@ -81,7 +81,7 @@ export interface CommandContext<Change = unknown> {
 
 /** The third argument of every query. */
 export interface QueryContext {
-  /** The present time on the scale of `elapsedMs`. Use it only for display, because it differs between nodes. */
+  /** The current time on the scale of `elapsedMs`. Use it only for display, because it differs between nodes. */
   readonly nowMs: number;
   /** See `SoftStates`. */
   readonly softStates: QueryTime["softStates"];

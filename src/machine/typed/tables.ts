@@ -301,13 +301,13 @@ export class Tables {
     return growths;
   }
 
-  /** Names the share of the quota that must have room for the running command, whichever rows the command writes. */
+  /** Names the share of the quota that the running command is charged to, whichever rows the command writes. */
   chargeTo(name: string): void {
     this.#chargedName = name;
   }
 
   /**
-   * Returns the name that must have room for the running command, and its size before the command. Without `chargeTo`,
+   * Returns the name that the running command is charged to, and its size before the command. Without `chargeTo`,
    * that is the largest of the names that the command has written without shrinking them.
    *
    * @param hasPayloads true if sizes include payloads, as they do for the disk quota
@@ -331,7 +331,7 @@ export class Tables {
     return largest;
   }
 
-  /** Returns the present rows in pieces. Later commands do not affect them. Equal states give equal pieces. */
+  /** Returns the current rows in pieces. Later commands do not affect them. Equal states give equal pieces. */
   snapshot(payloads: PayloadHandle[] = []): Iterable<Uint8Array> {
     const copies = this.#tables.map((table) => ({ options: table.options, parts: table.copyParts() }));
     function* items(): Generator<(piece: ByteWriter) => void> {

@@ -346,7 +346,7 @@ export class Page implements Requester {
   #canUse(resource: Resource | null): boolean {
     const { limits, work } = this.shared;
     const subject = this.subject ?? "";
-    return work.waitMs(subject) <= 0 && (resource === null || limits[resource].hasRoom(subject));
+    return work.waitMs(subject) <= 0 && (resource === null || limits[resource].hasCapacity(subject));
   }
 
   /** @throws RangeError if the page breaks the protocol */
@@ -374,7 +374,10 @@ export class Page implements Requester {
     if (request.type === "subscribe" && request.isActor) joining.add(user.subject, JOINING_MS);
     try {
       if (unknownType !== null) throw new ConclaveError("BUSY", `No server runs actors of the type "${unknownType}".`);
-      if (isFollowing && !(limits.subscriptions.hasRoom(user.subject) && limits.reportBytes.hasRoom(user.subject))) {
+      if (
+        isFollowing &&
+        !(limits.subscriptions.hasCapacity(user.subject) && limits.reportBytes.hasCapacity(user.subject))
+      ) {
         throw new ConclaveError("BUSY", "This user, or all users together, have too many subscriptions and watches.");
       }
       this.#open.set(id, startRequest(this, user, request));
@@ -404,7 +407,7 @@ export class Page implements Requester {
       if (problem !== null) throw new ConclaveError("SECRET_EXPIRED", problem);
       if (subject !== this.#user?.subject) {
         if (receiving.ownWaitMs(subject) > FLOODING_MS) throw new ConclaveError("BUSY", FLOODING);
-        if (!limits.connections.hasRoom(subject)) {
+        if (!limits.connections.hasCapacity(subject)) {
           throw new ConclaveError("BUSY", "This user, or all users together, have too many connections to the server.");
         }
         receiving.add(subject, COST_MS.connection);

@@ -197,11 +197,11 @@ export class ByteWriter {
   text(text: string): this {
     if (text.length > MAX_IN_PLACE_LENGTH) return this.bytes(encodeText(text));
     const at = this.#length + 4;
-    // Most text is ASCII, so first make room for only one byte per character.
-    this.#makeRoom(4 + text.length);
+    // Most text is ASCII, so first reserve only one byte per character.
+    this.#ensureCapacity(4 + text.length);
     let bytes = text.length <= MAX_LOOP_LENGTH ? asciiInto(this.#bytes, at, text) : encodedInto(this.#bytes, at, text);
     if (bytes === null) {
-      this.#makeRoom(4 + MAX_UTF8_BYTES_PER_UNIT * text.length);
+      this.#ensureCapacity(4 + MAX_UTF8_BYTES_PER_UNIT * text.length);
       bytes = encoder.encodeInto(text, this.#bytes.subarray(at)).written;
     }
     putU32(this.#bytes, at - 4, bytes);
@@ -213,7 +213,7 @@ export class ByteWriter {
   shortText(text: string): this {
     if (text.length <= MAX_LOOP_LENGTH) {
       const at = this.#length;
-      this.#makeRoom(1 + text.length);
+      this.#ensureCapacity(1 + text.length);
       if (asciiInto(this.#bytes, at + 1, text) !== null) {
         this.#bytes[at] = text.length;
         this.#length = at + 1 + text.length;
@@ -242,13 +242,13 @@ export class ByteWriter {
 
   #advance(bytes: number): number {
     const at = this.#length;
-    this.#makeRoom(bytes);
+    this.#ensureCapacity(bytes);
     this.#length = at + bytes;
     return at;
   }
 
   /** Grows the buffer if necessary. That replaces `#bytes`, so call this before reading that field. */
-  #makeRoom(bytes: number): void {
+  #ensureCapacity(bytes: number): void {
     const needed = this.#length + bytes;
     if (needed <= this.#bytes.length) return;
     const larger = allocate(Math.max(needed, this.#bytes.length * 2));

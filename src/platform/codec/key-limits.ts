@@ -71,7 +71,7 @@ class UserKeyLimit implements KeyLimit {
   }
 }
 
-/** Returns the limit for a value from a program with a secret, which can have any number of texts as keys. */
+/** Returns the limit for a value from a program with a secret, which can have any number of strings as keys. */
 export const limitProgramKeys = ({ remaining }: ByteReader): KeyLimit | null =>
   remaining > MIN_REJECTED_BYTES ? new ProgramKeyLimit() : null;
 

@@ -35,16 +35,17 @@ export const payloadBytesOf = (value: unknown): number => (value instanceof Payl
 /** A piece of a snapshot: bytes, or the handles to which the following bytes refer, in their order. */
 export type SnapshotPiece = Uint8Array | readonly PayloadHandle[];
 
-/** The position in an encoded answer at which the node has to insert a payload before it sends the answer. */
+/** The position in an encoded response at which the node has to insert a payload before it sends the response. */
 export interface Hole {
   readonly payload: PayloadHandle;
   /**
-   * The number of bytes after the hole. Unlike an offset, it stays right if a lease puts its status before the answer.
+   * The number of bytes after the hole. Unlike an offset, it stays right if a lease puts its status before the
+   * response.
    */
   readonly bytesAfter: number;
 }
 
-/** Returns the size of the payloads of an answer. */
+/** Returns the size of the payloads of a response. */
 export const bytesInHoles = (holes: readonly Hole[] | undefined): number =>
   holes?.reduce((sum, { payload }) => sum + payload.byteLength, 0) ?? 0;
 

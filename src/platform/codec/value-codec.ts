@@ -86,7 +86,7 @@ const MAX_NUMBERED_KEYS = 127;
 export interface WriteOptions {
   /**
    * Numbers, starting at 1, for the object keys that were written before. A known key is written as its number. A new
-   * key is written as 0 and its text, and is added to the map if there is room.
+   * key is written as 0 and its text, and is added to the map unless the map is full.
    */
   readonly keyNumbers?: Map<string, number>;
   /**
@@ -257,7 +257,7 @@ function writePayload(writer: ByteWriter, payload: PayloadHandle, { onPayload }:
 /** The most bytes that `fillHoles` adds for a hole, beside the payload. */
 export const MAX_HOLE_BYTES = 16;
 
-/** Returns an encoded answer with a value in each of its holes. */
+/** Returns an encoded response with a value in each of its holes. */
 export function fillHoles(
   response: Uint8Array,
   holes: readonly Hole[],

@@ -9,7 +9,7 @@ import { readSecrets } from "../security/secret-variables.ts";
 import { parseConfig } from "./config.ts";
 import type { Config } from "./schema.ts";
 
-/** @param config the settings that all nodes need to have in common, and the present members */
+/** @param config the settings that all nodes need to have in common, and the current members */
 export function createInvitation({ $schema, directories, ...config }: Config, secret: string): string {
   const { cluster, nodes } = config;
   const defaults = parseConfig({ cluster, nodes }, "the invitation");

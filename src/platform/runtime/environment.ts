@@ -158,7 +158,7 @@ export interface ListenOptions extends SocketOptions {
   readonly pages?: Readonly<Record<string, Page>>;
 }
 
-/** A page that answers HTTP requests. */
+/** A page that handles HTTP requests. */
 export interface Page {
   /** Default: GET. */
   readonly method?: "GET" | "POST";

@@ -14,7 +14,7 @@ export const MAX_SECRET_LENGTH = 15 * 1024;
 export interface Exchange {
   /** The dialer's first message (its hello), including the result of `offer`. */
   readonly dialerHello: Uint8Array;
-  /** The acceptor's first message, without the result of `answer`. */
+  /** The acceptor's first message, without the result of `respond`. */
   readonly acceptorHello: Uint8Array;
   /** The SHA-256 fingerprint of the server's certificate; null without TLS, or if this side does not know it. */
   readonly certificate: string | null;
@@ -24,13 +24,13 @@ export interface Exchange {
 export interface Authenticator {
   /** Returns the authentication data for the dialer's hello message. */
   offer(): Uint8Array;
-  /** Checks the acceptor's answer, and proves which secret this process has. */
+  /** Checks the acceptor's response, and proves which secret this process has. */
   prove(response: Uint8Array, exchange: Exchange): Promise<Uint8Array>;
 }
 
 /** The acceptor's side. `identify` throws a ConclaveError, such as `WRONG_SECRET`, if the dialer is not accepted. */
 export interface Verifier {
-  /** Returns the answer to the dialer's offer, for the acceptor's hello. */
+  /** Returns the response to the dialer's offer, for the acceptor's hello. */
   respond(offer: Uint8Array, exchange: Exchange): Uint8Array;
   /** Checks the dialer's proof. */
   identify(proof: Uint8Array, response: Uint8Array, exchange: Exchange): Promise<Identity>;

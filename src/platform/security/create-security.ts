@@ -79,11 +79,11 @@ export function createSecurity(
   const { insecure: isInsecure = false, tls, proxies = [] } = options;
   const isProxy = proxies.length === 0 ? undefined : parseProxies(proxies);
   if (isInsecure && tls?.requestCertificates) throw invalidArgument(INSECURE_CERTIFICATES);
-  const texts =
+  const strings =
     options.secret === undefined
       ? readSecrets(read)
       : [options.secret].flat().flatMap((text) => splitSecrets(text, "`secret`"));
-  const secrets = texts.filter((text) => text !== NO_SECRET).map((text) => parseSecret(text));
+  const secrets = strings.filter((text) => text !== NO_SECRET).map((text) => parseSecret(text));
   const [newest] = secrets;
   if (newest === undefined) {
     if (proxies.length > 0) throw new ConclaveError("SECRET_REQUIRED", PROXIES_NEED_SECRET);
@@ -94,7 +94,7 @@ export function createSecurity(
   if (secrets.some(({ grants }) => isToken(grants.map(parseGrant))))
     throw new ConclaveError("SECRET_INVALID", IS_TOKEN);
   const authorities = secrets.map(({ authority }) => authority);
-  const allowsNoSecret = texts.includes(NO_SECRET);
+  const allowsNoSecret = strings.includes(NO_SECRET);
   if (allowsNoSecret && proxies.length > 0) throw invalidArgument(PROXIES_WITHOUT_SECRET);
   const revokedSecrets = new RevokedIds(timeMs ?? (() => Date.now()));
   const authenticator = new SecretAuthenticator({ secrets, allowsNoSecret, revokedSecrets, timeMs });

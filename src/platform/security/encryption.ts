@@ -8,7 +8,7 @@ import type { OptionTypes } from "../options.ts";
  */
 export const CERTIFICATE_NAME = "node.conclave.internal";
 
-/** A certificate and its private key, as texts in PEM format. */
+/** A certificate and its private key, as PEM strings. */
 export interface ServerCertificate {
   readonly key: string;
   /** The certificate of the process, followed by its intermediate certificates. */

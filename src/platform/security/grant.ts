@@ -95,9 +95,9 @@ export const parseGrant = (json: string): CheckedGrant => checkGrant(JSON.parse(
  *
  * @throws ConclaveError `INVALID_ARGUMENT`, SyntaxError
  */
-export function parseGrants(texts: readonly string[]): CheckedGrant[] {
+export function parseGrants(strings: readonly string[]): CheckedGrant[] {
   const grants: CheckedGrant[] = [];
-  for (const json of texts) {
+  for (const json of strings) {
     if (isToken(grants)) throw invalidArgument("Nothing can be derived from a token.");
     grants.push(parseGrant(json));
   }

@@ -4,7 +4,7 @@
  * and a path.
  */
 
-/** Patterns that suggest a secret. Each must take linear time, because some texts come from clients. */
+/** Patterns that suggest a secret. Each must take linear time, because some strings come from clients. */
 const SIGNS_OF_SECRETS = [
   /^(?![a-z]:\\)[^:]*:.*@/is, // user:password@host, but not a path of Windows
   /^\w+:\/\/[^/[:]*:(?!\d*(\/|$))/, // The same in a URL that was cut off, as at a "#" in a .env file

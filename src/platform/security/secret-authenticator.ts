@@ -76,7 +76,7 @@ export class SecretAuthenticator implements Authenticator, Verifier {
       throw new ConclaveError("WRONG_SECRET", "it has no secret. Start it with the secret of the cluster");
     }
     const statement = parseSmallJson(statementSchema, signed.statement);
-    if (statement === null) throw new ConclaveError("WRONG_SECRET", "its answer is not valid");
+    if (statement === null) throw new ConclaveError("WRONG_SECRET", "its response is not valid");
     const { secret: id, certificate } = statement;
     const secret = this.#options.secrets.find(({ authority }) => authority.id === id);
     if (secret === undefined) throw new ConclaveError("WRONG_SECRET", "it has the secret of another cluster");
@@ -111,9 +111,9 @@ export class SecretAuthenticator implements Authenticator, Verifier {
   }
 
   /** Returns the identity of a secret whose HMAC is verified, unless its grants rule it out. */
-  #accept(texts: readonly string[]): Identity {
+  #accept(strings: readonly string[]): Identity {
     const { timeMs = Date.now, revokedSecrets } = this.#options;
-    const grants = readGrants(texts);
+    const grants = readGrants(strings);
     // The holder of a token can compute a valid proof too, and nodes do not check the names that a token allows.
     if (isToken(grants)) throw new ConclaveError("WRONG_SECRET", "an access token is not a secret");
     const identity = identityOf(grants);
@@ -126,9 +126,9 @@ export class SecretAuthenticator implements Authenticator, Verifier {
 const secretRequired = (): ConclaveError => new ConclaveError("SECRET_REQUIRED", "this cluster requires a secret");
 
 /** @throws ConclaveError `WRONG_SECRET` if the holder of a secret has appended a grant that is not valid */
-function readGrants(texts: readonly string[]): readonly CheckedGrant[] {
+function readGrants(strings: readonly string[]): readonly CheckedGrant[] {
   try {
-    return parseGrants(texts);
+    return parseGrants(strings);
   } catch (error) {
     throw new ConclaveError("WRONG_SECRET", messageOf(error));
   }

@@ -1,7 +1,7 @@
 /**
  * The limits for end users, who connect with access tokens. Each limit has two numbers: one for all tokens with the same
- * subject, and one for all tokens together, which leaves room for the program's own processes. Each process counts for
- * itself, in memory.
+ * subject, and one for all tokens together, which leaves capacity for the program's own processes. Each process counts
+ * for itself, in memory.
  *
  * A gateway applies the limits of its pages, in `pages/gateway`. The calls of all gateways meet in the process that runs
  * an actor, so that process has limits too, in `features/actors/executor/remote-calls.ts`.
@@ -45,7 +45,7 @@ export const TOKEN_LIMITS = {
   streams: { subject: 64, all: 7_500 },
   /** Replaces `methodBytes` for a method that streams. Includes the items that its caller has not read. */
   streamBytes: { subject: 16 * MiB, all: 192 * MiB },
-  /** The answers that such a process keeps, because their callers have not acknowledged them. */
+  /** The responses that such a process keeps, because their callers have not acknowledged them. */
   unsavedResponses: { subject: 4_096, all: 65_536 },
   /** The different actors that are called in one minute. */
   actors: { subject: 8_000, all: 64_000 },
@@ -67,7 +67,7 @@ export class TokenLimit {
   }
 
   /** Whether both the subject and all tokens together use less than `factor` times their maximum. */
-  hasRoom(subject: string | null, factor = 1): boolean {
+  hasCapacity(subject: string | null, factor = 1): boolean {
     if (subject === null) return true;
     return (this.#used.get(subject) ?? 0) < factor * this.#max.subject && this.#total < factor * this.#max.all;
   }

@@ -36,7 +36,7 @@ type DirectoryDelivery = Delivery<DirectoryMessage, DirectoryResponse, Directory
 
 export interface DirectoryParts {
   /**
-   * Returns the configured node with this name; null if there is none. Used until a node reports the present members.
+   * Returns the configured node with this name; null if there is none. Used until a node reports the current members.
    */
   ownerOf(name: string): ProcessAddress | null;
   onEvent(event: DirectoryEvent): void;
@@ -76,7 +76,7 @@ export function directoryActor(
 
   /**
    * Rejects a node of another cluster, because a directory serves one cluster at a time. The directory changes to the
-   * other cluster if no node of the present cluster is connected, or if the other cluster was restored or forced from
+   * other cluster if no node of the current cluster is connected, or if the other cluster was restored or forced from
    * it.
    */
   const checkCluster = (peer: Peer | null): void => {

@@ -11,7 +11,7 @@ import type { ReplicaDescription } from "../../transport/protocol/discovery.ts";
 import { SingleRequests } from "../membership/single-requests.ts";
 import { describeFailures, describeReplicaAt, findNewest, isVacant, resolveAll } from "./search.ts";
 
-/** The longest wait for the replica's answer. The replica first searches for other replicas. */
+/** The longest wait for the replica's response. The replica first searches for other replicas. */
 const MAX_RESPONSE_MS = 20_000;
 /** The longest wait until the replica leads. It may have to restore a large backup. */
 const MAX_START_MS = 300_000;
@@ -49,7 +49,7 @@ export async function startClusterOfReplicas(options: StartClusterOptions): Prom
     if (replicas.length === 0) {
       const tried =
         addresses.length === 0 ? `${urls.join(", ")} has no address` : `Tried ${describeFailures(findings)}`;
-      throw new ConclaveError("UNREACHABLE", `No replica answers. ${tried}. Start the replicas first.`);
+      throw new ConclaveError("UNREACHABLE", `No replica responds. ${tried}. Start the replicas first.`);
     }
     if (address === undefined || replica == null) throw unknownReplica(id, replicas);
     await requests.ask(address, { type: "start-cluster", isForced: forceNewCluster !== undefined }, MAX_RESPONSE_MS);
@@ -70,6 +70,6 @@ export async function startClusterOfReplicas(options: StartClusterOptions): Prom
 
 function unknownReplica(id: string | undefined, replicas: readonly ReplicaDescription[]): ConclaveError {
   const newest = findNewest(replicas);
-  const hint = newest === undefined ? "No replica that answers has data." : `${newest.id} has the newest data.`;
-  return invalidArgument(`No replica "${id}" answers. ${hint}`);
+  const hint = newest === undefined ? "No reachable replica has data." : `${newest.id} has the newest data.`;
+  return invalidArgument(`No replica "${id}" responds. ${hint}`);
 }

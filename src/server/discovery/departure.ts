@@ -52,8 +52,8 @@ export async function leaveCluster(context: NodeContext, discovery: Discovery, a
       () => false,
     );
     if (hasResponse && asked?.url !== context.url) return state.stepMember("removed");
-    // This replica has answered itself, so it is the only voter left. It waits if a new replica is about to join,
-    // because the new replica would be the only one to keep the data.
+    // The response came from this replica itself, so it is the only voter left. It waits if a new replica is about to
+    // join, because the new replica would be the only one to keep the data.
     if (hasResponse && !(await discovery.findsNewReplica())) {
       if (keepsVote(context)) break;
       return;

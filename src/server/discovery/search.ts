@@ -11,7 +11,7 @@ const MAX_ADDRESSES = 256;
 /** The longest wait for a DNS lookup. The resolver of the system waits 5 s for each name server that is down. */
 const MAX_LOOKUP_MS = 12_000;
 
-/** The answer at an address, or why there was none. */
+/** The response at an address, or why there was none. */
 export type Finding = { readonly address: string } & (
   | { readonly replica: ReplicaDescription }
   | { readonly replica: null; readonly failure: string }
@@ -78,7 +78,7 @@ export async function resolveAll(
 function lookUp(resolver: Pick<Resolver, "lookup">, clock: Clock, name: string): Promise<string[]> {
   return new Promise((resolve, reject) => {
     const lookup = resolver.lookup(name);
-    const timer = clock.setTimer(MAX_LOOKUP_MS, () => reject(new Error("the name service does not answer")));
+    const timer = clock.setTimer(MAX_LOOKUP_MS, () => reject(new Error("the name service does not respond")));
     void lookup.then(resolve, reject).finally(() => timer.cancel());
   });
 }
@@ -101,14 +101,14 @@ export async function describeReplicaAt(
   }
 }
 
-/** Whether the host of the address has answered that no process listens there. */
+/** Whether the host of the address has refused the connection, because no process listens there. */
 export const isVacant = (finding: Finding): boolean =>
   finding.replica === null && finding.failure.includes(NOTHING_LISTENS);
 
 /** The maximum number of addresses that an error message lists. */
 const MAX_LISTED = 5;
 
-/** Lists the addresses that have not answered, with the reasons. */
+/** Lists the addresses that have not responded, with the reasons. */
 export function describeFailures(findings: readonly Finding[]): string {
   const failures = findings.flatMap((one) => (one.replica === null ? [`${one.address} (${one.failure})`] : []));
   const rest = failures.length > MAX_LISTED ? ` and ${failures.length - MAX_LISTED} more` : "";

@@ -33,7 +33,7 @@ export function chooseVoters(members: readonly VoterCandidate[]): VoterCandidate
     // Five voters need five proven replicas, or five healthy ones if there are five voters already. With one unhealthy
     // voter, five tolerate no more failures than three do.
     if (count === 5 && (voters.length < 5 ? proven : healthy) < 5) return false;
-    // Keeps the present number of voters, because even an unproven or unhealthy voter is better than none.
+    // Keeps the current number of voters, because even an unproven or unhealthy voter is better than none.
     if (!isHandover && count <= voters.length) return true;
     return 2 * trusted > count;
   };
@@ -54,7 +54,7 @@ function gradeOf({ state, isVoter }: VoterCandidate): number {
 
 /**
  * Returns the best five replicas. Within a grade, it prefers zones and hosts that the replicas chosen so far do not
- * have. After that it prefers present voters, and then the order of `members`.
+ * have. After that it prefers current voters, and then the order of `members`.
  */
 function rank(members: readonly VoterCandidate[]): VoterCandidate[] {
   const eligible = members.filter(({ state, isVoter }) => state !== "leaving" && (isVoter || state !== "unhealthy"));

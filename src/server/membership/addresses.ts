@@ -27,7 +27,7 @@ export class Addresses {
   readonly #links = new Map<string, () => void>();
   #discovered: readonly NodeAddress[] = [];
   readonly #introduced = new WeakMap<Peer, readonly NodeAddress[]>();
-  /** The URL of the leader, if the most recent `askLeader` was answered with `NOT_LEADER` and that URL. */
+  /** The URL of the leader, if the most recent `askLeader` was rejected with `NOT_LEADER` and that URL. */
   #redirect: string | null = null;
   #attempts = 0;
 
@@ -74,7 +74,7 @@ export class Addresses {
     if (connected.length > 1) for (const peer of peers.all) peers.send(peer, { type: "peers", peers: connected });
   }
 
-  /** Whether the most recent answer to `askLeader` has named another node as the leader. */
+  /** Whether the most recent response to `askLeader` has named another node as the leader. */
   get isRedirected(): boolean {
     return this.#redirect !== null;
   }

@@ -25,7 +25,7 @@ import type { Watermarks } from "./watermarks.ts";
 type OtherCluster = Extract<Conflict, { type: "other-cluster" }>;
 
 /**
- * A twin is a second process with the same data. If the old process does not answer within this time, the node counts
+ * A twin is a second process with the same data. If the old process does not respond within this time, the node counts
  * as having moved.
  */
 const TWIN_TIMEOUT_MS = 2_000;
@@ -35,7 +35,7 @@ export class Conflicts {
   readonly #watermarks: Pick<Watermarks, "findForgotten">;
   /** The URL that the log had for this node at its start; null if the node still has that URL. */
   readonly #oldUrl: string | null;
-  /** The ids of the members at whose URL a node of a later generation (see `generation.ts`) has answered. */
+  /** The ids of the members at whose URL a node of a later generation (see `generation.ts`) has responded. */
   readonly #replaced = new Set<string>();
 
   constructor(context: NodeContext, watermarks: Pick<Watermarks, "findForgotten">) {

@@ -7,7 +7,7 @@
  * again.
  *
  * If all disks are lost, only the clock shows how much time has passed. So the numbers of a generation start at the
- * present time, in microseconds since 1970. They exceed all earlier numbers under two conditions:
+ * current time, in microseconds since 1970. They exceed all earlier numbers under two conditions:
  * - No number has grown by more than a million per second, on average since its generation started.
  * - The clock is later than it was at the start of the previous generation.
  *

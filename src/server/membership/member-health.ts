@@ -7,7 +7,7 @@
  * A replica is proven once one leader has found it healthy for the stable time (`STABLE_MS`). Any lapse, and any
  * restart, begins that time again. Only the leader measures the time, and it tells the members which replicas are
  * proven. The next leader must not come to another result with its own clock, because a deployment relies on the
- * result when it stops the present leader.
+ * result when it stops the current leader.
  */
 
 import {

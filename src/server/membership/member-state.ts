@@ -8,7 +8,7 @@ export type MemberState =
   | "first-start"
   /** An operator has bootstrapped the node. It waits until a majority of the configured nodes has asked to join. */
   | "bootstrapping"
-  /** The cluster exists, and the committed members do not include this node with its present data. */
+  /** The cluster exists, and the committed members do not include this node with its current data. */
   | "joining"
   /** A voter or a learner. */
   | "member"
@@ -19,7 +19,7 @@ export type MemberState =
 export type MemberEvent =
   /** The cluster has started, with this node or without it. */
   | "cluster-found"
-  /** The committed members include this node with its present data. */
+  /** The committed members include this node with its current data. */
   | "added"
   /** The leader has removed a node with `discover` that did not ask to leave, for example because it was absent. */
   | "dropped"

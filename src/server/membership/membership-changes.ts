@@ -23,7 +23,7 @@ import type { MembershipChange, NodeMessage, NodeResponse } from "../../transpor
 import { getLeaderView, type NodeContext } from "../context.ts";
 import { type Admission, notLeader } from "../requests/admission.ts";
 
-/** The maximum number of requests that wait for an answer. */
+/** The maximum number of requests that wait for a response. */
 const MAX_REQUESTS = 1_000;
 /**
  * When a rejected caller should retry. A transfer of leadership, or recording an incarnation, takes about this long.
@@ -115,7 +115,7 @@ export class MembershipChanges {
     this.settle();
   }
 
-  /** Answers the requests whose change is complete: committed, with no joint configuration left. */
+  /** Responds to the requests whose change is complete: committed, with no joint configuration left. */
   settle(): void {
     if (this.#appended.length === 0) return;
     const { commitIndex, role, log } = this.#context.raft;
@@ -155,7 +155,7 @@ export class MembershipChanges {
 
   /**
    * Passes a change to the Raft core, without the checks for requests.
-   * @param answer null if the node makes the change by itself, and no client waits
+   * @param responder null if the node makes the change by itself, and no client waits
    */
   submit(changes: readonly ConfigurationChange[], responder: Responder<NodeResponse> | null = null): void {
     const ticket = ++this.#lastTicket;

@@ -63,7 +63,7 @@ export class Membership {
   /** On a bootstrapped node, the configured nodes that have asked to join its cluster. */
   readonly #joining = new Set<string>();
   /**
-   * The nodes that were asked whether this node is still a member, and the ids of the nodes that answered no. Both sets
+   * The nodes that were asked whether this node is still a member, and the ids of the nodes that said no. Both sets
    * are cleared when a leader is known.
    */
   readonly #asked = new Set<Peer>();
@@ -292,7 +292,7 @@ export class Membership {
     if (isNew && !hasLeader) return true;
     if (this.isUnregistered) return state === "joining";
     if (own.incarnation !== null && own.incarnation !== raft.config.incarnation) return true;
-    // In answer to the request, the leader either accepts this node as it is, or says that its data is too old.
+    // In response to the request, the leader either accepts this node as it is, or says that its data is too old.
     if (this.#isProbablyReplaced && !hasLeader) return true;
     if (normalUrl(own.url) !== url) return true;
     // Keeps asking while the entry with the new URL is uncommitted, because the next leader may lack that entry.
@@ -312,8 +312,8 @@ export class Membership {
   }
 
   /**
-   * Answers a node that has no leader, and asks whether it is still a member. Sends `not-a-member` if that is certain,
-   * and otherwise nothing.
+   * Responds to a node that has no leader and asks whether it is still a member. Sends `not-a-member` if that is
+   * certain, and otherwise nothing.
    */
   respondWithMembership(peer: Peer): void {
     const { raft, peers } = this.#context;
@@ -325,8 +325,8 @@ export class Membership {
   }
 
   /**
-   * Handles the answer that the configuration at `index` lacks this node. When a majority of the voters has said so,
-   * this node counts as removed. A node that has not joined yet ignores these answers.
+   * Handles the response that the configuration at `index` lacks this node. When a majority of the voters has said so,
+   * this node counts as removed. A node that has not joined yet ignores these responses.
    */
   handleNotMember(peer: Peer, index: number): void {
     const { raft } = this.#context;
@@ -336,7 +336,7 @@ export class Membership {
     // Ignores an older configuration, because the other node might not know yet that this node was added.
     if (index < own || (index === own && this.#own !== undefined)) return;
     this.#deniedBy.add(peer.hello.name);
-    // Counts a simple majority. A joint quorum could need members that were removed later, and that will never answer.
+    // Counts a simple majority. A joint quorum could need members that were removed later, and that will never respond.
     const members = configuration.members.filter(({ role }) => role !== "learner");
     const denied = members.filter(({ id }) => id === raft.config.id || this.#deniedBy.has(id));
     if (denied.length * 2 > members.length) this.#markRemoved();
@@ -390,7 +390,7 @@ export class Membership {
     if (this.#own === undefined && this.#state === "member" && isCertain) this.#markRemoved();
   }
 
-  /** Whether the configuration contains this node, with its present incarnation. */
+  /** Whether the configuration contains this node, with its current incarnation. */
   #isNamed(configuration: Configuration): boolean {
     const { config, isAdmitted } = this.#context.raft;
     const member = findMember(configuration, config.id);

@@ -34,7 +34,7 @@ export class SingleRequests {
   }
 
   /**
-   * Sends a request, and ignores its answer and errors. Does nothing while an earlier request to this URL is still
+   * Sends a request, and ignores its response and errors. Does nothing while an earlier request to this URL is still
    * unanswered.
    */
   send(url: string, message: NodeMessage): void {

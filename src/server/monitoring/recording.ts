@@ -1,4 +1,4 @@
-/** Answers requests for what a node has recorded: over HTTP for the live page, and over links for `conclave ui`. */
+/** Serves requests for what a node has recorded: over HTTP for the live page, and over links for `conclave ui`. */
 
 import { describeQuotas, type QuotaSizes } from "../../machine/quota-use.ts";
 import type { MemberView } from "../../transport/protocol/node.ts";

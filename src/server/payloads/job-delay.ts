@@ -14,7 +14,7 @@ const MAX_MS_PER_PAYLOAD = 20;
 
 export class JobDelay {
   readonly #clock: Pick<Clock, "nowMs">;
-  /** The payloads that were not available during the present fault, and their number. */
+  /** The payloads that were not available during the current fault, and their number. */
   #payloads = new WeakSet<PayloadHandle>();
   #count = 0;
   #startMs = 0;

@@ -1,6 +1,6 @@
 /**
- * Replaces damaged payloads by the copies of other members, and answers their requests for copies. A payload is *lost*
- * once every other member has said, in the same round of requests, that it has no intact copy. An earlier answer does
+ * Replaces damaged payloads by the copies of other members, and serves their requests for copies. A payload is *lost*
+ * once every other member has said, in the same round of requests, that it has no intact copy. An earlier response does
  * not count, because that member might have repaired its own copy since. On a single node, that is at once. A member
  * that can't read its copy now has not said that it has none.
  */
@@ -23,7 +23,7 @@ const MIN_TIMEOUT_MS = 5_000;
 const STATE_BYTES_PER_MS = 10_000;
 
 type Copies = Extract<NodeResponse, { type: "payloads" }>;
-/** The answers of the members about a damaged payload. */
+/** The responses of the members about a damaged payload. */
 interface Refusals {
   /** The members that have had no copy in any round. */
   readonly asked: Set<string>;
@@ -62,7 +62,7 @@ export class PayloadRepair {
   }
 
   /**
-   * Answers another node with intact copies of the payloads that it has named, as many as fit into a message.
+   * Responds to another node with intact copies of the payloads that it has named, as many as fit into a message.
    *
    * @param index all these payloads were added up to this entry
    * @throws ConclaveError `BUSY`, `DATA_LOCKED`
@@ -133,7 +133,7 @@ export class PayloadRepair {
     ).catch(() => {});
   }
 
-  /** Returns the payloads for which the answer had no room. @throws ConclaveError */
+  /** Returns the payloads that did not fit into the response. @throws ConclaveError */
   async #ask(from: string, payloads: readonly PayloadHandle[]): Promise<PayloadHandle[]> {
     const { peers, raft, replicated, store, onEvent, requestAdvance } = this.#context;
     const request = { type: "read-payloads", ids: payloads.map(({ id }) => id), index: raft.snapshot.index } as const;

@@ -1,5 +1,5 @@
 /**
- * Puts payloads into the holes of answers, see `Hole`. Commands and queries never read a payload, so this is where a
+ * Puts payloads into the holes of responses, see `Hole`. Commands and queries never read a payload, so this is where a
  * payload comes back from the disk. A payload that is damaged or can't be read is replaced by a `MissingPayload`.
  */
 

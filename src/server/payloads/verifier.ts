@@ -17,7 +17,7 @@ type VerifierContext = Pick<NodeContext, "limits" | "store" | "timers" | "fail">
 
 export class PayloadVerifier {
   readonly #context: VerifierContext;
-  /** The files that the present pass has not finished, and the offset in the last of them. */
+  /** The files that the current pass has not finished, and the offset in the last of them. */
   #files: PayloadFileInfo[] = [];
   #offset = 0;
 

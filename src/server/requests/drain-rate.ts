@@ -60,7 +60,7 @@ export class DrainRate {
    * How much can be added now and would still be processed in time, as far as can be estimated. Negative if too much
    * waits already.
    */
-  roomBytes(nowMs: number): number {
+  capacityBytes(nowMs: number): number {
     this.#measure(nowMs);
     const allowedBytes = this.#bytesPerMs === null ? INITIAL_BYTES : this.#bytesPerMs * this.#maxWaitMs;
     return Math.max(allowedBytes, BURST_GROWTH * this.#burstBytes) - this.#waitingBytes;

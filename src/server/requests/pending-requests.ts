@@ -95,7 +95,8 @@ export class PendingRequests {
   }
 
   /**
-   * Checks that there is room for one more request. Its size is not checked, so it can take the total over `maxBytes`.
+   * Checks that one more request is within the limits. Its size is not checked, so it can take the total over
+   * `maxBytes`.
    *
    * @throws ConclaveError `BUSY` with the time after which to retry
    */
@@ -121,7 +122,7 @@ export class PendingRequests {
     const { count, bytes } = (link && this.#usageByLink.get(link)) ?? NONE;
     if (count === 0 && this.#requests.size < FEW_REQUESTS) return false;
     // The rate alone is not enough, because nothing is measured while no request completes.
-    return this.oldestMs >= maxWaitMs || bytes >= this.#drainRate.roomBytes(clock.nowMs());
+    return this.oldestMs >= maxWaitMs || bytes >= this.#drainRate.capacityBytes(clock.nowMs());
   }
 
   add(link: Origin, bytes: number): PendingItem {

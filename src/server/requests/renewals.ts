@@ -1,7 +1,7 @@
 /**
  * Renews leases, on the leader. A late renewal could cost a client its lock, so renewals wait for other commands as
- * little as possible. They have a limit of their own. They are answered as soon as their entry is committed, even if
- * many earlier entries still have to be applied. If slow links delay the commit, they are answered even before it: see
+ * little as possible. They have a limit of their own. They are confirmed as soon as their entry is committed, even if
+ * many earlier entries still have to be applied. If slow links delay the commit, they are confirmed even before it: see
  * `provisional-renewals.ts`. The renewals of many clients share one entry.
  */
 
@@ -32,10 +32,10 @@ interface Renewal {
   readonly item: PendingItem;
 }
 
-/** A proposed entry with renewals that are not answered yet. */
+/** A proposed entry with renewals that are not confirmed yet. */
 interface PendingEntry {
   readonly proposedMs: number;
-  /** Answers the renewals whose leases certainly live until this entry renews them. */
+  /** Confirms the renewals whose leases certainly live until this entry renews them. */
   confirm(): void;
 }
 
@@ -52,7 +52,7 @@ export class Renewals {
   #waiting: Renewal[] = [];
   #proposedMs = Number.NEGATIVE_INFINITY;
   /**
-   * The leases whose most recent renewal is answered but not applied yet, with the time of that renewal on this node's
+   * The leases whose most recent renewal is confirmed but not applied yet, with the time of that renewal on this node's
    * clock.
    */
   readonly #renewedMs = new Map<string, number>();
@@ -72,7 +72,7 @@ export class Renewals {
     this.#alarm = new Alarm(context.timers, () => this.#propose());
   }
 
-  /** Queues a renewal. `answer` fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
+  /** Queues a renewal. `responder` fails with `LOST` if the lease has ended. @throws as `Admission.checkRenewal` */
   add(id: string, link: Origin, responder: Responder<NodeResponse>): void {
     const { clock, replicated } = this.#context;
     this.#admission.checkRenewal(link);
@@ -85,7 +85,10 @@ export class Renewals {
     else this.#alarm.setFor(dueMs);
   }
 
-  /** Answers all proposed renewals before their commit, if one of them waits since `sinceMs`. Call it after a step. */
+  /**
+   * Confirms all proposed renewals before their commit, if one of them has waited since `sinceMs`. Call it after a
+   * step.
+   */
   async confirmProvisionally(sinceMs: number): Promise<void> {
     const entries = [...this.#pending];
     if (this.#isAnnouncing || !entries.some(({ proposedMs }) => proposedMs <= sinceMs)) return;
@@ -110,7 +113,8 @@ export class Renewals {
     };
     const entry = { proposedMs: beforeMs, confirm: respondEarly };
     this.#pending.add(entry);
-    // Also answers the renewals that `respondEarly` has answered. That is harmless: only the first answer has an effect.
+    // Also responds to the renewals that `respondEarly` has confirmed. That is harmless: only the first response has an
+    // effect.
     const respondToRest = (error: ConclaveError | null): void => {
       this.#pending.delete(entry);
       for (const { id, responder, item } of renewals) {

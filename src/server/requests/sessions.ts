@@ -46,7 +46,7 @@ export class Sessions {
     const { replicated, limits, actor } = this.#context;
     this.#admission.checkCommand(peer);
     const maxSessions = Math.min(limits.maxSessions, maxSessionsOf(replicated.quotaBytes));
-    if (replicated.sessionCount + this.#opening.size >= maxSessions && !this.#makeRoom()) {
+    if (replicated.sessionCount + this.#opening.size >= maxSessions && !this.#evictSession()) {
       throw busy(`${replicated.sessionCount} sessions are open, of at most ${maxSessions}.`, RETRY_MS);
     }
     const principal = peer?.identity ?? UNRESTRICTED;
@@ -129,7 +129,7 @@ export class Sessions {
    * run that node, no script lives until a session times out, so old sessions would pile up. Returns whether it has
    * proposed to end any.
    */
-  #makeRoom(): boolean {
+  #evictSession(): boolean {
     const { downtime, replicated } = this.#context;
     if (downtime === undefined || this.#opening.size > 0) return false;
     const sessions = [...replicated.sessions()]

@@ -1,4 +1,6 @@
-/** Keeps the requests to transfer leadership, and answers them when another node leads or the transfer has failed. */
+/**
+ * Keeps the requests to transfer leadership, and responds to them when another node leads or the transfer has failed.
+ */
 
 import { busy, ConclaveError, invalidArgument } from "../../platform/errors.ts";
 import { findMember, getConfiguration, type RaftEvent, type TransferFailure } from "../../raft/index.ts";
@@ -47,7 +49,7 @@ export class TransferRequests {
       responder.fail(errorOf(event.reason, event.to ?? "The other node"));
   }
 
-  /** Answers the waiting requests once this node no longer leads. Called at every maintenance. */
+  /** Responds to the waiting requests once this node no longer leads. Called at every maintenance. */
   settle(): void {
     if (this.#context.raft.role.name === "leader") return;
     for (const responder of this.#waiting.splice(0)) responder.ok({ type: "done" });

@@ -70,7 +70,7 @@ export class ServedSnapshots {
     return [...this.#backups].flatMap(({ info }) => info?.index ?? []);
   }
 
-  /** Answers with a snapshot of this moment or later, and keeps it for the process. */
+  /** Responds with a snapshot of this moment or later, and keeps it for the process. */
   begin(peer: Peer | null, responder: Responder<NodeResponse>): void {
     const process = processOf(peer);
     // Drops the requests of this client whose connection was lost, because the client now starts again.
@@ -111,7 +111,7 @@ export class ServedSnapshots {
     return { type: "snapshot", index: backup.info.index, total: totalBytesOf(backup.reader.info), origin };
   }
 
-  /** Answers with the next part of a backup. @throws ConclaveError `COMPACTED`, `BUSY` */
+  /** Responds with the next part of a backup. @throws ConclaveError `COMPACTED`, `BUSY` */
   read(index: number, offset: number, peer: Peer | null, responder: Responder<NodeResponse>): void {
     const backup = this.#find(index, peer);
     if (backup?.reader == null) {

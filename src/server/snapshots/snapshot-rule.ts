@@ -10,7 +10,7 @@
 import { type SnapshotSizes, totalBytesOf } from "../../storage/index.ts";
 import { getFreeBytes, isAlone, type NodeContext } from "../context.ts";
 
-/** A snapshot is due when the applied log after the newest snapshot has reached this share of `logRoomBytes`. */
+/** A snapshot is due when the applied log after the newest snapshot has reached this share of `logCapacityBytes`. */
 const LOG_SHARE = 0.75;
 /** The bytes of a snapshot that a node stores per millisecond, on its own disk and in a database. */
 const DISK_BYTES_PER_MS = 300_000;
@@ -70,26 +70,26 @@ export class SnapshotRule {
   #encodingMs = 0;
   /** The pause until the next attempt; null unless the most recent attempt has failed. */
   #retryMs: number | null = null;
-  #logRoomBytes: number;
+  #logCapacityBytes: number;
 
   constructor(context: RuleContext) {
     this.#context = context;
     this.#last = this.mark();
     this.#counted = this.#withStoredSizes(this.#last);
-    this.#logRoomBytes = context.limits.maxLogBytes;
+    this.#logCapacityBytes = context.limits.maxLogBytes;
   }
 
-  /** Like `getFreeBytes`, but also updates `logRoomBytes`. */
+  /** Like `getFreeBytes`, but also updates `logCapacityBytes`. */
   async measureFreeBytes(): Promise<number> {
     const { limits, wal } = this.#context;
     const freeBytes = await getFreeBytes(this.#context);
-    this.#logRoomBytes = Math.min(limits.maxLogBytes, (freeBytes + wal.bytes) / 2);
+    this.#logCapacityBytes = Math.min(limits.maxLogBytes, (freeBytes + wal.bytes) / 2);
     return freeBytes;
   }
 
   /** The size that the log may have: `maxLogBytes`, but no more than it leaves free on the disk. */
-  get logRoomBytes(): number {
-    return this.#logRoomBytes;
+  get logCapacityBytes(): number {
+    return this.#logCapacityBytes;
   }
 
   /**
@@ -99,7 +99,7 @@ export class SnapshotRule {
   get keptLogBytes(): number {
     const { raft, store } = this.#context;
     if (isAlone(raft) || store.latest === null || this.#retryMs !== null) return 0;
-    return Math.min(LOG_SHARE * this.#logRoomBytes, totalBytesOf(store.latest));
+    return Math.min(LOG_SHARE * this.#logCapacityBytes, totalBytesOf(store.latest));
   }
 
   /** Records the time during which an entry was applied. */
@@ -138,7 +138,7 @@ export class SnapshotRule {
     return this.#retryMs !== null && this.hasManyUnwritten;
   }
 
-  /** When the next snapshot is due, by `clock.nowMs`; infinite if the present state needs none. */
+  /** When the next snapshot is due, by `clock.nowMs`; infinite if the current state needs none. */
   get dueMs(): number {
     const { store } = this.#context;
     if (this.#retryMs !== null) return this.#endedMs + this.#retryMs;
@@ -241,7 +241,7 @@ export class SnapshotRule {
     const { limits, raft, replicated, store, wal } = this.#context;
     // However small the disk is, a snapshot has to free a segment, and more than it writes.
     const minBytes = Math.max(limits.maxSegmentBytes, store.latest?.bytes ?? 0);
-    const maxBytes = Math.min(LOG_SHARE * limits.maxLogBytes, Math.max(LOG_SHARE * this.#logRoomBytes, minBytes));
+    const maxBytes = Math.min(LOG_SHARE * limits.maxLogBytes, Math.max(LOG_SHARE * this.#logCapacityBytes, minBytes));
     if (wal.bytes < maxBytes || replicated.appliedIndex <= raft.snapshot.index) return false;
     const unappliedBytes = replicated.appliedIndex < raft.log.lastIndex ? wal.bytesAfter(replicated.appliedIndex) : 0;
     return wal.bytesAfter(raft.snapshot.index) - unappliedBytes >= maxBytes;

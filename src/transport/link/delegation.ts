@@ -1,4 +1,4 @@
-/** The message in which a gateway tells a node for which client it has opened a link. See `relay.ts`. */
+/** The message in which a relay tells a node for which client it has opened a link. See `relay.ts`. */
 
 import * as v from "valibot";
 import { decodeText, encodeText } from "../../platform/codec/bytes.ts";
@@ -7,9 +7,9 @@ import { REVOKED } from "../../platform/security/security.ts";
 import { MalformedFrame } from "./frame.ts";
 
 export interface Delegation {
-  /** The rights of the client, as the gateway has verified them. */
+  /** The rights of the client, as the relay has verified them. */
   readonly identity: Identity;
-  /** The IP address from which the client has reached the gateway. */
+  /** The IP address from which the client has reached the relay. */
   readonly address: string | null;
 }
 

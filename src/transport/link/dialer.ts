@@ -8,7 +8,7 @@ export interface RedialDelays {
   /** The longest delay after the first failure. It doubles with each further failure, up to `longestMs`. */
   readonly firstMs: number;
   readonly longestMs: number;
-  /** The longest delay after a process of another cluster has answered. Default: as after any other rejection. */
+  /** The longest delay after a process of another cluster has responded. Default: as after any other rejection. */
   readonly wrongClusterMs?: number;
 }
 
@@ -17,20 +17,20 @@ export const DEFAULT_BACKOFF: RedialDelays = { firstMs: 20, longestMs: 1_000 };
 /** The delay after a rejection. It is long, because a rejection lasts until an operator has changed something. */
 const REJECTED_MS = 5_000;
 
-/** Chooses the URLs that a client dials to reach a node. Any URL but the node's own leads to a gateway (`relay.ts`). */
+/** Chooses the URLs that a client dials to reach a node. Any URL but the node's own leads to a relay (`relay.ts`). */
 export interface Routes {
   getFirst(url: string): string;
-  /** Returns a gateway to try if the node's own URL does not answer; null if no gateway is worth trying now. */
+  /** Returns a relay to try if the node's own URL does not respond; null if no relay is worth trying now. */
   findFallback(url: string): string | null;
 }
 
 /**
- * If the node's host has not accepted the connection after this time, a gateway is dialed too, and the first link that
- * opens is kept (as in RFC 8305, section 5). A private address often answers nothing at all.
+ * If the node's host has not accepted the connection after this time, a relay is dialed too, and the first link that
+ * opens is kept (as in RFC 8305, section 5). A private address often does not respond at all.
  */
 const FALLBACK_MS = 250;
 /**
- * No gateway is dialed for this time after the loss of a direct link. The node has probably ended, and the handshakes of
+ * No relay is dialed for this time after the loss of a direct link. The node has probably ended, and the handshakes of
  * all its clients would slow down the nodes that elect its successor.
  */
 const NO_FALLBACK_MS = 1_000;
@@ -49,7 +49,7 @@ export class Dialer {
   readonly #links = new Map<Link, string>();
   /** The failure of the first of the current attempt's two links. */
   #failure: Closing | null = null;
-  /** Not null while the current attempt might still dial a gateway. */
+  /** Not null while the current attempt might still dial a relay. */
   #fallbackTimer: Timer | null = null;
   #directLostMs = Number.NEGATIVE_INFINITY;
   #dialedMs = 0;
@@ -150,14 +150,14 @@ export class Dialer {
     this.#fallbackTimer = null;
   }
 
-  /** Returns true if it has dialed a gateway. Each attempt dials at most one. */
+  /** Returns true if it has dialed a relay. Each attempt dials at most one. */
   #dialFallback(): boolean {
     if (this.#fallbackTimer === null) return false;
     if (this.#environment.clock.nowMs() < this.#directLostMs + NO_FALLBACK_MS) return false;
-    const gateway = this.#routes?.findFallback(this.#url) ?? null;
-    if (gateway === null) return false;
+    const relay = this.#routes?.findFallback(this.#url) ?? null;
+    if (relay === null) return false;
     this.#cancelFallback();
-    this.#dialUrl(gateway);
+    this.#dialUrl(relay);
     return true;
   }
 
@@ -179,7 +179,7 @@ export class Dialer {
     this.#links.delete(link);
     let closing = given;
     if (link.remote === null) {
-      closing = joinFailures(this.#failure, dialed === this.#url ? given : throughGateway(dialed, given));
+      closing = joinFailures(this.#failure, dialed === this.#url ? given : throughRelay(dialed, given));
       this.#failure = closing;
       if (this.#links.size > 0 || this.#dialFallback()) return;
     } else if (dialed === this.#url) this.#directLostMs = this.#environment.clock.nowMs();
@@ -189,11 +189,9 @@ export class Dialer {
   }
 }
 
-/** Names the gateway in the reason. An expired secret is the same on every route, and its reason must not change. */
-const throughGateway = (gateway: string, closing: Closing): Closing =>
-  closing.code === CloseCode.secretExpired
-    ? closing
-    : { ...closing, reason: `through ${gateway}: ${reasonOf(closing)}` };
+/** Names the relay in the reason. An expired secret is the same on every route, and its reason must not change. */
+const throughRelay = (relay: string, closing: Closing): Closing =>
+  closing.code === CloseCode.secretExpired ? closing : { ...closing, reason: `through ${relay}: ${reasonOf(closing)}` };
 
 /** Returns one failure for both links of an attempt. A rejection wins, because it says more than a broken link. */
 function joinFailures(first: Closing | null, second: Closing): Closing {

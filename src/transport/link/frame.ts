@@ -4,7 +4,7 @@
  *     0   u32  length of the body
  *     4   u8   kind
  *     5   u8   traffic class, plus 128 in a part of a frame that the next frame of this class continues
- *     6   u32  correlation: the same in a question and its answer; 0 where there is none. In a part that is
+ *     6   u32  correlation: the same in a request and its response; 0 where there is none. In a part that is
  *              continued, it is the length of the whole body
  *
  * This format is the same in every version of the protocol, because the handshake that chooses the version uses it.
@@ -15,7 +15,7 @@ import { allocate, ByteReader, ByteWriter } from "../../platform/codec/bytes.ts"
 export const HEADER_BYTES = 10;
 /**
  * The maximum number of frames in one message. The limit is needed because even an empty frame takes ten times its size
- * in memory, and can request an answer.
+ * in memory, and can request a response.
  */
 export const MAX_FRAMES = 4_096;
 

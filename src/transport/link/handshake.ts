@@ -12,8 +12,8 @@
  * `accepted`, each side accepts only these messages, in this order. Each message must be short, and the handshake must
  * finish within `handshakeTimeoutMs`.
  *
- * A gateway connects a client to a node with two links (`relay.ts`). It dials the node after the client's proof. The node
- * responds to the gateway's proof by asking for the `Delegation`, and the gateway sends it. The gateway's
+ * A relay connects a client to a node with two links (`relay.ts`). It dials the node after the client's proof. The node
+ * responds to the relay's proof by asking for the `Delegation`, and the relay sends it. The relay's
  * `accepted` to the client then contains the hello of the node.
  */
 
@@ -50,7 +50,7 @@ export type LinkAdmission =
 export interface HandshakeOwner {
   readonly hello: Hello;
   readonly security: Security | undefined;
-  /** The client for which a gateway dials. Requires `hello.isDelegated`. */
+  /** The client for which a relay dials. Requires `hello.isDelegated`. */
   readonly delegation?: Delegation;
   /** Decides whether to talk to a process of the same cluster. The link opens only if both sides return `null`. */
   verify(remote: Hello): Promise<LinkRejection | null>;
@@ -83,7 +83,7 @@ export class Handshake {
   identity: Identity = UNRESTRICTED;
   /** Whether the dialer has shown a secret. Only the acceptor knows that. */
   hasProof = false;
-  /** The IP address of the other side, or of the client behind a gateway; null if this side has dialed. */
+  /** The IP address of the other side, or of the client behind a relay; null if this side has dialed. */
   remoteAddress: string | null = null;
   readonly #owner: HandshakeOwner;
   readonly #link: OpeningLink;
@@ -106,7 +106,7 @@ export class Handshake {
   }
 
   /**
-   * True if the next message responds to one of this side, and so shows the round trip. A gateway's proof does not show
+   * True if the next message responds to one of this side, and so shows the round trip. A relay's proof does not show
    * the round trip to its client.
    */
   get expectsResponse(): boolean {
@@ -197,7 +197,7 @@ export class Handshake {
       const proof = await this.#authenticator.prove(data, exchange);
       const rejection = await this.#owner.verify(remote);
       if (rejection !== null || this.#step !== "verifying") return rejection;
-      // A gateway accepts no `accepted` before it has delegated, because the client would get the gateway's rights.
+      // A relay accepts no `accepted` before it has delegated, because the client would get the relay's rights.
       this.#step = ownField(this.#owner.hello, "isDelegated") ? "delegation" : "accepted";
       this.#send("proof", proof);
       return null;
@@ -219,7 +219,7 @@ export class Handshake {
     });
   }
 
-  /** The gateway receives the node's request for the delegation, and the node receives the delegation. */
+  /** The relay receives the node's request for the delegation, and the node receives the delegation. */
   #receiveDelegation(body: Uint8Array): void {
     const [remote, own] = [this.claimed, ownField(this.#owner, "delegation")];
     if (own !== undefined) {
@@ -251,7 +251,7 @@ export class Handshake {
     return null;
   }
 
-  /** @param body the hello of the node behind a gateway; empty if the dialed process serves the link itself */
+  /** @param body the hello of the node behind a relay; empty if the dialed process serves the link itself */
   #receiveAccepted(body: Uint8Array): void {
     if (body.byteLength === 0) {
       this.#link.open();

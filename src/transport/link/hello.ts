@@ -66,7 +66,7 @@ export interface Hello {
   readonly processName?: string;
   /** The URL of the node that a client wants to reach through the process that it has dialed. See `relay.ts`. */
   readonly target?: string | undefined;
-  /** True if a gateway sends this hello for a client. The handshake then continues with a `Delegation`. */
+  /** True if a relay sends this hello for a client. The handshake then continues with a `Delegation`. */
   readonly isDelegated?: boolean;
   /** The address of the process, if it listens. */
   readonly url: string | null;
@@ -91,7 +91,7 @@ const Tag = {
   /** Always the last field. */
   authentication: 9,
 } as const;
-const TEXTS = ["cluster", "process", "name", "incarnation", "clusterId", "url"] as const;
+const STRING_FIELDS = ["cluster", "process", "name", "incarnation", "clusterId", "url"] as const;
 
 /** Matches every cluster: for a client that does not know the cluster's name. */
 export const ANY_CLUSTER = "*";
@@ -103,7 +103,7 @@ export function encodeHello(hello: Hello): Uint8Array {
     const bytes = encodeText(text);
     writer.u8(tag).u16(bytes.byteLength).raw(bytes);
   };
-  for (const name of TEXTS) if (hello[name] !== null) field(Tag[name], hello[name]);
+  for (const name of STRING_FIELDS) if (hello[name] !== null) field(Tag[name], hello[name]);
   if (hello.features.length > 0) field(Tag.features, hello.features.join(" "));
   if (hello.watermark !== null) {
     const [term, entryTerm, entryIndex] = hello.watermark;

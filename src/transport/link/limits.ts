@@ -5,7 +5,7 @@ export interface LinkLimits {
   readonly maxMessageBytes: number;
   /** A link is closed if it has buffered more than this for a slow reader. */
   readonly maxSendBufferBytes: number;
-  /** The timeout for the TCP connection. A host that does not answer delays the next attempt by this time. */
+  /** The timeout for the TCP connection. A host that does not respond delays the next attempt by this time. */
   readonly connectTimeoutMs: number;
   /** The timeout for TLS and the WebSocket upgrade. The link's own handshake (see `handshake.ts`) gets this time again. */
   readonly handshakeTimeoutMs: number;

@@ -1,7 +1,7 @@
 /**
- * Connects a client to a node that the client can't dial. The process that the client has dialed (the gateway)
+ * Connects a client to a node that the client can't dial. The process that the client has dialed (the relay)
  * authenticates the client, opens a second link to the node with its own secret, and delegates that link to the client.
- * From then on, the gateway copies messages without reading them. Pings and acknowledgements pass too, so the client and
+ * From then on, the relay copies messages without reading them. Pings and acknowledgements pass too, so the client and
  * the node see each other's silence and speed, and the node applies the client's rights and expiry.
  */
 
@@ -14,11 +14,11 @@ import { MalformedFrame } from "./frame.ts";
 import type { Hello } from "./hello.ts";
 import { Link, type LinkOwner } from "./link.ts";
 
-/** Says how a gateway reaches a node. */
+/** Says how a relay reaches a node. */
 export interface RelayRoute {
   readonly url: string;
   readonly network: Network;
-  /** The secret with which the gateway proves that it is allowed to delegate. */
+  /** The secret with which the relay proves that it is allowed to delegate. */
   readonly security: Security | undefined;
   /** Asks the node to relay the client again. A node never sets this itself, so relays can't form a loop. */
   readonly target: string | undefined;
@@ -35,8 +35,8 @@ const MESSAGE_COST_BYTES = 512;
 const MAX_LEFT_BYTES = 64 * 1024;
 
 /**
- * The codes with which a node rejects the client itself. All other failures of the handshake concern the gateway, such
- * as a wrong secret, so the client must not take them for its own.
+ * The codes with which a node rejects the client itself. All other failures of the handshake concern the relay, such
+ * as a wrong secret, so the client must not mistake them for its own.
  */
 const CLIENT_CODES: readonly number[] = [CloseCode.secretExpired, CloseCode.tryAgainLater, CloseCode.wrongProtocol];
 
@@ -134,8 +134,8 @@ export class Relay {
   }
 
   /**
-   * Ends the relay if one side has sent nothing for a whole period. The gateway sends no pings of its own, because the
-   * client would take them for signs of life of the node.
+   * Closes both links if one side has sent nothing for a whole period. The relay sends no pings of its own, because the
+   * client would mistake them for signs of life from the node.
    */
   #checkSilence(): void {
     const { clock, limits } = this.#owner;
@@ -158,7 +158,7 @@ export class Relay {
     if (isForClient && code === CloseCode.secretExpired && revokedId !== undefined) this.#owner.onRevoked(revokedId);
     else if (isForClient) this.#client.close(code, reason);
     else {
-      const problem = hasOpened ? "the gateway has lost the node" : "the gateway can't reach the node";
+      const problem = hasOpened ? "the relay has lost the node" : "the relay can't reach the node";
       this.#client.close(CloseCode.goingAway, reason === "" ? problem : `${problem}: ${reason}`);
     }
   }

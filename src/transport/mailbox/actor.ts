@@ -11,15 +11,15 @@ import type { Responder } from "./responder.ts";
 /** Sends messages to an actor, in this process or in another one. */
 export interface ActorRef<M, A> {
   /**
-   * Sends a message without an answer. Returns false if the message will certainly not arrive, because there is no
+   * Sends a message without a response. Returns false if the message will certainly not arrive, because there is no
    * link, or a local mailbox is full.
    */
   tell(message: M): boolean;
   /**
-   * Sends a message and waits for the answer.
+   * Sends a message and waits for the response.
    *
    * @throws ConclaveError `TIMEOUT`, `ABORTED`, `UNREACHABLE`, `BUSY`, `CLOSED`, `TOO_LARGE`, `UNKNOWN_ACTOR`, or the
-   * code with which the actor answers. For the first three codes, `details.isSent` is false if the message will
+   * code with which the actor responds. For the first three codes, `details.isSent` is false if the message will
    * certainly never arrive
    */
   ask(message: M, options: AskOptions): Promise<A>;
@@ -32,7 +32,7 @@ export interface AskOptions {
    */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** Called with a function that aborts this `ask`. That is much cheaper than creating a signal for each question. */
+  /** Called with a function that aborts this `ask`. That is much cheaper than creating a signal for each request. */
   readonly onOpen?: (abort: () => void) => void;
 }
 
@@ -70,7 +70,7 @@ export type Delivery<M, A, I = never> =
   | { readonly type: "internal"; readonly event: I };
 
 /**
- * Handles a batch of deliveries. If it throws, all unanswered `ask` messages in the batch are answered with
+ * Handles a batch of deliveries. If it throws, all unanswered `ask` messages in the batch fail with
  * `ACTOR_FAILED`.
  */
 export type Behaviour<M, A, I = never> = (batch: readonly Delivery<M, A, I>[]) => void | Promise<void>;

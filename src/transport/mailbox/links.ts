@@ -62,7 +62,7 @@ export interface LinksOptions {
   /** @param url the URL that this side has dialed, otherwise the URL in the peer's hello */
   peerOf(link: Link, url: string | null): Peer;
   onFrames(link: Link, peer: Peer, frames: readonly Frame[]): void;
-  /** Questions that were sent over `carrier`, a link or an endpoint, will not be answered. */
+  /** Requests that were sent over `carrier`, a link or an endpoint, will get no response. */
   onLost(carrier: object, reason: string): void;
   /** Called after every failed attempt to connect. */
   onConnectFailed(url: string, closing: Closing): void;
@@ -88,7 +88,7 @@ interface OpenLink {
   readonly openedAt: number;
 }
 
-/** Room for the headers of WebSocket frames, and for control frames. */
+/** Extra space for the headers of WebSocket frames, and for control frames. */
 const WEBSOCKET_BYTES = 1024;
 /** The share of the connections that only nodes and administrators can use. */
 const RESERVED_SHARE = 1 / 8;
@@ -104,12 +104,12 @@ const MAX_REJECTIONS = 256;
 /** The maximum number of events per minute that unauthenticated peers cause, so that they can't fill the log. */
 const MAX_UNAUTHENTICATED_REPORTS = 100;
 const MINUTE_MS = 60_000;
-/** A gateway asks the node again after this time, because it does not learn when a revocation ends. */
+/** A relay asks the node again after this time, because it does not learn when a revocation ends. */
 const LEARNED_REVOCATION_MS = 10_000;
 const NO_ROUTE: LinkAdmission = {
   type: "rejected",
   code: CloseCode.goingAway,
-  reason: "the gateway has no link to a member with this URL",
+  reason: "the relay has no link to a member with this URL",
 };
 const STOPPING = "the process is stopping";
 
@@ -126,7 +126,7 @@ export class Links {
   readonly #admitted = new Set<Link>();
   readonly #relays = new Map<Link, { readonly relay: Relay; readonly left: AbortController }>();
   /**
-   * The ids of revoked secrets. A process without a secret needs them too, because gateways delegate to it. A gateway
+   * The ids of revoked secrets. A process without a secret needs them too, because relays delegate to it. A relay
    * learns an id when a node rejects a client for it, so that further attempts cause no link to the node.
    */
   readonly #revokedIds: RevokedIds;
@@ -256,8 +256,8 @@ export class Links {
   #findRevocation({ handshake: { identity, claimed } }: Link): LinkRejection | null {
     const index = identity.secretIds.findIndex((id) => this.#revokedIds.has(id));
     if (index === -1) return null;
-    const isGateway = claimed !== null && ownField(claimed, "isDelegated");
-    return { code: CloseCode.secretExpired, reason: isGateway ? describeRevocation(index) : REVOKED };
+    const isRelay = claimed !== null && ownField(claimed, "isDelegated");
+    return { code: CloseCode.secretExpired, reason: isRelay ? describeRevocation(index) : REVOKED };
   }
 
   /** Closes links, also those in their handshake. Links that are still needed are opened again. */

@@ -18,7 +18,7 @@ export interface Codec<T> {
   decode(bytes: Uint8Array): T;
 }
 
-/** The messages that an actor accepts, and its answers. */
+/** The messages that an actor accepts, and its responses. */
 export interface Protocol<M, A> {
   readonly message: Codec<M>;
   readonly response: Codec<A>;
@@ -77,11 +77,11 @@ export function variants<M extends { readonly type: string }>(
   };
 }
 
-/** The answer codec of actors that never answer. */
+/** The response codec of actors that never respond. */
 export const NO_RESPONSE: Codec<never> = {
   write: () => {},
   decode: () => {
-    throw new ConclaveError("BAD_MESSAGE", "This actor does not answer questions.");
+    throw new ConclaveError("BAD_MESSAGE", "This actor does not accept requests.");
   },
 };
 
@@ -91,7 +91,7 @@ const errorSchema = v.object({
   details: v.optional(v.record(v.string(), v.unknown()), {}),
 });
 
-/** Encodes an error as an answer. Details that can't be encoded are left out. */
+/** Encodes an error as a response. Details that can't be encoded are left out. */
 export function encodeError(thrown: unknown): Uint8Array {
   const { code, message, details } =
     thrown instanceof ConclaveError ? thrown : { code: "ACTOR_FAILED", message: messageOf(thrown), details: {} };
@@ -107,7 +107,7 @@ export function decodeError(bytes: Uint8Array): ConclaveError {
     const { code, message, details } = v.parse(errorSchema, decodeUntrusted(bytes), FIRST_ISSUE_ONLY);
     return new ConclaveError(isErrorCode(code) ? code : "ACTOR_FAILED", message, { details });
   } catch (cause) {
-    return new ConclaveError("BAD_MESSAGE", "An answer could not be decoded.", { cause });
+    return new ConclaveError("BAD_MESSAGE", "A response could not be decoded.", { cause });
   }
 }
 

@@ -1,4 +1,4 @@
-/** Messages and answers to other processes, as frames of a link. */
+/** Messages and responses to other processes, as frames of a link. */
 
 import type { ByteWriter } from "../../platform/codec/bytes.ts";
 import { ConclaveError } from "../../platform/errors.ts";
@@ -28,7 +28,7 @@ export const Kind = {
 const MAX_CONTROL_BYTES = 4 * 1024;
 const MAX_CALL_BYTES = 64 * 1024;
 
-/** The means to send frames and questions to another process. */
+/** Sends frames and requests to another process. */
 export interface Route {
   readonly asks: Asks;
   readonly maxMessageBytes: number;
@@ -122,15 +122,15 @@ export const encodeTell = <M>(to: string, protocol: Protocol<M, never>, message:
   encodeMessage(beginFrame(Kind.tell, 0), { to, from: "" }, protocol, message);
 
 /**
- * The fields of a question that its answer needs. The body is left out, because it could keep a large message in
+ * The fields of a request that its response needs. The body is left out, because it could keep a large message in
  * memory.
  */
-type Question = Pick<Frame, "correlation" | "traffic">;
+type RequestHeader = Pick<Frame, "correlation" | "traffic">;
 
-/** Returns the `Answer` for a question. It replies over the link that has carried the question. */
+/** Returns the `Responder` for a request. It replies over the link that has carried the request. */
 export function responderOver<M, A>(
   link: Link,
-  { correlation, traffic }: Question,
+  { correlation, traffic }: RequestHeader,
   protocol: Protocol<M, A>,
   content: Uint8Array,
 ): Responder<A> {
@@ -151,19 +151,19 @@ export function responderOver<M, A>(
   };
 }
 
-export function sendError(link: Link, question: Question, error: ConclaveError): void {
-  sendResponse(link, question, errorFrame(question, error));
+export function sendError(link: Link, request: RequestHeader, error: ConclaveError): void {
+  sendResponse(link, request, errorFrame(request, error));
 }
 
-const errorFrame = ({ correlation }: Question, error: ConclaveError): ByteWriter =>
+const errorFrame = ({ correlation }: RequestHeader, error: ConclaveError): ByteWriter =>
   beginFrame(Kind.error, correlation).raw(encodeError(error));
 
-/** @param traffic by default, the size of the answer determines it */
-function sendResponse(link: Link, question: Question, writer: ByteWriter, traffic?: TrafficClass): void {
-  const isControl = question.traffic === TrafficClass.control && writer.length <= MAX_CONTROL_BYTES;
+/** @param traffic by default, the size of the response determines it */
+function sendResponse(link: Link, request: RequestHeader, writer: ByteWriter, traffic?: TrafficClass): void {
+  const isControl = request.traffic === TrafficClass.control && writer.length <= MAX_CONTROL_BYTES;
   const small = isControl ? TrafficClass.control : TrafficClass.call;
   const bySize = writer.length > MAX_CALL_BYTES ? TrafficClass.bulk : small;
   if (link.send(endFrame(writer, traffic ?? bySize)) || !link.isOpen) return;
-  const error = new ConclaveError("RESPONSE_TOO_LARGE", "The answer is larger than the largest message of the link.");
-  link.send(endFrame(errorFrame(question, error), small));
+  const error = new ConclaveError("RESPONSE_TOO_LARGE", "The response is larger than the largest message of the link.");
+  link.send(endFrame(errorFrame(request, error), small));
 }

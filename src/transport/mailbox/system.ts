@@ -74,9 +74,9 @@ export interface SystemOptions {
   readonly url?: string;
   readonly linkLimits?: Partial<LinkLimits>;
   readonly backoff?: RedialDelays;
-  /** Lets a client reach nodes through gateways. Default: each URL is dialed directly. */
+  /** Lets a client reach nodes through relays. Default: each URL is dialed directly. */
   readonly routes?: Routes;
-  /** Makes this process a gateway. */
+  /** Makes this process a relay. */
   readonly findRelay?: FindRelay;
   /**
    * The maximum number of deliveries that wait in one mailbox. The deliveries from one link can take up to an eighth of
@@ -259,7 +259,7 @@ export class ActorSystem {
     this.#links.revoke(revocations);
   }
 
-  /** Stops all actors and closes all links. Open questions fail with `CLOSED`. */
+  /** Stops all actors and closes all links. Open requests fail with `CLOSED`. */
   async close(): Promise<void> {
     this.#closing ??= this.#end();
     await this.#closing;

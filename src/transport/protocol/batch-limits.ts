@@ -14,7 +14,7 @@ const MAX_NAMED_COMMANDS = 128;
 const MAX_NAMED_BYTES = 64 * 1024;
 
 /**
- * Returns true if a batch has room for one more command. The first command always fits.
+ * Returns true if one more command fits into a batch. The first command always fits.
  *
  * @param count the number of commands that the batch has already
  * @param bytes the size of those commands

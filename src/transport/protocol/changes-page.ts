@@ -1,4 +1,4 @@
-/** The answer to the query of a watch, and its encoding. */
+/** The response to the query of a watch, and its encoding. */
 
 import { ByteReader, ByteWriter } from "../../platform/codec/bytes.ts";
 

@@ -172,7 +172,7 @@ async function readPages(prng: Prng, send: Send): Promise<void> {
 async function fuzz(seed: number): Promise<void> {
   const [prng, machine] = [new Prng(seed), createMachine()];
   const commands = new RandomCommands(prng);
-  machine.quota = { ...machine.quota, room: { ...machine.quota.room, historyBytes: prng.pick([1e9, 1e6]) } };
+  machine.quota = { ...machine.quota, capacity: { ...machine.quota.capacity, historyBytes: prng.pick([1e9, 1e6]) } };
   const send = (async (name: never, args: never): Promise<unknown> =>
     name in queues.queries
       ? machine.query(name, enlarge(args) as never)

@@ -102,7 +102,7 @@ test("when memory is short, only the jobs with the default retention are deleted
   const machine = new TestQueues();
   complete(machine, "asked", { removeOnComplete: { count: 5 } });
   complete(machine, "default");
-  machine.quota = { ...UNLIMITED, room: { ...UNLIMITED.room, historyBytes: 0 } };
+  machine.quota = { ...UNLIMITED, capacity: { ...UNLIMITED.capacity, historyBytes: 0 } };
   machine.push("other", 0, "another queue");
   assert.equal(machine.ids("completed"), ["asked"]);
 });
@@ -122,7 +122,7 @@ test("a kept job stays under another id when a new job takes its id, and is not 
 
 test("jobs that are kept as data take no more memory after their end than they were charged before", () => {
   const machine = new TestQueues();
-  machine.quota = { ...UNLIMITED, room: { ...UNLIMITED.room, historyBytes: 0 } };
+  machine.quota = { ...UNLIMITED, capacity: { ...UNLIMITED.capacity, historyBytes: 0 } };
   for (let i = 0; i < 300; i++) machine.pushWith(`${i}`, { attempts: 1, removeOnComplete: {}, removeOnFail: {} });
   machine.trim();
   const { quotaBytes } = machine;

@@ -39,7 +39,7 @@ function createMachine({ historyBytes, ...sizes }: QueueSizes) {
   const changes = { ...queues.changes, maxCount: 32 } as NonNullable<typeof queues.changes>;
   const queries = { ...queues.queries, brokenRules };
   const machine = new TestMachine({ ...queues, changes, queries, state: () => new State(sizes) });
-  machine.quota = { ...machine.quota, room: { ...machine.quota.room, historyBytes } };
+  machine.quota = { ...machine.quota, capacity: { ...machine.quota.capacity, historyBytes } };
   return machine;
 }
 

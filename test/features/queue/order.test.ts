@@ -113,7 +113,7 @@ test("a parent, and a child that is tried again, start before the children of la
 
 test("groups with flows take turns until the results of children take up much space, and then the oldest flow goes first", () => {
   const machine = new TestQueues();
-  machine.quota = { ...UNLIMITED, room: { ...UNLIMITED.room, historyPayloadBytes: 25_000 } };
+  machine.quota = { ...UNLIMITED, capacity: { ...UNLIMITED.capacity, historyPayloadBytes: 25_000 } };
   for (const group of "abcd") machine.pushFlow(group, [`${group}1`, `${group}2`], { group });
   for (const id of ["x", "y"]) machine.push(id);
   const started: string[] = [];

@@ -72,7 +72,7 @@ test("failed jobs that are evicted by a command of another queue are counted for
   const machine = new TestQueues();
   machine.pushWith("a", { attempts: 1 });
   machine.nack(machine.takeReady("1"));
-  machine.quota = { ...machine.quota, room: { ...machine.quota.room, historyBytes: 0 } };
+  machine.quota = { ...machine.quota, capacity: { ...machine.quota.capacity, historyBytes: 0 } };
   machine.push("b", 0, "other");
   assert.equal(metricsOf(machine, "evicted"), [1, 0]);
 });

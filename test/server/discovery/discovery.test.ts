@@ -217,7 +217,7 @@ test(
     const { id } = await replicas.found(1);
     replicas.lookup = never;
     const second = await replicas.start(2);
-    await until(() => replicas.reasonOf(2).includes("can't be resolved: the name service does not answer"));
+    await until(() => replicas.reasonOf(2).includes("can't be resolved: the name service does not respond"));
     replicas.lookup = async () => [addressOf(1)];
     await until(() => second.status().leader === id);
     await replicas.stop(2);
@@ -249,14 +249,14 @@ test(
     const cases = [
       [undefined, `If this is the first start, run "${COMMAND}" once.`],
       [() => false, `Another replica has claimed the first start. If its data is lost, run "${COMMAND}" once.`],
-      [never, 'The option "claim" has not answered.'],
+      [never, 'The option "claim" has not responded.'],
       [() => Promise.reject(new Error("no database")), 'The option "claim" has failed: no database'],
       [() => 1 as unknown as boolean, 'The option "claim" has failed: it has to return true or false'],
     ] as const;
     replicas.lookup = async () => [addressOf(99)];
     await Promise.all(cases.map(([claim], i) => replicas.start(i + 1, { claim })));
     for (const [i, [, text]] of cases.entries()) {
-      assert.match(replicas.reasonOf(i + 1), "app:7101 has 1 addresses. No answer from ws://10.0.0.99:7101");
+      assert.match(replicas.reasonOf(i + 1), "app:7101 has 1 addresses. No response from ws://10.0.0.99:7101");
       assert.match(replicas.reasonOf(i + 1), text);
     }
   }),

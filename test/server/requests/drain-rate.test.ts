@@ -23,7 +23,7 @@ class TestQueue {
   /** Adds items until the queue is full. */
   fill(): number {
     let added = 0;
-    for (; this.rate.roomBytes(this.nowMs) > 0 && added < 100_000; added++) this.add();
+    for (; this.rate.capacityBytes(this.nowMs) > 0 && added < 100_000; added++) this.add();
     return added;
   }
 

@@ -25,7 +25,7 @@ test("an entry that only ages the history may change the state, but an entry wit
     ...{ payloadsAdded: ignore, rejected: ignore, exceeded: ignore, diverged: ignore, restored: ignore },
   });
   const endEntry = (index: number): void => {
-    machine.trim(UNLIMITED.room, () => contextAt(index));
+    machine.trim(UNLIMITED.capacity, () => contextAt(index));
     machine.snapshot([]);
   };
   states.started("n1", 0);

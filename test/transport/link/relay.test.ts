@@ -110,7 +110,7 @@ test("a gateway dials nothing for a stranger, for a token, or for a target that 
   assert.is((await closing(dial(undefined))).code, CloseCode.secretRequired);
   assert.is((await closing(dial(uncheckedSecurityOf(tokenFor("eve", { keys: [""] }))))).code, CloseCode.wrongSecret);
   const { reason } = await closing(dial(readerOf("eve"), { target: "ws://database:5432" }));
-  assert.equal([reason, dialed.count], ["the gateway has no link to a member with this URL", 0]);
+  assert.equal([reason, dialed.count], ["the relay has no link to a member with this URL", 0]);
 });
 
 test("a client does not take the wrong secret of its gateway for its own", async (host) => {
@@ -118,7 +118,7 @@ test("a client does not take the wrong secret of its gateway for its own", async
   const { code, reason } = await closing(dial(readerOf("ann")));
   assert.equal(
     [code, reason],
-    [CloseCode.goingAway, "the gateway can't reach the node: it has the secret of another cluster"],
+    [CloseCode.goingAway, "the relay can't reach the node: it has the secret of another cluster"],
   );
 });
 

@@ -142,7 +142,7 @@ export class CallSequencer {
     for (const [id, accepted] of this.#accepted) {
       const maxSweeps = this.#accepted.size > MAX_KEPT_SEQUENCES ? 1 : MAX_IDLE_SWEEPS;
       const isIdle = accepted.idleSweeps++ >= maxSweeps && accepted.open === 0;
-      if (isIdle || !unsaved.hasRoom(accepted.user)) this.#accepted.delete(id);
+      if (isIdle || !unsaved.hasCapacity(accepted.user)) this.#accepted.delete(id);
       else unsaved.add(accepted.user, accepted.unsavedCount);
     }
   }

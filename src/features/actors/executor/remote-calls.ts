@@ -80,7 +80,7 @@ class Period {
   }
 
   hasCapacity(user: string, factor = 1): boolean {
-    return this.#actors.hasRoom(user, factor) && this.#resultBytes.hasRoom(user, factor);
+    return this.#actors.hasCapacity(user, factor) && this.#resultBytes.hasCapacity(user, factor);
   }
 
   addActor({ user, name }: ActorCall): void {
@@ -93,7 +93,7 @@ class Period {
    * always fits.
    */
   reserveResult(call: ActorCall, bytes: number): boolean {
-    if (bytes > MAX_OVERTAKEN_BYTES && !this.#resultBytes.hasRoom(call.user)) return false;
+    if (bytes > MAX_OVERTAKEN_BYTES && !this.#resultBytes.hasCapacity(call.user)) return false;
     this.#addResult(call, bytes);
     return true;
   }
@@ -166,7 +166,7 @@ export class RemoteCalls {
 
   #hasCapacity(user: string, factor: number): boolean {
     if (this.#period.hasCapacity(user, factor))
-      return this.#calls.hasRoom(user, factor) && this.#callBytes.hasRoom(user, factor);
+      return this.#calls.hasCapacity(user, factor) && this.#callBytes.hasCapacity(user, factor);
     (this.#environment.warn ?? warn)(
       "token-limits",
       `The calls of user "${user}" wait for up to a minute, because this user, or all users together, have called too ` +
@@ -197,7 +197,7 @@ export class RemoteCalls {
 
   #usageOf(call: ActorCall, user: string, attempts: OpenAttempts): CallUsage {
     const rate = this.#rate;
-    const hasCapacity = (): boolean => this.#period.hasCapacity(user) && this.#methodBytes.hasRoom(user);
+    const hasCapacity = (): boolean => this.#period.hasCapacity(user) && this.#methodBytes.hasCapacity(user);
     return {
       get canStart() {
         return rate.waitMs(user) <= 0 && hasCapacity();

@@ -56,10 +56,10 @@ export class Streams {
   open(run: MethodRun, isExclusive: boolean, onClose: () => void): Stream {
     const { user, args, usage } = run.call;
     const bytes = args.byteLength + (usage?.memoryBytes ?? 0);
-    if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasRoom(user)) {
+    if (this.#open.size >= MAX_STREAMS || !this.#ofUsers.hasCapacity(user)) {
       throw new InvalidCall("BUSY", "The process of the actor has too many open streams. End some, or retry later.");
     }
-    if (!this.#memory.hasRoom(user)) {
+    if (!this.#memory.hasCapacity(user)) {
       throw new InvalidCall(
         "BUSY",
         "The streams of this user, or of all users, take too much memory. End some, or retry later.",
@@ -283,7 +283,7 @@ export class Stream {
 
   get #isFull(): boolean {
     if (this.hasLeft) return false;
-    if (this.#sizes.length > 0 && !this.#memory.hasRoom(this.run.call.user, ITEMS_FACTOR)) return true;
+    if (this.#sizes.length > 0 && !this.#memory.hasCapacity(this.run.call.user, ITEMS_FACTOR)) return true;
     return this.#reader === null || this.#sizes.length >= WINDOW_ITEMS || this.#bytes >= WINDOW_BYTES;
   }
 

@@ -165,7 +165,7 @@ async function createSocket(folder: string, name: string, waiting: Set<net.Socke
  * Returns "unknown" if this host can't determine whether the owner of a folder runs.
  *
  * @param isCopy the lock file is a copy, as in a restored folder. Its owner has no claim to the copy, and counts as dead
- * unless its socket answers
+ * unless its socket responds
  */
 export async function ownerState(folder: string, owner: Owner, isCopy = false): Promise<State> {
   const { socket, scope, pidScope, bootId } = owner;
@@ -326,8 +326,8 @@ async function processState({ pid, started }: Owner): Promise<State> {
     const code = isError(error) && "code" in error ? error.code : null;
     if (code !== "EPERM") return code === "ESRCH" ? "dead" : "unknown";
   }
-  const present = await processStart(pid);
-  return started === "" || present === "" || present === started ? "running" : "dead";
+  const current = await processStart(pid);
+  return started === "" || current === "" || current === started ? "running" : "dead";
 }
 
 /** Returns the start time of a process; "ended" for a zombie process; "" if it is unknown. */

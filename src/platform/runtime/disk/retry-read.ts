@@ -1,4 +1,4 @@
-/** Repeats a read during a short fault of a volume. A read has no effect, so it is safe to repeat. */
+/** Retries a read during a short fault of a volume. That is safe, because a read has no side effects. */
 
 import { isError } from "../../errors.ts";
 import { sleep } from "../async/abort.ts";

@@ -33,7 +33,7 @@ interface AnySocket extends PageSocket {
 
 /** Deno allows only this code, and those from 3000 on. */
 const NORMAL_CLOSURE = 1000;
-/** The time limit for the other side to answer a close. `ws` would wait for 30 s. */
+/** The time limit for the other side to acknowledge a close. `ws` would wait for 30 s. */
 const CLOSE_TIMEOUT_MS = 1_000;
 /** Stands for a frame without binary data, so that the limits of the gateway count that frame too. */
 const EMPTY = new Uint8Array();

@@ -2,7 +2,7 @@
 const MAX_REASON_BYTES = 123;
 
 /**
- * Truncates a close reason to its limit. It leaves three bytes of room, because a character that is cut in two becomes
+ * Truncates a close reason to its limit. It leaves three bytes free, because a character that is cut in two becomes
  * a replacement character of that size.
  */
 export function shortened(reason: string): string {

@@ -4,7 +4,7 @@ import { REJECTION_CODES } from "../../security/security.ts";
 import { NOTHING_LISTENS } from "../environment.ts";
 import { NO_CERTIFICATE } from "./tls-upgrade.ts";
 
-/** Matches errors of a TLS client whose server has answered in plain text. */
+/** Matches errors of a TLS client whose server has responded in plain text. */
 const IS_PLAIN_TEXT = /wrong.version.number|HPE_/i;
 /** Matches errors of a client whose connection was closed: by a proxy without a server, or by a server without TLS. */
 const IS_RESET = /ECONNRESET|socket hang up/i;
@@ -20,7 +20,7 @@ export const mayBePlainText = (error: Error): boolean => [IS_PLAIN_TEXT, IS_RESE
 export const isUntrusted = (error: Error): boolean => IS_UNTRUSTED.test(textOf(error));
 
 interface ConnectFailure {
-  /** One of `REJECTION_CODES`. Set only if the server's answer shows that the secrets of the two sides differ. */
+  /** One of `REJECTION_CODES`. Set only if the server's response shows that the secrets of the two sides differ. */
   readonly closeCode?: number;
   readonly reason: string;
 }
@@ -51,7 +51,7 @@ export function connectFailure(error: Error, { url, expectsNode, isFallback }: F
     return { closeCode: REJECTION_CODES.WRONG_SECRET, reason: "it has the secret of another cluster" };
   }
   if (expectsNode && isUntrusted(error)) return { reason: UNKNOWN_CERTIFICATE };
-  // Not reported as a wrong secret, because a proxy also answers in plain text while its server is down.
+  // Not reported as a wrong secret, because a proxy also responds in plain text while its server is down.
   if (expectsNode && IS_PLAIN_TEXT.test(text)) return { reason: NO_TLS };
   return { reason: reasonOf(error, url) };
 }

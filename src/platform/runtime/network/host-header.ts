@@ -1,7 +1,7 @@
 /**
  * Protects a process without a secret against DNS rebinding. In that attack, a web site points its own name at the
- * address of the process, so that the browser lets the site's scripts read the answers. Such a request has the name of
- * the site in its header `Host`.
+ * address of the process, so that the browser lets the site's scripts read the responses. Such a request has the name
+ * of the site in its header `Host`.
  */
 
 import type { IncomingMessage } from "node:http";
@@ -23,7 +23,7 @@ export function findHostDenial(request: IncomingMessage, options: ListenOptions)
     if (isIP(name.replace(/^\[(.*)\]$/, "$1")) !== 0 || /(^|\.)localhost$/.test(name)) return null;
     if ([url ?? "", ...allowedOrigins].some((known) => nameOf(known) === name)) return null;
   }
-  const problem = "this process does not answer to the name in the header Host. Use its IP address";
+  const problem = "this process does not accept the name in the header Host. Use its IP address";
   if (url === undefined) return problem;
   return `without a secret, ${problem} or the name in its URL, add http://NAME to \`allowedOrigins\`, or set CONCLAVE_SECRET`;
 }

@@ -16,7 +16,7 @@ export const encodeBase64 = (bytes: Uint8Array): string =>
 
 export const decodeBase64 = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "base64"));
 
-/** The error of a request that has got no response. */
+/** The error of a request that got no response. */
 export class HttpFailure extends Error {
   /** False if the server has certainly not received the request. */
   readonly mayBeReceived: boolean;
@@ -103,7 +103,7 @@ export class HttpClient {
       request.once("socket", (socket) => {
         request.reusedSocket = false; // Otherwise Deno sends the request again if the connection closes.
         if (responseTimeoutMs !== undefined) {
-          const timer = standardClock.setTimer(responseTimeoutMs, () => destroy("The server did not answer in time."));
+          const timer = standardClock.setTimer(responseTimeoutMs, () => destroy("The server did not respond in time."));
           request.once("response", () => timer.cancel()).once("close", () => timer.cancel());
         }
         isConnected = socket.connecting !== true;

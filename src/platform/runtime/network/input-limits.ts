@@ -8,7 +8,7 @@ import { TOO_BIG, terminate, unparsedBytesOf } from "./web-socket.ts";
 /** A chunk costs about this much memory besides its bytes. A full TCP segment has more bytes than this. */
 const CHUNK_COST_BYTES = 512;
 const MAX_SMALL_CHUNKS = 64;
-/** Room for the headers of a message's fragments, and for pings between them. */
+/** Extra space for the headers of a message's fragments, and for pings between them. */
 const FRAMING_BYTES = 64 * 1024;
 /** Returns the most bytes that a message needs with the headers of its fragments: one for each 128 bytes, and four more. */
 const framedBytesOf = (bytes: number): number => bytes + bytes / 16 + 32;
@@ -37,7 +37,7 @@ export function limitInput(
     bytes = 0;
     chunks = 0;
   };
-  /** Does not wait for the peer's answer, because the input until then would pile up as garbage. */
+  /** Does not wait for the peer's response, because the input until then would pile up as garbage. */
   const reject = (reason: string): void => {
     socket.close(TOO_BIG, reason);
     terminate(socket);

@@ -23,7 +23,7 @@ type Item =
 /** The WebSocket close code for a connection that ends without a closing handshake (RFC 6455, section 7.4.1). */
 const ABNORMAL = 1006;
 const TOO_BIG = 1009;
-/** The time limit for the other end to answer a WebSocket closing handshake. After it, the connection is broken. */
+/** The time limit for the other end to complete a WebSocket closing handshake. After it, the connection is broken. */
 const CLOSE_TIMEOUT_MS = 1_000;
 
 /** One end of a connection. What it sends arrives in a later turn of the event loop, in order. */

@@ -1,4 +1,4 @@
-/** Answers requests for pages, if the process that sent them has the right that the page requires. */
+/** Serves requests for pages, if the process that sent them has the right that the page requires. */
 
 import type { IncomingMessage } from "node:http";
 import { text } from "node:stream/consumers";

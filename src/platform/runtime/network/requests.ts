@@ -16,7 +16,7 @@ const PARSED_HEADERS = ["host", "origin", "sec-websocket-protocol"];
 const MAX_PARSED_HEADER_LENGTH = 512;
 /** The longest text that a page accepts. */
 export const MAX_BODY_BYTES = 64 * 1024;
-/** Leaves room for the headers. */
+/** Includes space for the headers. */
 const MAX_REQUEST_BYTES = MAX_BODY_BYTES + 16 * 1024;
 
 /** Returns a header by its name in lower case. Avoids `request.headers`, which inherits from `Object.prototype`. */
@@ -79,7 +79,7 @@ export function breakConnection(request: IncomingMessage): void {
   socket.destroy();
 }
 
-/** Returns a server for the connections that are passed to its event "connection". It answers no request by itself. */
+/** Returns a server for the connections that are passed to its event "connection". It handles no requests by itself. */
 export function createHttpServer(onRequest: RequestListener): Server {
   const server = http.createServer({ requireHostHeader: false, insecureHTTPParser: false }, onRequest);
   server.maxHeadersCount = MAX_HEADERS + 1;
@@ -113,7 +113,7 @@ export const upgraded = new WeakSet<Duplex>();
 export const warnOfFailedRequest = (error: unknown): void =>
   warn("request-failed", `A request to Conclave has failed, and its connection was closed: ${messageOf(error)}`);
 
-/** Answers a request for an upgrade with an error, and closes its connection. */
+/** Rejects an upgrade request with an error, and closes its connection. */
 export function rejectUpgrade(stream: Duplex, status: number, reason: string): void {
   const head = [`HTTP/1.1 ${status} ${http.STATUS_CODES[status]}`, "Connection: close", "Content-Type: text/plain"];
   const lines = [...head, `Content-Length: ${Buffer.byteLength(reason)}`, "", reason];

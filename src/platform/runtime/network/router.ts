@@ -22,7 +22,7 @@ export class Router {
     return path === this.#webSocketPath || find(this.#pages, path) !== null;
   }
 
-  /** Answers a request without an upgrade. Never rejects, because that would end the program. */
+  /** Handles a request without an upgrade. Never rejects, because that would end the program. */
   async respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     try {
       if (admitRequest(request)) send(request, response, await this.#getContent(request));
@@ -32,7 +32,7 @@ export class Router {
     }
   }
 
-  /** An error of a page is answered with 500, and has no other effect. */
+  /** An error of a page results in status 500, and has no other effect. */
   async #getContent(request: IncomingMessage): Promise<PageContent> {
     const path = pathOf(request);
     const page = find(this.#pages, path);

@@ -23,7 +23,7 @@ const GOING_AWAY = 1001;
 const CLOSE_CHECK_MS = 100;
 
 export interface SharedNetwork extends Network {
-  /** Answers a request for one of the node's pages. Returns false for all other requests. */
+  /** Handles a request for one of the node's pages. Returns false for all other requests. */
   handleRequest(request: IncomingMessage, response: ServerResponse): boolean;
   /** Passes the WebSockets of web pages to a gateway. Until then, they are rejected. */
   servePages(pages: PageListener): void;
@@ -146,7 +146,7 @@ function listenForUpgrades(server: Server, path: string, accept: UpgradeListener
       upgrades.add(request);
       stream.on("error", ignore);
       const { bytesWritten } = request.socket;
-      // Wait for the program's listeners, so that a connection never gets two answers.
+      // Wait for the program's listeners, so that a connection never gets two responses.
       runSoon(() => {
         if (stream.writable && request.socket.bytesWritten === bytesWritten) return accept(request, stream, head);
         stream.destroy();
@@ -198,7 +198,7 @@ const H2C_IS_REJECTED =
   "such an offer. If your clients send it, pass a second server with a port of its own as `server`.";
 
 const UPGRADE_IS_TAKEN =
-  'Another listener for the event "upgrade" of the server answers or closes them. Let that listener ignore this path. ' +
+  'Another listener for the event "upgrade" of the server handles or closes them. Let that listener ignore this path. ' +
   "With the package ws, use `noServer: true` and `handleUpgrade`. With Next.js, pass a second server as its option " +
   '`httpServer`, as the guide "use-pages-with-your-stack" shows. With another framework, let the framework upgrade ' +
   "this path, and pass its sockets to `createGateway`, or pass a second server as `server`.";

@@ -21,7 +21,7 @@ const UPGRADE_REQUIRED = [
 
 /**
  * Returns a function that decrypts a connection and passes it to `http`. Plain text is passed on if `encryption` allows
- * it, and otherwise answered with HTTP 426.
+ * it, and otherwise rejected with HTTP 426.
  */
 export function withTls(http: HttpServer, encryption: Encryption): (socket: Socket) => void {
   const { requestsCertificates, allowsPlainText } = encryption;

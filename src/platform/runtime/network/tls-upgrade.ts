@@ -38,7 +38,7 @@ export function requestTls(
 export function acceptTls(socket: Socket, secureContext: SecureContext): TLSSocket {
   socket.setNoDelay();
   socket.setTimeout(0);
-  // TLS must not take over the socket's handle, because the program might still answer an earlier request on it.
+  // TLS must not take over the socket's handle, because the program might still respond to an earlier request on it.
   const stream = new Duplex({
     read: () => void socket.resume(),
     write: (chunk, _encoding, done) => void socket.write(chunk, done),

@@ -21,7 +21,7 @@ export const SOCKET_OPTIONS = {
  */
 export const LINK_PROTOCOL = "conclave";
 
-/** The time limit for the other side to answer a WebSocket closing handshake. After it, the connection is broken. */
+/** The time limit for the other side to complete a WebSocket closing handshake. After it, the connection is broken. */
 const CLOSE_TIMEOUT_MS = 1_000;
 
 /**
@@ -110,8 +110,9 @@ export function attach(
 }
 
 /**
- * Answers pings, with one pong at a time. While a pong waits for a peer that does not read, only the most recent ping is
- * kept (RFC 6455, section 5.5.3). `ws` would keep 60 pongs, each with the whole chunk in which its ping has arrived.
+ * Responds to pings, with one pong at a time. While a pong waits for a peer that does not read, only the most recent
+ * ping is kept (RFC 6455, section 5.5.3). `ws` would keep 60 pongs, each with the whole chunk in which its ping has
+ * arrived.
  */
 function respondToPings(socket: WebSocket): void {
   /** The data of the ping whose pong is being sent, and of the most recent ping after it. */

@@ -9,7 +9,7 @@ import type { Clock, Warn } from "../environment.ts";
 export const MAX_BLOCK_MS = 2_400;
 
 const PERIOD_MS = 60_000;
-const MAX_TEXTS_PER_PERIOD = 10;
+const MAX_MESSAGES_PER_PERIOD = 10;
 const MAX_COUNTED_KINDS = 1_000;
 const MAX_TEXT_LENGTH = 2_000;
 const LAST_OF_PERIOD = "More warnings of this kind are left out for up to a minute.";
@@ -31,7 +31,7 @@ export const warningOutput = {
 /** Returns a function that limits, shortens and escapes warnings, and passes them to `emit`. */
 export function limitWarnings(clock: Pick<Clock, "nowMs">, emit: (text: string, detail: string) => void): Warn {
   /** The current period of each kind, the oldest first. */
-  const periods = new Map<string, { readonly endMs: number; readonly texts: Set<string> }>();
+  const periods = new Map<string, { readonly endMs: number; readonly messages: Set<string> }>();
   /** For each kind, the number of warnings that were left out since the most recent one. */
   const leftOut = new Map<string, number>();
   return (kind, fullText, detail = "") => {
@@ -40,21 +40,21 @@ export function limitWarnings(clock: Pick<Clock, "nowMs">, emit: (text: string, 
       if (endMs > nowMs) break;
       periods.delete(oldKind);
     }
-    const period = periods.get(kind) ?? { endMs: nowMs + PERIOD_MS, texts: new Set() };
+    const period = periods.get(kind) ?? { endMs: nowMs + PERIOD_MS, messages: new Set() };
     periods.set(kind, period);
     const text = shorten(fullText, MAX_TEXT_LENGTH);
     const count = leftOut.get(kind) ?? 0;
     leftOut.delete(kind);
-    if (period.texts.size === MAX_TEXTS_PER_PERIOD || period.texts.has(text)) {
+    if (period.messages.size === MAX_MESSAGES_PER_PERIOD || period.messages.has(text)) {
       const [oldestKind = ""] = leftOut.keys();
       if (leftOut.size === MAX_COUNTED_KINDS) leftOut.delete(oldestKind);
       leftOut.set(kind, count + 1);
       return;
     }
-    period.texts.add(text);
+    period.messages.add(text);
     const lines = detail === "" ? [] : shorten(detail, MAX_TEXT_LENGTH).split("\n");
     if (count > 0) lines.push(`Warnings of this kind that were left out since the previous one: ${count}.`);
-    if (period.texts.size === MAX_TEXTS_PER_PERIOD) lines.push(LAST_OF_PERIOD);
+    if (period.messages.size === MAX_MESSAGES_PER_PERIOD) lines.push(LAST_OF_PERIOD);
     // With the indentation, text from a client can't pass as another line of the log.
     emit(onOneLine(text), lines.map((line) => `  ${onOneLine(line)}`).join("\n"));
   };

@@ -33,7 +33,7 @@ export class Bridge<Remote extends Functions> {
     this.#port = port;
   }
 
-  /** Calls a function of the other thread without an answer. The caller has to bound these calls. */
+  /** Calls a function of the other thread without a response. The caller has to bound these calls. */
   tell<Name extends keyof Remote & string>(name: Name, ...args: Parameters<Remote[Name]>): void {
     this.#post({ name, args, id: null });
   }
@@ -44,7 +44,7 @@ export class Bridge<Remote extends Functions> {
     ...args: Parameters<Remote[Name]>
   ): Promise<Awaited<ReturnType<Remote[Name]>>> {
     return new Promise((resolve, reject) => {
-      if (this.#calls.size >= MAX_CALLS) throw new ConclaveError("BUSY", "The other thread does not answer.");
+      if (this.#calls.size >= MAX_CALLS) throw new ConclaveError("BUSY", "The other thread does not respond.");
       const id = ++this.#lastId;
       this.#post({ name, args, id });
       this.#calls.set(id, { resolve, reject });

@@ -146,13 +146,13 @@ const SAMPLES: Samples = {
   "quota-changed": { type: "quota-changed", quotaBytes: 2 ** 30 },
   "quota-nearly-used": { type: "quota-nearly-used", stateBytes: 0.75 * 2 ** 30, quotaBytes: 2 ** 30 },
   "quota-exceeded": { type: "quota-exceeded", machine: "queues", name: "mail" },
-  "quota-has-room": { type: "quota-has-room", stateBytes: 2 ** 29, quotaBytes: 2 ** 30 },
+  "quota-has-capacity": { type: "quota-has-capacity", stateBytes: 2 ** 29, quotaBytes: 2 ** 30 },
   "disk-quota-nearly-used": [
     { type: "disk-quota-nearly-used", diskBytes: 1.5 * 2 ** 30, diskQuotaBytes: 2 ** 31 },
     { type: "disk-quota-nearly-used", diskBytes: 2 ** 30, diskQuotaBytes: 0 },
   ],
   "disk-quota-exceeded": { type: "disk-quota-exceeded", machine: "queues", name: "mail" },
-  "disk-quota-has-room": { type: "disk-quota-has-room", diskBytes: 2 ** 30, diskQuotaBytes: 2 ** 31 },
+  "disk-quota-has-capacity": { type: "disk-quota-has-capacity", diskBytes: 2 ** 30, diskQuotaBytes: 2 ** 31 },
   "payloads-damaged": {
     type: "payloads-damaged",
     reason:
